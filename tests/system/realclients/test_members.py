@@ -34,7 +34,7 @@ from tests.system.test_json import Asker
 
 PORTS = itertools.count(1001)
 """Nobody listens there. etcd makes a member's id of its URL and the second, so a URL can't be added again at once. In
-the commands, {url} is a new one for each `member add`, and {other} is always the same."""
+the commands, {url} is a new one for each `member add`, and {other} is always the same: no member is added with it."""
 
 WRONG = [
     no("member add"),
@@ -125,7 +125,8 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
     with etcd(directory / "etcd") as theirs, Cluster(directory / "kvorum", shared=True) as ours:
         both = Clusters(ours, theirs)
         real = both.ctls("3.5")[1]  # etcd lets its members change only when they have known each other for 5 seconds
-        eventually(lambda: not told(real, "member add v --peer-urls={other}").code, what="etcd takes changes")
+        trial = f"member add v --peer-urls=http://127.0.0.1:{next(PORTS)}"
+        eventually(lambda: not told(real, trial).code, what="etcd takes changes")
         assert not told(real, "member remove {new}").code
         # Another member than the leader repeats the promotion of a removed member until it times out.
         assert not real.do("move-leader {node1-id}", everywhere=True).code
