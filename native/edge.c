@@ -212,6 +212,7 @@ static void run_timers(struct edge *e) {
     struct edge_timer *t;
     while ((t = edge_timer_due(e))) {
         if (t->of == EDGE_TIMER_CALL) edge_call_timer(OWNER(t, struct edge_call, timer));
+        else if (t->of == EDGE_TIMER_BDP) edge_http2_answer_bdp(OWNER(t, struct edge_connection, bdp_timer));
         else edge_connection_timer(OWNER(t, struct edge_connection, timer));
     }
 }

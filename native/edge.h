@@ -167,6 +167,7 @@ struct edge_config {
     uint32_t reset_burst, reset_rate; /* calls that a client may reset: at once, and more per second */
     uint32_t noise_burst, noise_rate; /* frames without content: at once, and more per second */
     uint32_t ping_min_ms, ping_strikes_max;            /* etcd's --grpc-keepalive-min-time */
+    uint32_t bdp_ping_ms;                              /* the longest wait of a PING that sizes grpc-go's window */
     uint32_t handshake_ms;            /* from accept() to a finished handshake and the HTTP/2 preface */
     uint32_t keepalive_ms, keepalive_timeout_ms;       /* etcd's --grpc-keepalive-interval and -timeout */
     uint32_t assembly_ms;             /* from the first byte of a message to its last */

@@ -100,6 +100,7 @@ class Limits:
     noise_rate: int = 500
     ping_min_ms: int = 5_000
     ping_strikes_max: int = 2
+    bdp_ping_ms: int = 100
     handshake_ms: int = 10_000
     keepalive_ms: int = 7_200_000
     keepalive_timeout_ms: int = 20_000

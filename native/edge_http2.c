@@ -4,7 +4,7 @@
  * nghttp2 parses frames and headers, keeps windows and states, and ends a session that breaks HTTP/2's rules. HTTP's
  * rules for headers are checked here. A peer that keeps all rules and still does harm is stopped with GOAWAY
  * ENHANCE_YOUR_CALM:
- *   frames without content (PING, SETTINGS, PRIORITY, empty DATA)               a budget, `noise`
+ *   frames without content (PING, SETTINGS, PRIORITY, empty DATA)               a budget, `noise`, which answers refill
  *   calls begun and reset at once (CVE-2023-44487)                              a budget, `resets`
  *   header blocks without end (CONTINUATION, CVE-2024-28182)                    a count, continuations_max
  *   very large headers in a few bytes (HPACK)                                   header_list_max, in edge_grpc.c
@@ -143,8 +143,38 @@ static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const
     return 0;
 }
 
+/* ---- pings
+ *
+ * grpc-go estimates the bandwidth-delay product (BDP) to size its window: it sends a PING when data arrives, unless its last
+ * one is unanswered, and counts the bytes until the answer. With one small call after the other, that is a PING for each
+ * call, and two more wake-ups at both ends. The client learns nothing from them, because it widens its window only after
+ * a count above 42 KiB. So such a PING is answered when BDP_BYTES were sent since the last answer, or after bdp_ping_ms.
+ * A connection with much data gets the answer at once. So does every other PING. */
+
+enum { BDP_BYTES = 16 << 10 };
+static const uint8_t bdp_ping[8] = {2, 4, 16, 16, 9, 14, 7, 7};
+
+static void answer_ping(struct edge_connection *k, const uint8_t *data) {
+    if (k->closing || k->gone) return;
+    if (nghttp2_submit_ping(k->session, NGHTTP2_FLAG_ACK, data)) flood(k, "too many unread answers to pings");
+    edge_ready(k);
+}
+
+void edge_http2_answer_bdp(struct edge_connection *k) {
+    edge_timer_stop(k->edge, &k->bdp_timer);
+    k->bdp_bytes = 0;
+    answer_ping(k, bdp_ping);
+}
+
+static void on_bdp_ping(struct edge_connection *k) {
+    struct edge *e = k->edge;
+    if (k->bdp_timer.index) edge_http2_answer_bdp(k); /* the one before */
+    if (k->bdp_bytes >= BDP_BYTES || edge_timer_set(e, &k->bdp_timer, e->now + e->config.bdp_ping_ms))
+        edge_http2_answer_bdp(k);
+}
+
 /* Count pings like grpc-go: one is allowed after we have sent something, and else one every ping_min_ms. */
-static int on_ping(struct edge_connection *k) {
+static int on_ping(struct edge_connection *k, const uint8_t *data) {
     const struct edge *e = k->edge;
     uint64_t before = k->ping_at;
     k->ping_at = e->now;
@@ -154,8 +184,12 @@ static int on_ping(struct edge_connection *k) {
     } else if (before && e->now - before < e->config.ping_min_ms && ++k->strikes > e->config.ping_strikes_max) {
         return flood(k, "too_many_pings");
     }
-    return 0;
+    if (memcmp(data, bdp_ping, sizeof bdp_ping)) answer_ping(k, data);
+    else on_bdp_ping(k);
+    return k->closing ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
 }
+
+/* ---- callbacks for whole frames and their data */
 
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *user) {
     (void)session;
@@ -177,7 +211,7 @@ static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *
         c = call_of(k, frame->hd.stream_id);
         break;
     case NGHTTP2_PING:
-        if (!(frame->hd.flags & NGHTTP2_FLAG_ACK)) return on_ping(k);
+        if (!(frame->hd.flags & NGHTTP2_FLAG_ACK)) return on_ping(k, frame->ping.opaque_data);
         break;
     case NGHTTP2_GOAWAY:
         k->peer_left = true;
@@ -219,6 +253,9 @@ static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, v
         flood(k, "too many calls reset");
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     k->ping_reset = true;
+    if (k->noise.left < config->noise_burst) k->noise.left++; /* a client may send a PING or the like with each call */
+    k->bdp_bytes += frame->hd.length;
+    if (k->bdp_timer.index && k->bdp_bytes >= BDP_BYTES) edge_http2_answer_bdp(k);
     if (!(frame->hd.flags & NGHTTP2_FLAG_END_STREAM)) return 0;
     struct edge_call *c = call_of(k, frame->hd.stream_id);
     if (c && !(c->flags & CALL_REMOTE_CLOSED))
@@ -259,6 +296,7 @@ int edge_http2_setup(struct edge *e) {
     nghttp2_session_callbacks_set_send_data_callback(to, send_data);
     nghttp2_option_set_no_http_messaging(e->option, 1); /* see judge() */
     nghttp2_option_set_no_auto_window_update(e->option, 1);
+    nghttp2_option_set_no_auto_ping_ack(e->option, 1);
     nghttp2_option_set_no_closed_streams(e->option, 1);
     /* The edge's own budgets must be reached first, because its GOAWAY says what is wrong. */
     nghttp2_option_set_stream_reset_rate_limit(e->option, 2 * (uint64_t)e->config.reset_burst + 1000,
@@ -275,6 +313,7 @@ void edge_http2_begin(struct edge_connection *k) {
         {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, config->stream_window},
         {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, config->header_list_max},
     };
+    k->bdp_timer.of = EDGE_TIMER_BDP;
     k->resets = (struct edge_budget){config->reset_burst, e->now};
     k->noise = (struct edge_budget){config->noise_burst, e->now};
     if (nghttp2_session_server_new3(&k->session, e->callbacks, k, e->option, &e->memory) ||
@@ -334,6 +373,7 @@ void edge_http2_shutdown(struct edge_connection *k, bool last) {
 
 void edge_http2_drop(struct edge_connection *k) {
     while (k->calls) edge_call_drop(k->calls, NGHTTP2_NO_ERROR);
+    edge_timer_stop(k->edge, &k->bdp_timer);
     nghttp2_session_del(k->session);
     k->session = NULL;
 }

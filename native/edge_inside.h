@@ -61,7 +61,7 @@ struct edge_timer {
     uint8_t of;                     /* enum edge_timer_of */
 };
 
-enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION };
+enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION, EDGE_TIMER_BDP };
 
 /* ---- the data of epoll's events */
 
@@ -224,6 +224,8 @@ struct edge_connection {
     uint32_t call_count, continuations;
     struct edge_timer timer;
     uint64_t heard, asked, ping_at; /* ms: last read; our PING, nothing read since, or 0; the peer's last PING */
+    struct edge_timer bdp_timer;    /* set while a PING of grpc-go waits for its answer (edge_http2.c) */
+    uint64_t bdp_bytes;             /* sent since the last such answer */
     struct edge_budget resets, noise;
     uint64_t inbound, outbound;     /* bytes held: unfinished messages, and answers that are not sent */
     uint64_t owned;                 /* memory of those answers; a shared payload counts once per connection */
@@ -363,6 +365,7 @@ void edge_http2_input(struct edge_connection *k, const uint8_t *bytes, size_t si
 void edge_http2_goaway(struct edge_connection *k, uint32_t code, const char *text, int reason);
 void edge_http2_fill(struct edge_connection *k);               /* frames into the scratch buffer */
 void edge_http2_drop(struct edge_connection *k);               /* ends the session and its calls */
+void edge_http2_answer_bdp(struct edge_connection *k);
 void edge_http2_ping(struct edge_connection *k);
 void edge_http2_shutdown(struct edge_connection *k, bool last);
 bool edge_http2_over(const struct edge_connection *k);        /* the session has ended, GOAWAY included */

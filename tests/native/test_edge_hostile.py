@@ -227,6 +227,62 @@ def test_pings_to_keep_alive_are_answered_and_strikes_counted() -> None:
         peer.close()
 
 
+BDP_PING = bytes([2, 4, 16, 16, 9, 14, 7, 7])
+"""grpc-go sizes its window with this one."""
+
+
+@pytest.mark.parametrize("kind", ["ping", "priority", "empty data"])
+def test_a_frame_without_content_in_each_call_is_no_flood(kind: str) -> None:
+    """etcd's Go client sends a PING after each answer. With more than 500 calls a second it lost its connection."""
+    with stepped(Limits(noise_burst=30, noise_rate=1)) as (to, answering):
+        peer = Peer(to, answering)
+        for _ in range(200):
+            stream = peer.open()
+            if kind == "ping":
+                peer.h2.ping(BDP_PING)
+            elif kind == "priority":
+                peer.h2.prioritize(stream, weight=1)
+            else:
+                peer.h2.send_data(stream, b"")
+            peer.message(stream, b"x")
+            assert peer.result(stream)[0] == 0
+        assert to.stats()["floods"] == 0
+        peer.close()
+
+
+def test_a_ping_that_sizes_the_window_is_answered_when_there_is_enough_data_to_count() -> None:
+    with stepped(Limits(bdp_ping_ms=3_600_000)) as (to, answering):
+        peer = Peer(to, answering)
+
+        def answered_after(*sizes: int) -> list[bytes]:
+            for size in (*sizes, 1):
+                peer.result(peer.call(bytes(size)))
+            return [event.ping_data for event in peer.of(h2.events.PingAckReceived)]
+
+        peer.h2.ping(BDP_PING)
+        peer.h2.ping(b"any else")
+        assert answered_after(10_000) == [b"any else"]
+        assert answered_after(10_000) == [b"any else", BDP_PING]
+        assert len(answered_after(10_000, 10_000)) == 2
+        peer.h2.ping(BDP_PING)
+        assert len(answered_after()) == 3, "at once, after so much data"
+        peer.h2.ping(BDP_PING)
+        peer.h2.ping(BDP_PING)
+        assert len(answered_after()) == 4, "only one waits"
+        peer.close()
+
+
+def test_a_ping_that_sizes_the_window_is_answered_without_data_too(stepping: tuple[Edge, Answering]) -> None:
+    """The timer of a client that has left meanwhile is gone with its connection."""
+    leaves, stays = Peer(*stepping), Peer(*stepping)
+    for peer in (leaves, stays):
+        peer.h2.ping(BDP_PING)
+        peer.echo()
+    leaves.close()
+    stays.until(lambda: stays.of(h2.events.PingAckReceived))
+    stays.close()
+
+
 def test_a_header_block_without_end_is_ended(stepping: tuple[Edge, Answering]) -> None:
     """CVE-2024-28182: CONTINUATION frames for ever."""
     peer = Peer(*stepping)
