@@ -160,12 +160,10 @@ int wal_append(struct wal *w, const struct wal_hard *hard, uint64_t prev_term, s
     int error = w->failed;
     if (!error) error = check_offer(w, &offer);
     if (!error && (hard || count)) error = make_room(w, &offer);
-    if (!error && (hard || count)) {
-        accept_offer(w, &offer);
-        pthread_cond_signal(&w->work);
-    }
+    if (!error && (hard || count)) accept_offer(w, &offer);
     *position = w->position;
     pthread_mutex_unlock(&w->lock);
+    pthread_cond_signal(&w->work); /* without the lock: the writer may run at once, and would wait for it */
     return error;
 }
 

@@ -13,6 +13,7 @@
 enum {
     BUFFER_KEEP_BYTES = 16 << 20,    /* a batch's buffer that has grown beyond this is freed */
     SPARES_KEEP = 1,                 /* with so many spares, released segments are removed instead of recycled */
+    PIECE_BYTES = 32 << 10,          /* zeros in one write. Linux caches them as a unit, and each sync visits all of it */
     RETRY_SECONDS = 1,               /* how often allocation is tried again on a full disk */
     DISK_RESERVE_BYTES = 64 << 20    /* new segments leave this much of the disk free */
 };
@@ -195,7 +196,8 @@ int wal_prepare_step(struct wal *w) {
         error = wal_io_allocate(&w->draft, w->capacity);
     }
     uint32_t left = w->capacity - w->drafted, step = left < WAL_ZERO_BYTES ? left : WAL_ZERO_BYTES;
-    if (!error) error = wal_io_write(&w->draft, wal_zeros, step, w->drafted);
+    for (uint32_t at = 0; !error && at < step; at += PIECE_BYTES)
+        error = wal_io_write(&w->draft, wal_zeros, step - at < PIECE_BYTES ? step - at : PIECE_BYTES, w->drafted + at);
     if (!error) error = wal_io_sync(&w->draft);
     w->drafted += step;
     w->prepare_debt -= step < w->prepare_debt ? step : w->prepare_debt;
