@@ -127,7 +127,7 @@ class Link(Protocol):
     def to_raft(self, message: Message) -> None: ...
     def to_watch(self, message: Message) -> None: ...
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes] | None:
+    def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
         """Send records to a client. Returns those for which its queue has no room, or None if the client is gone."""
         ...
 
@@ -320,8 +320,8 @@ class Applyd:
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
-        parts = (self._reader, self._outbox, self._lessor, self._ranges, self._corruption, self._sweeper)
-        return not (self._logins.exhausted or any(part.busy for part in parts))
+        serves = self._logins.exhausted or self._reader.busy or self._outbox.busy or self._ranges.busy
+        return not (serves or self._lessor.busy or self._corruption.busy or self._sweeper.busy)
 
     @property
     def retry(self) -> bool:
@@ -451,7 +451,8 @@ class Applyd:
             for caller in callers:
                 self._replies.fail(caller, errors.TimedOut())
             return
-        for caller, result in zip(callers, results, strict=False):
+        for at, caller in enumerate(callers):
+            result = results[at]
             if result.status == 0 and isinstance(caller, AfterSweep):
                 self._sweeper.answer(caller, result.revision)
             elif result.steps is not None:

@@ -256,9 +256,9 @@ class Raftd:
 
     def handle(self, item: Tick | FromPeer | Message | JoinRequest) -> None:
         match item:
-            case Propose(session, number, data):
-                if self._known(session):
-                    self._propose(number, data)
+            case Propose():
+                if self._known(item.session):
+                    self._propose(item.number, item.data)
             case ReadIndex(session, context):
                 if self._known(session):
                     self.core.read_index(context)

@@ -14,7 +14,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -23,7 +23,7 @@ from kvorum import etcd_pb2 as pb
 PROTOCOL = 1
 """The protocol version in Hello."""
 
-HEADER = struct.Struct("<IBBHQ")
+HEADER: Final = struct.Struct("<IBBHQ")
 BATCH_BYTES_MAX = 8 << 20
 """A node refuses a larger batch from a client."""
 BATCH_RECORDS_MAX = 16_384

@@ -54,6 +54,7 @@ def _module(
     inside: Sequence[str] = (),
     libraries: Sequence[str] = (),
     more: str = "",
+    prelude: str = "",
 ) -> FFI:
     """The builder of `native._NAME`. Python can use what `headers` declare; the headers `inside` are C's alone."""
     ffi = FFI()
@@ -62,7 +63,7 @@ def _module(
     ffi.cdef(more)
     ffi.set_source(
         f"native._{name}",
-        "\n".join(f'#include "{header}"' for header in headers),
+        prelude + "\n".join(f'#include "{header}"' for header in headers),
         sources=[f"native/{source}" for source in sources],
         include_dirs=["native"],
         depends=[f"native/{header}" for header in (*headers, *inside)],
@@ -95,9 +96,10 @@ def poller_ffi() -> FFI:
     return _module(
         "poller",
         ["tls_files.h", "zmtp.h", "poller.h"],
-        ["poller.c", *ZMTP_SOURCES],
+        ["poller.c", "poller_python.c", *ZMTP_SOURCES],
         inside=[f"zmtp_{part}.h" for part in ("curve", "dial", "inside", "origin", "queue", "tls")],
         libraries=["ssl", "crypto"],
+        prelude="#define PyInit__poller poller_cffi_module\n",  # poller_python.c adds to the module
     )
 
 

@@ -19,14 +19,21 @@ Some code can't be compiled, and stays out of MODULES:
 
   - classes derived from a named tuple, or from an exception other than Exception, and code that uses `vars()` of an
     object
-  - code that holds memory for C. A compiled function releases a local variable after its last use, not at its end, and
-    cffi then frees the memory although C has its address. So the Python modules over C parts are interpreted.
+  - code in which only a local variable holds memory whose address is in a struct of C. A compiled function releases a
+    local variable after its last use, not at its end, and cffi then frees the memory. Memory that is an argument of the
+    call, or that an attribute holds, is safe. The compiled modules of native/ have no other.
 
 A name must have one type in a function, also in `except ... as name`: mypyc gives it the first type, and fails when an
 exception of another type comes.
 
-Compiled and interpreted modules can use each other. A compiled module looks up its own global names at run time, but
-calls the functions of other compiled modules directly.
+Compiled and interpreted modules can use each other. A compiled module calls the functions of other compiled modules
+directly. Some things it leaves to the interpreter, and in a turn for a single request each of them misses the CPU's
+caches. So on the path of every request:
+
+  - A constant is `Final`. Other global names are looked up in a dictionary.
+  - A value is a dataclass with an `__init__` of its own. It is made in 50 ns; a named tuple takes 380, and a dataclass
+    with the generated `__init__` 290. Nothing changes such a value once it is passed on, so it may have a hash.
+  - A type is tested with `isinstance(x, A)`. `A | B` is built anew each time.
 """
 
 from __future__ import annotations
@@ -57,6 +64,7 @@ def _in(package: str, names: str) -> list[str]:
 MODULES = {
     "store": [
         "kvorum.wire",
+        *_in("native", "fast_path key_cache row_encoder scanner"),
         *_in("storage", "alarms changes cleaning codec compaction configuration cursors entry failpoint hashes"),
         *_in("storage", "history key_counts keyspace leases overlay permissions places reads requests spans turn txn"),
     ],
@@ -71,8 +79,8 @@ MODULES = {
         *_in("cluster", "applyd gatewayd watchd config.identity"),
         *_in("cluster.ipc", "gateway_link raft_link transport"),
         *_in("cluster.apply", "admission corruption departure feed flushes keepalives lease_timer lessor logins"),
-        *_in("cluster.apply", "long_answers maintenance outbox passwords proposals quota raft_client range_streams"),
-        *_in("cluster.apply", "read_index reader replies reporter requests snapshots sweeper"),
+        *_in("cluster.apply", "callers long_answers maintenance outbox passwords proposals quota raft_client"),
+        *_in("cluster.apply", "range_streams read_index reader replies reporter requests snapshots sweeper"),
         *_in("cluster.gateway", "batcher dispatcher internal_calls keepalive_streams local_answers outgoing responses"),
         *_in("cluster.watch", "broadcast clients delivery large_revisions range_index ring streams"),
     ],

@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from native import row_encoder
 from native._fast_path import ffi, lib
 from native.key_cache import KeyCache
 from native.scanner import Scanner
 
-ENDS: int = lib.FAST_ENDS
-PUT, SUCCESS = lib.FAST_PUT, lib.FAST_SUCCESS
+ENDS: Final[int] = lib.FAST_ENDS
+PUT: Final[int] = lib.FAST_PUT
+SUCCESS: Final[int] = lib.FAST_SUCCESS
 ROWS_BYTES, CHANGES_MAX, RECORDS_MAX = 256 << 10, 1024, 4096
 """The most that one call writes and does."""
-_LAST_END = row_encoder.ENDS - 1 - ENDS
+_POSITIONS: Final = 4096
+_LAST_END: Final = row_encoder.ENDS - 1 - ENDS
 """Where the last change's rows end, counted from the end of the numbers."""
+_keys: Final = lib.fast_path_keys
+_apply: Final = lib.fast_path_apply
+_unpack: Final = ffi.unpack
 
 
-class Done(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Done:
     """Records that were applied, and what they changed."""
 
     outcomes: bytes
@@ -30,6 +37,10 @@ class Done(NamedTuple):
     ends: list[int]
     """ENDS numbers for each change: where the parts of its rows end, how many revisions behind the first it is, and how
     many revisions before it the key's last change was, 0 if the key did not exist."""
+
+    def __init__(self, outcomes: bytes, revisions: int, next: int, rows: bytes, ends: list[int]) -> None:
+        self.outcomes, self.revisions, self.next, self.rows = outcomes, revisions, next, rows
+        self.ends = ends
 
 
 class FastPath:
@@ -44,14 +55,16 @@ class FastPath:
         room = self._rows, ROWS_BYTES, self._ends, CHANGES_MAX, self._outcomes, RECORDS_MAX
         self._room = ffi.new("struct fast_path_room *", room)
         self._done = ffi.new("struct fast_path_done *")
+        self._positions = ffi.new("uint64_t[]", _POSITIONS)
+        self._row_bytes, self._outcome_bytes = ffi.buffer(self._rows), ffi.buffer(self._outcomes)
 
     def keys(self, batch: bytes, *, changed: bool) -> list[bytes]:
         """The keys to look up before the scanned batch is applied; with `changed`, all that it puts or deletes are
         among them."""
         scanner = self.scanner
-        positions = ffi.new("uint64_t[]", scanner.count)
-        found = lib.fast_path_keys(self._cache, changed, batch, scanner.out, scanner.count, positions)
-        places = ffi.unpack(positions, found) if found else []
+        positions = self._positions if scanner.count <= _POSITIONS else ffi.new("uint64_t[]", scanner.count)
+        found: int = _keys(self._cache, changed, batch, scanner.out, scanner.count, positions)
+        places: list[int] = _unpack(positions, found) if found else []
         return [batch[places[i] : places[i + 1]] for i in range(0, found, 2)]
 
     def apply(self, batch: bytes, at: int, main: int, values_hold: bytes = b"") -> Done | None:
@@ -63,10 +76,10 @@ class FastPath:
         """
         scanner, done, ends = self.scanner, self._done, self._ends
         numbers, count, held = scanner.out, scanner.count, len(values_hold)
-        lib.fast_path_apply(self._cache, batch, numbers, at, count, main, values_hold, held, self._room, done)
+        _apply(self._cache, batch, numbers, at, count, main, values_hold, held, self._room, done)
         records, changes = done.records, done.changes
         if not records:
             return None
-        found = ffi.unpack(ends, ENDS * changes) if changes else []
-        rows = ffi.buffer(self._rows, found[_LAST_END])[:] if changes else b""
-        return Done(ffi.buffer(self._outcomes, records)[:], done.revisions, done.next, rows, found)
+        found = _unpack(ends, ENDS * changes) if changes else []
+        rows = self._row_bytes[: found[_LAST_END]] if changes else b""
+        return Done(self._outcome_bytes[:records], done.revisions, done.next, rows, found)

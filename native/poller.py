@@ -10,11 +10,10 @@ from typing import Any, NamedTuple
 import zmq
 import zmq.backend.cython._zmq as pyzmq
 
-from native._poller import ffi, lib
+from native._poller import ffi, functions, lib
 
 MESSAGES_MAX: int = lib.POLLER_MESSAGES
 _OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect")
-_REFUSED = (0, errno.EAGAIN, errno.EHOSTUNREACH)
 
 
 def _load() -> None:
@@ -81,13 +80,22 @@ class Poller:
 
     All calls on an added socket must go through the poller. Only a socket of libzmq that `wait` has reported may be
     read directly. For one thread.
+
+    Three methods are C (native/poller_python.c). They raise ZMQError for errors that are not named here.
+
+    `wait(which, milliseconds)` waits until a source in this mask has something, the time is up, or a signal comes. It
+    returns the mask of those that have something.
+
+    `take(source)` returns received messages, with at most the first four parts of each, and whether there may be more.
+    One call takes at most MESSAGES_MAX, and none after 512 KiB.
+
+    `send(source, head, body=b"", to=b"", blocking=False)` sends a message of one part or, with a body, of two. A ROUTER
+    sends it to the connection `to`. It returns 0, EAGAIN (not now) or EHOSTUNREACH (there is no such connection).
     """
 
     def __init__(self) -> None:
         self._poller = ffi.gc(lib.poller_new(), lib.poller_free)
-        self._ready = ffi.new("uint64_t *")
-        self._parts = ffi.new("const struct zmtp_part **")
-        self._dry = ffi.new("int *")
+        self.wait, self.take, self.send = functions(int(ffi.cast("uintptr_t", self._poller)), self._poller)
         self._sockets: list[zmq.Socket[bytes]] = []
 
     @property
@@ -167,35 +175,3 @@ class Poller:
         """Whether a Dealer has lost its connection since the last call. All messages that it received were taken."""
         found: int = lib.poller_disconnected(self._poller, source)
         return bool(found)
-
-    def wait(self, which: int, milliseconds: int) -> int:
-        """Wait until a source in this mask has something, the time is up, or a signal comes. Returns the mask of those
-        that have something."""
-        if lib.poller_wait(self._poller, which, milliseconds, self._ready) < 0 and ffi.errno != errno.EINTR:
-            raise zmq.ZMQError(ffi.errno)
-        ready: int = self._ready[0]
-        return ready
-
-    def take(self, source: int) -> tuple[list[list[bytes]], bool]:
-        """Take received messages: their parts, at most the first four of each, and whether there may be more messages.
-        One call takes at most MESSAGES_MAX, and none after 512 KiB."""
-        count = lib.poller_take(self._poller, source, self._parts, self._dry)
-        if count < 0:
-            raise zmq.ZMQError(ffi.errno)
-        parts, buffer = self._parts[0], ffi.buffer
-        messages, message = [], []
-        for i in range(count):
-            part = parts[i]
-            message.append(buffer(part.data, part.size)[:])
-            if part.last:
-                messages.append(message)
-                message = []
-        return messages, not self._dry[0]
-
-    def send(self, source: int, head: bytes, body: bytes = b"", *, to: bytes = b"", blocking: bool = False) -> int:
-        """Send a message of one part or, with a body, of two. A ROUTER sends it to the connection `to`. Returns 0,
-        EAGAIN (not now) or EHOSTUNREACH (there is no such connection). Raises ZMQError for any other error."""
-        error: int = lib.poller_send(self._poller, source, to, len(to), head, len(head), body, len(body), blocking)
-        if error not in _REFUSED:
-            raise zmq.ZMQError(error)
-        return error

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from native._fast_path import ffi, lib
 
-OTHER, GET, PUT, DELETE, TXN = lib.SCAN_OTHER, lib.SCAN_GET, lib.SCAN_PUT, lib.SCAN_DELETE, lib.SCAN_TXN
-LIST_MAX: int = lib.SCAN_LIST_MAX
-HEAD_NUMBERS: int = lib.SCAN_HEAD_NUMBERS
-PUT_NUMBERS: int = lib.SCAN_PUT_NUMBERS
-COMPARE_NUMBERS: int = lib.SCAN_COMPARE_NUMBERS
-OP_NUMBERS: int = lib.SCAN_OP_NUMBERS
+OTHER: Final[int] = lib.SCAN_OTHER
+GET: Final[int] = lib.SCAN_GET
+PUT: Final[int] = lib.SCAN_PUT
+DELETE: Final[int] = lib.SCAN_DELETE
+TXN: Final[int] = lib.SCAN_TXN
+LIST_MAX: Final[int] = lib.SCAN_LIST_MAX
+HEAD_NUMBERS: Final[int] = lib.SCAN_HEAD_NUMBERS
+PUT_NUMBERS: Final[int] = lib.SCAN_PUT_NUMBERS
+COMPARE_NUMBERS: Final[int] = lib.SCAN_COMPARE_NUMBERS
+OP_NUMBERS: Final[int] = lib.SCAN_OP_NUMBERS
+_scan: Final = lib.scan_batch
 NO_LIMIT = (1 << 32) - 1
 ROOM_MAX = 1 << 19
 """The most numbers of a batch, 4 MiB; a batch of usual size has fewer."""
@@ -27,6 +34,8 @@ class Scanner:
         self._room = 4096
         self.out = ffi.new("uint64_t[]", self._room)
         self._others = ffi.new("uint64_t *")
+        self.others = 0
+        """How many records of the last batch are OTHER."""
         self.count = 0
         """How many numbers the last batch has."""
         self._numbers: list[int] | None = None
@@ -37,12 +46,12 @@ class Scanner:
         return (self.numbers(), self.others) if self.take(batch) else None
 
     def take(self, batch: bytes) -> bool:
-        """Scan a batch. `numbers` and `others` then return the result. False: scan() would return None."""
+        """Scan a batch. `numbers` and `others` then have the result. False: scan() would return None."""
         size = len(batch)
         while True:
-            found = lib.scan_batch(batch, size, self._payload_max, self._ops_max, self.out, self._room, self._others)
+            found: int = _scan(batch, size, self._payload_max, self._ops_max, self.out, self._room, self._others)
             if found >= 0:
-                self.count, self._numbers = found, None
+                self.count, self.others, self._numbers = found, self._others[0], None
                 return True
             if found == -1 or self._room == ROOM_MAX:
                 return False
@@ -54,11 +63,6 @@ class Scanner:
         if self._numbers is None:
             self._numbers = ffi.unpack(self.out, self.count)
         return self._numbers
-
-    @property
-    def others(self) -> int:
-        found: int = self._others[0]
-        return found
 
     def places_of_others(self) -> list[int]:
         """Where in the numbers the records begin that are OTHER."""

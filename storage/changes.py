@@ -52,7 +52,8 @@ class Changes:
         self._cache, self._encoder = cache, encoder
         self._tells_prev = tells_prev
         self._base = applied.revision
-        self.index, self.term, self.revision, self.compacted, self.size = applied
+        self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
+        self.compacted, self.size = applied.compacted, applied.size
         self.batch = engine.batch()
         self.leases = LeaseChanges(leases, self.batch)
         self.alarms = AlarmChanges(alarms, self.batch)

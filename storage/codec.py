@@ -33,7 +33,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from kvorum import etcd_pb2 as pb
 
@@ -46,9 +47,10 @@ VISITS_END = b"d"
 VISITS_MAX = 250
 """The most changes in a `c` row. A row for each change would cost as much as its `h` row."""
 
-STATE = b"mstate"
+STATE: Final = b"mstate"
 SWEEP = b"msweep"
-ORIGIN, ORIGIN_END = b"morigin/", b"morigin0"
+ORIGIN: Final = b"morigin/"
+ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"
 AUTH = {b"auth": (b"as", b"at"), b"authRoles": (b"ar", b"as"), b"authUsers": (b"au", b"av")}
 """For each of etcd's buckets about users: what its rows begin with here, and the end of the rows."""
@@ -58,15 +60,15 @@ FENCES, FENCE, FENCED_BYTES = (b"i", b"n"), bytes(4096), 64 << 10
 rows, they share a block with the first value behind them, perhaps a megabyte, and reading 250 of them took 0.4 s. With
 each entry of the log that has FENCED_BYTES, a row that fills a block is written behind `h`, and one behind `m`."""
 
-SUB_MAX = 0xFFFFFFFF
-_MAIN_MAX = 0xFFFFFFFFFFFFFFFF
-_PLACE = struct.Struct(">QI")
+SUB_MAX: Final = 0xFFFFFFFF
+_MAIN_MAX: Final = 0xFFFFFFFFFFFFFFFF
+_PLACE: Final = struct.Struct(">QI")
 _INVERTED = struct.Struct(">qI")
 """Packs ~main, which has the bytes of _MAIN_MAX - main but is a small number."""
-_REVISION = struct.Struct(">cQI")
-_ID = struct.Struct(">Q")
+_REVISION: Final = struct.Struct(">cQI")
+_ID: Final = struct.Struct(">Q")
 _MAIN, _SUB, _LEASE = struct.Struct(">Q"), struct.Struct(">I"), struct.Struct("<q")
-PLACE_SIZE = _PLACE.size
+PLACE_SIZE: Final = _PLACE.size
 
 pack_place = _PLACE.pack
 unpack_place = _PLACE.unpack
@@ -141,15 +143,17 @@ Visit = tuple[bytes, int]
 change was, as a negative number for a deletion. 0: unknown."""
 AGE_MAX = 0x7FFFFFFF
 """A greater age is written as this one. Then a compaction looks for the change where the key has none, and scans."""
+_INT32S: Final = [struct.Struct(f"<{count}i").pack for count in range(VISITS_MAX + 2)]
+_INVERT: Final = bytes(range(255, -1, -1))
 
 
-def visits_row(visits: Sequence[Visit]) -> tuple[bytes, bytes]:
-    """The `c` row for these changes, in their order."""
+def visits_row(visits: list[Visit]) -> tuple[bytes, bytes]:
+    """The `c` row for up to VISITS_MAX changes, in their order."""
     count = len(visits)
     changes = [change for change, _ in visits]
-    sizes = struct.pack(f"<{count + 1}I", count, *map(len, changes))
-    ages = struct.pack(f"<{count}i", *[age for _, age in visits])
-    return visits_key(*history_place(changes[count - 1])), b"".join([sizes, *changes, ages])
+    sizes = _INT32S[count + 1](count, *[len(change) for change in changes])
+    ages = _INT32S[count](*[age for _, age in visits])
+    return b"c" + changes[-1][-PLACE_SIZE:].translate(_INVERT), b"".join([sizes, *changes, ages])
 
 
 def visits_in(row: bytes) -> list[Visit]:
@@ -202,7 +206,7 @@ def _varint(n: int) -> bytes:
     return bytes(out)
 
 
-_SHORT = tuple(_varint(n) for n in range(2048))
+_SHORT: Final = tuple(_varint(n) for n in range(2048))
 
 
 def varint(n: int) -> bytes:
@@ -367,27 +371,32 @@ def without_value(kv: bytes) -> bytes:
 
 # ---- the state machine's own records
 
-FORMAT = 4
+FORMAT: Final = 4
 
 
-class State(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class State:
     """Written with every batch, so it always describes exactly the data beside it.
 
     `compacted` is -1 until the first compaction, as in etcd. `size` is that of all stored changes: for each, its
     KeyValue and CHANGE_BYTES. So every value counts once for each revision that can still be read, as in etcd.
     """
 
-    applied: int = 0
-    term: int = 0
-    revision: int = 1
-    compacted: int = -1
-    size: int = 0
+    applied: int
+    term: int
+    revision: int
+    compacted: int
+    size: int
+
+    def __init__(self, applied: int = 0, term: int = 0, revision: int = 1, compacted: int = -1, size: int = 0) -> None:
+        self.applied, self.term, self.revision, self.compacted = applied, term, revision, compacted
+        self.size = size
 
 
-CHANGE_BYTES = 32
+CHANGE_BYTES: Final = 32
 """About what etcd's database takes for a change beside its KeyValue. Not more, so what fits into etcd's quota fits
 here."""
-_STATE = struct.Struct("<BQQQqQ")
+_STATE: Final = struct.Struct("<BQQQqQ")
 
 
 class UnknownFormat(Exception):
@@ -395,7 +404,7 @@ class UnknownFormat(Exception):
 
 
 def pack_state(state: State) -> bytes:
-    return _STATE.pack(FORMAT, *state)
+    return _STATE.pack(FORMAT, state.applied, state.term, state.revision, state.compacted, state.size)
 
 
 def unpack_state(data: bytes) -> State:
@@ -434,7 +443,7 @@ def unpack_sweep(data: bytes) -> Sweep:
     return Sweep(done, target, main, sub, data[_SWEEP.size :])
 
 
-_ORIGIN = struct.Struct("<QQ")
+_ORIGIN: Final = struct.Struct("<QQ")
 
 
 def pack_origin(incarnation: int, number: int) -> bytes:
@@ -448,15 +457,19 @@ def unpack_origin(data: bytes) -> tuple[int, int]:
 
 # ---- log entries
 
-_PROPOSAL = struct.Struct("<QQQ")
-PROPOSAL_HEAD = _PROPOSAL.size
+_PROPOSAL: Final = struct.Struct("<QQQ")
+PROPOSAL_HEAD: Final = _PROPOSAL.size
 
 
-class Proposal(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Proposal:
     origin: int
     incarnation: int
     number: int
     batch: bytes
+
+    def __init__(self, origin: int, incarnation: int, number: int, batch: bytes) -> None:
+        self.origin, self.incarnation, self.number, self.batch = origin, incarnation, number, batch
 
 
 def pack_proposal(origin: int, incarnation: int, number: int, *batches: bytes) -> bytes:
@@ -472,7 +485,7 @@ def origin_of(data: bytes) -> tuple[int, int, int]:
 
 def unpack_proposal(data: bytes) -> Proposal:
     """Raises ValueError if `data` is too short to say whose it is. The batch is not judged."""
-    if len(data) < _PROPOSAL.size:
+    if len(data) < PROPOSAL_HEAD:
         raise ValueError(f"{len(data)} bytes are no proposal")
     origin, incarnation, number = _PROPOSAL.unpack_from(data)
-    return Proposal(origin, incarnation, number, data[_PROPOSAL.size :])
+    return Proposal(origin, incarnation, number, data[PROPOSAL_HEAD:])

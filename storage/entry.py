@@ -15,11 +15,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-HEAD = struct.Struct("<QQII")
-_HEAD_BYTES = HEAD.size
+HEAD: Final = struct.Struct("<QQII")
+_HEAD_BYTES: Final = HEAD.size
+_pack_head: Final = HEAD.pack
+_unpack_head: Final = HEAD.unpack_from
 
 
 class EntryKind(IntEnum):
@@ -30,16 +33,20 @@ class EntryKind(IntEnum):
     """The members of the cluster from this entry on: storage/configuration.py."""
 
 
-class Entry(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Entry:
     """One entry of the log. `index` begins at 1 and has no gaps. `term` never falls along the log.
 
     A new leader begins its term with an entry whose `data` is empty.
     """
 
     term: int
-    index: int  # type: ignore[assignment]  # hides tuple.index, which is not used
+    index: int
     kind: int
     data: bytes
+
+    def __init__(self, term: int, index: int, kind: int, data: bytes) -> None:
+        self.term, self.index, self.kind, self.data = term, index, kind, data
 
 
 RESTORED = (1, 1)
@@ -64,7 +71,7 @@ class MalformedEntries(ValueError):
 
 def pack(entries: Sequence[Entry]) -> tuple[bytes, bytes]:
     """The heads and the data of these entries."""
-    heads = [HEAD.pack(term, index, len(data), kind) for term, index, kind, data in entries]
+    heads = [_pack_head(entry.term, entry.index, len(entry.data), entry.kind) for entry in entries]
     return b"".join(heads), b"".join([entry.data for entry in entries])  # data of a single entry is not copied
 
 
@@ -77,7 +84,7 @@ def unpack(heads: bytes, at: int, data: bytes) -> list[Entry]:
     if (len(heads) - at) % _HEAD_BYTES:
         raise MalformedEntries(f"{len(heads) - at} bytes are no heads of entries")
     while at < len(heads):
-        term, index, length, kind = HEAD.unpack_from(heads, at)
+        term, index, length, kind = _unpack_head(heads, at)
         at += _HEAD_BYTES
         end = begin + length
         entries.append(Entry(term, index, kind, data if length == size else data[begin:end]))

@@ -12,7 +12,7 @@ caller consumes.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from kvorum import errors
 from storage import codec
@@ -28,13 +28,17 @@ SAMPLE_BYTES_MAX = 1 << 20
 """How much busy_prefixes() reads."""
 
 
-class Change(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Change:
     """One event: an encoded Event{type, kv}, and the key's encoded KeyValue as of revision - 1. `prev` is b"" if the
     key did not exist then or, when an event is read back later, if that revision is compacted."""
 
     revision: int
     event: bytes
     prev: bytes
+
+    def __init__(self, revision: int, event: bytes, prev: bytes) -> None:
+        self.revision, self.event, self.prev = revision, event, prev
 
 
 class Past:

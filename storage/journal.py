@@ -50,6 +50,7 @@ ENTRY_OVERHEAD_BYTES = 56
 CALL_OVERHEAD_BYTES = 128
 """A call of `append` writes at most this much more."""
 _ROWS = 64
+_BYTES = ffi.typeof("uint8_t[]")
 _DATA_AT = lib.WAL_RECORD_BYTES + HEAD.size
 
 
@@ -218,14 +219,12 @@ class Journal:
             if not places.prev[0] < first <= places.last_index + 1:
                 raise ValueError(f"entry {first} is not in {places.prev[0] + 1}..{places.last_index + 1}")
             prev_term = places.term(first - 1)
-            for i, (term, index, kind, data) in enumerate(entries):
-                row = rows[i]
-                row.term, row.index, row.kind = term, index, kind
-                row.data, row.length = ffi.from_buffer("uint8_t[]", data), len(data)
+            for i, entry in enumerate(entries):
+                rows[i] = entry.term, entry.index, ffi.from_buffer(_BYTES, entry.data), len(entry.data), entry.kind
         hard = ffi.NULL
         if hard_state is not None:
             hard = self._hard
-            hard.term, hard.vote, hard.commit = hard_state
+            hard[0] = hard_state
         error = lib.wal_append(writer, hard, prev_term, rows, count, self._position)
         if error:
             self._refuse(error)

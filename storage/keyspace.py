@@ -20,6 +20,7 @@ auth, txn, changes, turn, overlay, cleaning, compaction. Pure.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -177,16 +178,26 @@ class Keyspace:
         if not self._committed:
             self._cache.clear()
         self._committed = False
-        native = self._cache, self._encoder, self._fast
-        stored = self.leases, self.alarms, self.spans
         return Turn(
-            self.engine, self.state, self.origins, self._commit, *native, *stored, self.auth, self.permissions, prev
+            self.engine,
+            self.state,
+            self.origins,
+            self._commit,
+            self._cache,
+            self._encoder,
+            self._fast,
+            self.leases,
+            self.alarms,
+            self.spans,
+            self.auth,
+            self.permissions,
+            prev,
         )
 
     def _commit(self, turn: Turn) -> list[Change]:
         assert turn.index >= self.state.applied, (turn.index, self.state.applied)
         state = codec.State(turn.index, turn.term, turn.revision, turn.compacted, turn.size)
-        if state == self.state:
+        if turn.index == self.state.applied:
             self._committed = True
             return []
         for member, (incarnation, number) in turn.origins.items():
@@ -265,7 +276,7 @@ class Keyspace:
     def finish(self, result: Result) -> Scan:
         """Make the answer of a result that has only the steps for it."""
         assert result.steps is not None
-        view = _View(self.engine, self.state._replace(revision=result.revision), self.spans)
+        view = _View(self.engine, replace(self.state, revision=result.revision), self.spans)
         return Scan(self, view, result.steps, [], reads=False)
 
     def _view(self) -> _View:
@@ -318,7 +329,7 @@ class Keyspace:
         if step is None:
             self.key_counts.extend()
             return not self.key_counts.complete
-        state = self.state._replace(size=self.state.size - step.freed)
+        state = replace(self.state, size=self.state.size - step.freed)
         batch.put(codec.STATE, codec.pack_state(state))  # the applied index is in every batch
         self.engine.write(batch)
         self._sweep, self.state = step.after, state

@@ -48,6 +48,8 @@ class Places:
 
     def term(self, index: int) -> int:
         """The term of an entry from prev on."""
+        if self._run_first and index >= self._run_first[-1]:
+            return self._run_term[-1]
         run = bisect_right(self._run_first, index) - 1
         return self._run_term[run] if run >= 0 else self.prev[1]
 

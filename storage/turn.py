@@ -25,6 +25,7 @@ Pure.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from kvorum import errors, wire
@@ -45,17 +46,6 @@ from storage.permissions import Permissions, Rights, check
 from storage.reads import Answer, Steps
 from storage.spans import Spans
 
-# `Final` has mypyc keep them as C integers, not as entries of the module's dictionary.
-_GET: Final[int] = scanner.GET
-_PUT: Final[int] = scanner.PUT
-_TXN: Final[int] = scanner.TXN
-_HEAD_NUMBERS: Final[int] = scanner.HEAD_NUMBERS
-_PUT_NUMBERS: Final[int] = scanner.PUT_NUMBERS
-_COMPARE_NUMBERS: Final[int] = scanner.COMPARE_NUMBERS
-_OP_NUMBERS: Final[int] = scanner.OP_NUMBERS
-_ENDS: Final[int] = fast_path.ENDS
-_APPLIED_PUT: Final[int] = fast_path.PUT
-_SUCCESS: Final[int] = fast_path.SUCCESS
 _VALUE: Final[int] = pb.Compare.VALUE
 _MEMBERS_OWN: Final = (
     *(pb.MemberPublish, pb.LeaseLead, pb.LeaseExpire, pb.LeaseCheckpoints, pb.HashCheck, pb.Login, pb.ClusterSecret),
@@ -66,26 +56,42 @@ _METHOD_BEFORE: Final = 12
 """Where a record's method is, before its payload (kvorum.wire)."""
 
 
-class Result(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Result:
     """The answer to one record. `status` 0: `body` is the response message without its header field, which would be
     field 1, and `revision` belongs into that header. Else `status` is the gRPC code and `body` the error's text."""
 
     status: int
     revision: int
     body: bytes
-    steps: Steps[bytes] | None = None
+    steps: Steps[bytes] | None
     """If it is not None, it makes the body: see Keyspace.finish."""
-    parts: list[bytes] | None = None
+    parts: list[bytes] | None
     """If it is not None, these are the body, because a copy of all would take long: see Keyspace.read."""
 
+    def __init__(
+        self,
+        status: int,
+        revision: int,
+        body: bytes,
+        steps: Steps[bytes] | None = None,
+        parts: list[bytes] | None = None,
+    ) -> None:
+        self.status, self.revision, self.body, self.steps = status, revision, body, steps
+        self.parts = parts
 
-class Outcome(NamedTuple):
+
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Outcome:
     """`skipped`: the entry had been applied before, or was overtaken; then there are no results. Else one result per
     record, in order. There are none if the caller doesn't want them, and if the entry is a leader's opening entry or
     not a batch of records."""
 
     skipped: bool
     results: list[Result]
+
+    def __init__(self, skipped: bool, results: list[Result]) -> None:
+        self.skipped, self.results = skipped, results
 
 
 class Check(NamedTuple):
@@ -232,7 +238,7 @@ class Turn(Changes):
             request = others.get(at)
             if type(request) is pb.ActFor:
                 self._who = request
-                at += _HEAD_NUMBERS
+                at += scanner.HEAD_NUMBERS
                 continue
             # while an alarm stands, each request is judged
             if request is None and not self.alarms.closed and (not self.auth.on or self._usual_allowed(batch, at)):
@@ -317,10 +323,10 @@ class Turn(Changes):
     def _values_hold(self, batch: bytes, at: int) -> bytes:
         """Whether each comparison of a value is true, of the record at number `at`. C doesn't know the values."""
         numbers = self._fast.scanner.numbers()
-        if numbers[at] != _TXN:
+        if numbers[at] != scanner.TXN:
             return b""
         found = bytearray()
-        for i in range(at + 6, at + 6 + _COMPARE_NUMBERS * numbers[at + 5], _COMPARE_NUMBERS):
+        for i in range(at + 6, at + 6 + scanner.COMPARE_NUMBERS * numbers[at + 5], scanner.COMPARE_NUMBERS):
             if numbers[i] == _VALUE:
                 kv = self._overlay.get(batch[numbers[i + 2] : numbers[i + 3]])
                 wanted = batch[numbers[i + 4] : numbers[i + 5]]
@@ -332,7 +338,7 @@ class Turn(Changes):
         """Take over what C did with the records from number `at` on, and answer them."""
         if not answers:
             self._take_changes(done, 0, len(done.ends))
-        elif done.outcomes.count(_APPLIED_PUT) == len(done.outcomes):
+        elif done.outcomes.count(fast_path.PUT) == len(done.outcomes):
             self._take_changes(done, 0, len(done.ends))
             results += [Result(0, self.revision + i, b"") for i in range(1, done.revisions + 1)]
         else:
@@ -343,8 +349,8 @@ class Turn(Changes):
         """Add changes to the turn: those whose ends stand from `at` to `end`."""
         batch, changes, overlay = self.batch, self.changes, self._overlay
         put, rows, ends, main = batch.put, done.rows, done.ends, self.revision + 1
-        prev, begin, size = b"", ends[at - _ENDS + 3] if at else 0, 0
-        for i in range(at, end, _ENDS):
+        prev, begin, size = b"", ends[at - fast_path.ENDS + 3] if at else 0, 0
+        for i in range(at, end, fast_path.ENDS):
             history, event, after = ends[i], ends[i + 1], ends[i + 3]
             latest, entry, kv = rows[begin:history], rows[history:event], rows[ends[i + 2] : after]
             key = latest[1:]
@@ -373,31 +379,31 @@ class Turn(Changes):
         numbers = self._fast.scanner.numbers()
         revision, row = self.revision, 0
         for outcome in done.outcomes:
-            if outcome == _APPLIED_PUT:
-                self._take_changes(done, row, row + _ENDS)
-                row += _ENDS
+            if outcome == fast_path.PUT:
+                self._take_changes(done, row, row + fast_path.ENDS)
+                row += fast_path.ENDS
                 revision += 1
                 results.append(Result(0, revision, b""))
-                at += _PUT_NUMBERS
+                at += scanner.PUT_NUMBERS
                 continue
-            ops = at + 6 + _COMPARE_NUMBERS * numbers[at + 5]
+            ops = at + 6 + scanner.COMPARE_NUMBERS * numbers[at + 5]
             op, count, body, wrote = ops + 2, numbers[ops], [b"\x10\x01"], 0
-            if outcome != _SUCCESS:
-                op, count, body = op + _OP_NUMBERS * count, numbers[ops + 1], []
+            if outcome != fast_path.SUCCESS:
+                op, count, body = op + scanner.OP_NUMBERS * count, numbers[ops + 1], []
             for _ in range(count):
                 kind, answer = numbers[op], b""
-                changes = kind == _PUT
-                if kind != _PUT:
+                changes = kind == scanner.PUT
+                if kind != scanner.PUT:
                     kv = self._overlay.get(batch[numbers[op + 1] : numbers[op + 2]])
                     if kv is not None:
-                        changes = kind != _GET
+                        changes = kind != scanner.GET
                         answer = b"\x10\x01" if changes else codec.field(b"\x12", kv) + b"\x20\x01"
                 if changes:
-                    self._take_changes(done, row, row + _ENDS)
-                    row += _ENDS
+                    self._take_changes(done, row, row + fast_path.ENDS)
+                    row += fast_path.ENDS
                     wrote = 1
                 body.append(txn.answer(kind, revision + wrote, answer))
-                op += _OP_NUMBERS
+                op += scanner.OP_NUMBERS
             revision += wrote
             results.append(Result(0, revision, b"".join(body)))
             at = numbers[at + 4]
@@ -493,9 +499,9 @@ class Turn(Changes):
 def _next(numbers: list[int], at: int) -> int:
     """Where the record behind the one at numbers[at] begins."""
     kind = numbers[at]
-    if kind == _TXN:
+    if kind == scanner.TXN:
         return numbers[at + 4]
-    return at + (_PUT_NUMBERS if kind == _PUT else _HEAD_NUMBERS)
+    return at + (scanner.PUT_NUMBERS if kind == scanner.PUT else scanner.HEAD_NUMBERS)
 
 
 def _request(batch: bytes, payload: int, end: int) -> Any:

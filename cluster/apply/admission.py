@@ -16,7 +16,8 @@ no effect. What happens to a proposed request is decided only when the log is ap
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+from dataclasses import replace
+from typing import Final, NamedTuple
 
 from cluster.apply.callers import AfterSweep, Caller, Who
 from cluster.apply.lessor import Lessor
@@ -39,8 +40,8 @@ from storage.requests import Limits, Path, admit, cost
 
 ENTRY_BYTES = 1 << 20
 """The approximate size at which the writes of a wake-up are split into several entries."""
-_PUT, _TXN = int(Method.PUT), int(Method.TXN)
-_SCANNED_PUT, _PUT_NUMBERS = scanner.PUT, scanner.PUT_NUMBERS
+_PUT: Final = int(Method.PUT)
+_TXN: Final = int(Method.TXN)
 
 
 LATE_SECONDS = 5.0
@@ -152,16 +153,16 @@ class Admission:
     def _take_plain(self, client: ClientFrame) -> bool:
         """Admit a frame that has only plain writes (native/scanner.py), if there is room for all of them. Returns False
         if the records must be checked one by one."""
-        identity, frame = client
+        identity, frame = client.identity, client.frame
         scanned = self._scanner.scan(frame)
         if scanned is None or scanned[1] or len(frame) > self._batch_bytes_max:
             return False
         numbers, at, end = scanned[0], 0, len(scanned[0])
         callers: list[Caller] = []
         while at < end:
-            if numbers[at] == _SCANNED_PUT:
+            if numbers[at] == scanner.PUT:
                 callers.append(Caller(identity, numbers[at + 1], _PUT))
-                at += _PUT_NUMBERS
+                at += scanner.PUT_NUMBERS
             else:
                 callers.append(Caller(identity, numbers[at + 1], _TXN))
                 at = numbers[at + 4]
@@ -182,7 +183,7 @@ class Admission:
 
     def _take_records(self, client: ClientFrame, *, patient: bool = True) -> None:
         """`patient`: the client may have to wait for the entry of the first token."""
-        identity, frame = client
+        identity, frame = client.identity, client.frame
         try:
             records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
         except wire.MalformedBatch as malformed:
@@ -211,15 +212,15 @@ class Admission:
                 continue
             caller = Caller(identity, record.id, record.method)
             if self._audited:
-                caller = caller._replace(origin=self._origins.of(identity, record.id), payload=record.payload)
+                caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
             try:
                 if guarded and record.method == Method.HELLO:
-                    caller = caller._replace(who=self._logins.known(identity, record.status))
+                    caller.who = self._logins.known(identity, record.status)
                 elif guarded and record.method not in OPEN and record.kind in (Kind.CALL, Kind.STREAM_OPEN):
                     who = users.get(record.status)
                     if who is None:
                         who = users[record.status] = self._logins.who(identity, record.status)
-                    caller = caller._replace(who=who)
+                    caller.who = who
                     self._logins.admit(who, record.method, record.payload)
                 proposed = self._admit(caller, record.kind, record.payload)
             except errors.KvorumError as error:
@@ -227,7 +228,7 @@ class Admission:
                 continue
             if proposed is not None:
                 if record.method == Method.COMPACT and parsed(pb.CompactionRequest, record.payload).physical:
-                    caller = AfterSweep(*caller)
+                    caller = AfterSweep(identity, caller.id, caller.method, caller.who, caller.origin, caller.payload)
                 callers.append(caller)
                 payloads.append(proposed)
                 unchanged &= proposed is record.payload
@@ -276,7 +277,7 @@ class Admission:
             raise errors.RequestTooLarge
         if method == Method.AUTHENTICATE:
             origin = self._origins.of(caller.identity, caller.id)  # the client may be gone when its turn comes
-            caller = caller._replace(origin=origin)
+            caller = replace(caller, origin=origin)
         self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
         return None
 

@@ -1,11 +1,8 @@
-"""Callers: the clients that wait for answers to their records, and internal ones.
-
-They have a module of their own because the compiler does not support classes derived from a named tuple
-(native/compile.py). Pure.
-"""
+"""Callers: the clients that wait for answers to their records, and internal ones. Pure."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from cluster.ipc.origins import Origin
@@ -20,7 +17,8 @@ class Who(NamedTuple):
     node: bool = False
 
 
-class Caller(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Caller:
     """The client `identity` waits for the answer to its record `id`. `who` is None where permissions aren't checked.
     `origin` is known of those who log in. With an audit log it is known of all clients, and `payload` is the request.
     """
@@ -28,9 +26,21 @@ class Caller(NamedTuple):
     identity: bytes
     id: int
     method: int
-    who: Who | None = None
-    origin: Origin | None = None
-    payload: bytes = b""
+    who: Who | None
+    origin: Origin | None
+    payload: bytes
+
+    def __init__(
+        self,
+        identity: bytes,
+        id: int,
+        method: int,
+        who: Who | None = None,
+        origin: Origin | None = None,
+        payload: bytes = b"",
+    ) -> None:
+        self.identity, self.id, self.method, self.who = identity, id, method, who
+        self.origin, self.payload = origin, payload
 
 
 class AfterSweep(Caller):

@@ -20,7 +20,7 @@ has happened to its writes. Pure.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 from cluster.apply.callers import Caller
@@ -70,7 +70,7 @@ class Outbox:
 
     def __init__(
         self,
-        reply: Callable[[bytes, Sequence[bytes]], list[bytes] | None],
+        reply: Callable[[bytes, list[bytes]], list[bytes] | None],
         dropped: Callable[[int], None],
         gone: Callable[[bytes], None] = lambda identity: None,
     ) -> None:

@@ -79,7 +79,7 @@ class RangeStreams:
     @property
     def busy(self) -> bool:
         """Whether the next turn can work on a part."""
-        return self._working is not None or any(map(self._outbox.has_room, self._ready))
+        return self._working is not None or any(self._outbox.has_room(identity) for identity in self._ready)
 
     # ---- requests
 
@@ -176,7 +176,7 @@ class RangeStreams:
 
     def turn(self) -> None:
         """Work on one part for one slice, if a stream needs a part and its client has room."""
-        if self._working is None:
+        if self._working is None and self._ready:
             identity = next(filter(self._outbox.has_room, self._ready), None)
             if identity is not None:
                 self._working = next(iter(self._ready[identity]))

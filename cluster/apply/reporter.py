@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from typing import Final
 
 from cluster.apply.flushes import Flushes
 from cluster.apply.maintenance import Maintenance
@@ -14,7 +14,7 @@ from cluster.runtime.metrics import ApplyBoard
 from storage.keyspace import Change, Keyspace
 
 SLOW_TICKS = 10
-_DELETION = 0x08
+_DELETION: Final = 0x08
 """The first byte of a delete event: protobuf omits the type of a put, which is 0."""
 
 
@@ -36,7 +36,7 @@ class Reporter:
         self._alarms = keyspace.alarms.shown
         self._slow_seconds, self._slow = slow_seconds, log.RateLimited()
 
-    def applied(self, entries: int, changes: Sequence[Change], seconds: float) -> int:
+    def applied(self, entries: int, changes: list[Change], seconds: float) -> int:
         """The store has applied so many messages of raft, and took so long to write the changes. Returns the number of
         puts."""
         board = self._board

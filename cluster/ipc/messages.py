@@ -22,7 +22,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from cluster.raft.bootstrap import Verdict
 from storage import entry
@@ -150,12 +151,16 @@ class JoinRequest(NamedTuple):
     identity: bytes
 
 
-class Propose(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Propose:
     """Append `data` to the log. Rejected would name the same `number`. `data` contains its origin."""
 
     session: int
     number: int
     data: bytes
+
+    def __init__(self, session: int, number: int, data: bytes) -> None:
+        self.session, self.number, self.data = session, number, data
 
 
 class ReadIndex(NamedTuple):
@@ -256,11 +261,15 @@ class Fenced(NamedTuple):
     epoch: int
 
 
-class Committed(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Committed:
     """The next entries of the session, without gaps. They are committed, and in the log on this member's disk."""
 
     session: int
-    entries: Sequence[Entry]
+    entries: list[Entry]
+
+    def __init__(self, session: int, entries: list[Entry]) -> None:
+        self.session, self.entries = session, entries
 
 
 class Status(NamedTuple):
@@ -506,7 +515,7 @@ Message = (
     | AuditLines
 )  # fmt: skip
 
-_PLAIN: dict[int, tuple[type, struct.Struct]] = {
+_PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (ReadIndex, struct.Struct("<QQ")),
     4: (Applied, struct.Struct("<QQQ")),
     5: (MoveLeader, struct.Struct("<QQB")),
@@ -528,12 +537,13 @@ _PLAIN: dict[int, tuple[type, struct.Struct]] = {
     31: (WatchLost, struct.Struct("<Q")),
     33: (Progress, struct.Struct("<QQqqQB")),
 }
-_PLAIN_BY_TYPE = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
-_COMMITTED, _REJECTED, _CHANGES, _HISTORY, _REVISION = 12, 16, 32, 34, 35
+_PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
+_PROPOSE: Final = 2
+_COMMITTED: Final = 12
+_REJECTED, _CHANGES, _HISTORY, _REVISION = 16, 32, 34, 35
 _TWO = struct.Struct("<QQ")
 _BODIED: dict[int, tuple[type, struct.Struct]] = {
     1: (Attach, struct.Struct("<QQQQ")),
-    2: (Propose, _TWO),
     6: (Ask, _TWO),
     7: (Answer, struct.Struct("<QQQ")),
     8: (MembershipApplied, _TWO),
@@ -550,14 +560,20 @@ _BODIED: dict[int, tuple[type, struct.Struct]] = {
 }
 """Messages whose last field is sent as the body."""
 _BODIED_BY_TYPE = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _BODIED.items()}
-_SESSION = struct.Struct("<Q")
+_PROPOSE_HEAD: Final = struct.Struct("<BQQ")
+_COMMITTED_HEAD: Final = struct.Struct("<BQ")
 _CHANGES_HEAD = struct.Struct("<QQq")
 _HISTORY_HEAD = struct.Struct("<QQqqq")
-_CHANGE = struct.Struct("<qII")
+_CHANGE: Final = struct.Struct("<qII")
 
 
 def encode(message: Message) -> tuple[bytes, bytes]:
     """The head and the body of a message."""
+    if isinstance(message, Propose):
+        return _PROPOSE_HEAD.pack(_PROPOSE, message.session, message.number), message.data
+    if isinstance(message, Committed):
+        heads, data = entry.pack(message.entries)
+        return _COMMITTED_HEAD.pack(_COMMITTED, message.session) + heads, data
     plain = _PLAIN_BY_TYPE.get(type(message))
     if plain is not None:
         return plain[0] + plain[1].pack(*message), b""
@@ -566,9 +582,6 @@ def encode(message: Message) -> tuple[bytes, bytes]:
         body = message[-1]
         assert isinstance(body, bytes), message
         return bodied[0] + bodied[1].pack(*message[:-1]), body
-    if isinstance(message, Committed):
-        heads, data = entry.pack(message.entries)
-        return bytes([_COMMITTED]) + _SESSION.pack(message.session) + heads, data
     if isinstance(message, Changes):
         head = _CHANGES_HEAD.pack(message.session, message.sequence, message.revision)
         return bytes([_CHANGES]) + head, _pack_changes(message.changes)
@@ -590,6 +603,12 @@ def decode(head: bytes, body: bytes = b"") -> Message:
 
 def _decode(head: bytes, body: bytes) -> Message:
     tag = head[0]
+    if tag == _PROPOSE:
+        _, session, number = _PROPOSE_HEAD.unpack(head)
+        return Propose(session, number, body)
+    if tag == _COMMITTED:
+        _, session = _COMMITTED_HEAD.unpack_from(head)
+        return Committed(session, entry.unpack(head, _COMMITTED_HEAD.size, body))
     plain = _PLAIN.get(tag)
     if plain is not None:
         cls, layout = plain
@@ -602,9 +621,6 @@ def _decode(head: bytes, body: bytes) -> Message:
         cls, layout = bodied
         found: Message = cls(*_fields(head, layout), body)
         return found
-    if tag == _COMMITTED:
-        (session,) = _SESSION.unpack_from(head, 1)
-        return Committed(session, entry.unpack(head, 1 + _SESSION.size, body))
     if tag == _CHANGES:
         session, sequence, revision = _fields(head, _CHANGES_HEAD)
         return Changes(session, sequence, revision, _unpack_changes(body))
@@ -628,8 +644,8 @@ def _fields(head: bytes, layout: struct.Struct) -> tuple[int, ...]:
 
 def _pack_changes(changes: Sequence[Change]) -> bytes:
     parts: list[bytes] = []
-    for revision, event, prev in changes:
-        parts += (_CHANGE.pack(revision, len(event), len(prev)), event, prev)
+    for change in changes:
+        parts += (_CHANGE.pack(change.revision, len(change.event), len(change.prev)), change.event, change.prev)
     return b"".join(parts)
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import struct
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from cluster.config.join import FETCH, HEAD, JOIN, VERSION
 from cluster.config.node import NodeConfig, peer_address
@@ -83,11 +83,15 @@ Aside = Echo | PassShown | PassConfirmed
 """Messages between links of raft processes, of which the processes know nothing."""
 
 
-_RAFT, _FLOOR, _ASK, _ANSWER, _INTRODUCTION, _INTRODUCED = 0, 1, 2, 3, 4, 5
+_RAFT: Final = 0
+_FLOOR, _ASK, _ANSWER, _INTRODUCTION, _INTRODUCED = 1, 2, 3, 4, 5
 _CHANGE, _REFUSAL, _REMOVED, _SNAPSHOT, _MEMBERS, _PING, _PONG = 7, 8, 9, 10, 11, 12, 13
 _PASS_SHOWN, _PASS_CONFIRMED = 15, 16
 """Types of messages between members. JOIN and FETCH are other ones (cluster/config/join.py)."""
-_JOIN_REQUEST = HEAD.pack(VERSION, JOIN, 0, 0, 0)
+_HEAD_BYTES: Final = HEAD.size
+_pack_head: Final = HEAD.pack
+_unpack_head: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = HEAD.unpack_from
+_JOIN_REQUEST: Final = _pack_head(VERSION, JOIN, 0, 0, 0)
 _NUMBER = struct.Struct("<Q")
 _KNOWN = struct.Struct("<BQ")
 _CANNOT_LEAD = b"\1"
@@ -104,6 +108,7 @@ class RaftLink:
 
     def __init__(self, node: NodeConfig, board: RaftBoard, wal_fd: int) -> None:
         self._node, self._board = node, board
+        self._history, self._id = node.history_id, node.member_id
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
         self._listener = own.add(sockets.peer_listener(node.listen_peer, node.peer_tls))
@@ -154,7 +159,10 @@ class RaftLink:
                 yield JoinRequest(frames[0])
                 continue
             item = self._peer_item(frames)
-            if item is None:
+            if isinstance(item, peer.Message):
+                self._count(item.sender, frames)
+                yield item
+            elif item is None:
                 self._board.malformed_frames.add()
                 self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
             elif isinstance(item, FromRemoved | Removed | Members):
@@ -162,7 +170,7 @@ class RaftLink:
             elif isinstance(item, SnapshotCall):
                 self._ask_member(self._snapshots.ask(item.identity, item.sender, item.shown, item.frame))
             else:
-                self._board.peer_received_bytes[item.sender].add(sum(map(len, frames[1:])))
+                self._count(item.sender, frames)
                 if isinstance(item, Aside):
                     self._take_aside(item)
                 else:
@@ -182,8 +190,11 @@ class RaftLink:
                 self._ping()
             yield Tick()
 
+    def _count(self, sender: int, frames: list[bytes]) -> None:
+        self._board.peer_received_bytes[sender].add(sum(len(frame) for frame in frames[1:]))
+
     def _pass_snapshots_on(self) -> None:
-        head = HEAD.pack(VERSION, FETCH, self._node.history_id, self._node.member_id, 0)
+        head = _pack_head(VERSION, FETCH, self._history, self._id, 0)
         for identity, socket in list(self._snapshots.fetchers.items()):
             for (frame,) in self._sockets.receive(socket):  # an empty one only asks whether this end is there
                 if frame and self._sockets.reply(self._listener, identity, head, frame) is None:
@@ -226,12 +237,12 @@ class RaftLink:
             self._board.peer_round_trip_seconds[echo.sender].observe(seconds)
 
     def _peer_item(self, frames: list[bytes]) -> FromPeer | peer.Message | Aside | SnapshotCall | None:
-        if not 2 <= len(frames) <= 3 or len(frames[1]) < HEAD.size:
+        if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
-        version, what, history, sender, to = HEAD.unpack_from(frames[1])
-        if (version, to) != (VERSION, self._node.member_id):
+        version, what, history, sender, to = _unpack_head(frames[1])
+        if (version, to) != (VERSION, self._id):
             return None
-        if history != self._node.history_id:
+        if history != self._history:
             if sender in self._peers:
                 self._foreign.warn(
                     f"ignored a message of member {sender:x}: its --initial-cluster differs from this member's, or the "
@@ -244,8 +255,8 @@ class RaftLink:
             return None
         body = frames[2] if len(frames) == 3 else b""
         if what == FETCH and is_snapshot_call(body):
-            return SnapshotCall(sender, frames[0], frames[1][HEAD.size :], body)
-        item = self._decode(what, sender, to, frames[1][HEAD.size :], body)
+            return SnapshotCall(sender, frames[0], frames[1][_HEAD_BYTES:], body)
+        item = self._decode(what, sender, to, frames[1][_HEAD_BYTES:], body)
         if item is None:
             self._board.peer_receive_failures[sender].add()
         return item
@@ -331,11 +342,11 @@ class RaftLink:
                 self._sockets.remove(self._told.pop(next(iter(self._told))))
             socket = self._add_peer(self._removed[to])
         self._told[to] = socket
-        head = HEAD.pack(VERSION, _REMOVED, self._node.history_id, self._node.member_id, to)
+        head = _pack_head(VERSION, _REMOVED, self._history, self._id, to)
         self._sockets.send(socket, head + _NUMBER.pack(base))
 
     def answer_join(self, identity: bytes, data: bytes) -> None:
-        head = HEAD.pack(VERSION, JOIN, self._node.cluster_id, self._node.member_id, self._node.snapshot_id)
+        head = _pack_head(VERSION, JOIN, self._node.cluster_id, self._id, self._node.snapshot_id)
         self._sockets.reply(self._listener, identity, head + decode(data)[1])
 
     def send_snapshot_needed(self, to: int, index: int, sources: bytes) -> None:
@@ -345,7 +356,7 @@ class RaftLink:
         address, socket = self._peers.get(to, ("", 0))
         if not address:
             return  # a new member, whose address the store has not told yet
-        head = HEAD.pack(VERSION, what, self._node.history_id, self._node.member_id, to) + head
+        head = _pack_head(VERSION, what, self._history, self._id, to) + head
         if self._sockets.send(socket, head, body):
             self._board.peer_sent_bytes[to].add(len(head) + len(body))
         else:  # not connected, or the queue is full: Raft repeats the message

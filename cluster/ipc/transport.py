@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Container, Iterator, Sequence
+from dataclasses import dataclass
 from errno import EAGAIN
-from typing import NamedTuple
+from typing import Final
 
 import zmq
 
@@ -26,20 +27,25 @@ from native.poller import Dealer, Poller, Router
 from storage.requests import Limits
 
 Context = zmq.Context[zmq.Socket[bytes]]
-TURN_FRAMES = 4096
-TURN_BYTES = 512 << 10
+_now: Final = time.monotonic
+TURN_FRAMES: Final = 4096
+TURN_BYTES: Final = 512 << 10
 """About how much input from clients one turn reads: up to 49,000 empty records. One large frame may exceed it."""
 PIPE_BYTES = 128 << 10
 """Less than the buffer of a socket between two processes (on Linux 208 KiB, including overhead)."""
-RETRY_MS = 2
+RETRY_MS: Final = 2
 """The longest wait while something must be retried that no event announces, such as a send to a full queue."""
 
 
-class ClientFrame(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class ClientFrame:
     """One message from a client."""
 
     identity: bytes
     frame: bytes
+
+    def __init__(self, identity: bytes, frame: bytes) -> None:
+        self.identity, self.frame = identity, frame
 
 
 class Ticker:
@@ -51,13 +57,13 @@ class Ticker:
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._last = time.monotonic()
+        self._last = _now()
         self._next = self._last + seconds
         self.late = False
         """The last tick came more than an interval late."""
 
     def due(self) -> bool:
-        now = time.monotonic()
+        now = _now()
         if now < self._next:
             return False
         self.late = now > self._next + self._seconds
@@ -67,7 +73,7 @@ class Ticker:
     def follow(self) -> bool:
         """The other process has ticked: returns whether this one ticks, too. It doesn't if it has just done so by its
         own clock."""
-        now = time.monotonic()
+        now = _now()
         self._next = now + 1.5 * self._seconds
         if now < self._last + 0.5 * self._seconds:
             return False
@@ -75,7 +81,7 @@ class Ticker:
         return True
 
     def wait_ms(self) -> int:
-        return max(0, int((self._next - time.monotonic()) * 1000) + 1)
+        return max(0, int((self._next - _now()) * 1000) + 1)
 
 
 class Sockets:
@@ -84,6 +90,7 @@ class Sockets:
     def __init__(self, ticker: Ticker) -> None:
         self._ticker = ticker
         self.poller = Poller()
+        self._wait, self._take, self._send = self.poller.wait, self.poller.take, self.poller.send
         self._polled = 0  # a bit for each socket that wakes the process
         self._readable = 0
         self._fds: dict[int, int] = {}
@@ -142,45 +149,46 @@ class Sockets:
 
         wait: used in place of the poller's function.
         """
-        self._readable = (wait or self.poller.wait)(self._polled, min(self._ticker.wait_ms(), ms_max) if idle else 0)
+        self._readable = (wait or self._wait)(self._polled, min(self._ticker.wait_ms(), ms_max) if idle else 0)
 
     def wait_for(self, sockets: Sequence[int], ms: int) -> None:
         """Wait for these sockets only."""
-        self.poller.wait(sum([1 << socket for socket in sockets]), ms)
+        self._wait(sum([1 << socket for socket in sockets]), ms)
 
-    def receive(self, socket: int) -> Iterator[list[bytes]]:
-        """All messages that have arrived."""
+    def receive(self, socket: int) -> list[list[bytes]]:
+        """All messages that the last wait has read."""
+        found: list[list[bytes]] = []
         more = self.readable(socket)
         while more:
-            taken, more = self.poller.take(socket)
-            yield from taken
+            taken, more = self._take(socket)
+            found.extend(taken)
+        return found
 
-    def receive_clients(self, socket: int) -> Iterator[ClientFrame]:
+    def receive_clients(self, socket: int) -> list[ClientFrame]:
         """Messages from clients, about as many as one turn should read."""
-        size = count = 0
+        found: list[ClientFrame] = []
+        size = 0
         more = self.readable(socket)
-        while more and size <= TURN_BYTES and count < TURN_FRAMES:
-            taken, more = self.poller.take(socket)
+        while more and size <= TURN_BYTES and len(found) < TURN_FRAMES:
+            taken, more = self._take(socket)
             for frames in taken:
-                if len(frames) == 2:
-                    size += len(frames[1])
-                    yield ClientFrame(frames[0], frames[1])
-                else:
-                    yield ClientFrame(frames[0], b"?")  # more than one frame: answered as a malformed batch
-            count += len(taken)
+                frame = frames[1] if len(frames) == 2 else b"?"  # more than one frame: answered as a malformed batch
+                size += len(frame)
+                found.append(ClientFrame(frames[0], frame))
+        return found
 
     def send(self, socket: int, head: bytes, body: bytes = b"") -> bool:
         """Returns False if the message was not sent: the queue is full, or there is no connection."""
-        return not self.poller.send(socket, head, body)
+        return not self._send(socket, head, body)
 
     def send_local(self, socket: int, message: Message, to: bytes = b"") -> None:
         """Send to a process of this node. These queues have no limit."""
         head, body = messages.encode(message)
-        self.poller.send(socket, head, body, to=to, blocking=True)
+        self._send(socket, head, body, to, True)
 
     def reply(self, socket: int, identity: bytes, frame: bytes, body: bytes = b"") -> bool | None:
         """Returns True if the frame was sent, False if the client's queue is full, None if the client is gone."""
-        error = self.poller.send(socket, frame, body, to=identity)
+        error = self._send(socket, frame, body, identity)
         return True if not error else False if error == EAGAIN else None
 
 
@@ -189,7 +197,7 @@ def message_of(frames: list[bytes], head: int) -> Message:
     return messages.decode(frames[head], frames[head + 1] if len(frames) > head + 1 else b"")
 
 
-def frames_of(records: Sequence[bytes], bytes_max: int = wire.BATCH_BYTES_MAX) -> Iterator[tuple[bytes, int]]:
+def frames_of(records: list[bytes], bytes_max: int = wire.BATCH_BYTES_MAX) -> Iterator[tuple[bytes, int]]:
     """Join records into frames of at most `bytes_max`. Yields each frame and its number of records. A larger
     record gets a frame of its own."""
     part: list[bytes] = []
@@ -262,7 +270,7 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self._sockets.send_local(self._watch, message, self._watch_identity)
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes] | None:
+    def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
         sent = 0
         for frame, count in frames_of(records):
             accepted = self._sockets.reply(self._clients, identity, frame)
@@ -273,7 +281,7 @@ class ApplyLink:
                 break
             sent += count
             self._board.sent_bytes.add(len(frame))
-        return list(records[sent:])
+        return records[sent:]
 
 
 class WatchLink:

@@ -421,7 +421,8 @@ class Raft(Elections):
             return
         hint = log.find_conflict_by_term(m.index, m.log_term)
         reply = Message(MessageType.APPEND_REPLY, m.sender, self.id, self.term, index=m.index, reject=True)
-        self._send(reply._replace(hint=hint, log_term=log.term(hint)))
+        reply.hint, reply.log_term = hint, log.term(hint)
+        self._send(reply)
 
     def _on_heartbeat(self, m: Message) -> None:
         self._on_commit(m)
@@ -570,7 +571,8 @@ class Raft(Elections):
         leading = self._leading
         if leading and self._confirms_alone(m.sender) and self._committed_in_term():
             reply = Message(MessageType.READ_INDEX_REPLY, m.sender, self.id, self.term, context=m.context)
-            self._send(reply._replace(index=self.log.committed))
+            reply.index = self.log.committed
+            self._send(reply)
         elif not leading or not self._reads.add(m.sender, m.context):
             self._reject_read(m)
 

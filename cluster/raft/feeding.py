@@ -9,14 +9,15 @@ Only entries that are committed and on this member's disk are given. A store mus
 from __future__ import annotations
 
 from collections import deque
+from typing import Final
 
 from cluster.ipc.messages import Committed
 from cluster.raft.core import Raft
 from cluster.raft.links import Link
 
-WINDOW_BYTES = 16 << 20
+WINDOW_BYTES: Final = 16 << 20
 """The most bytes of entries that apply has been sent and has not applied yet."""
-SLICE_BYTES = 1 << 20
+SLICE_BYTES: Final = 1 << 20
 
 
 class Feeding:

@@ -296,7 +296,7 @@ class Leadership:
         while progress.next <= self._log.last_index and not progress.inflight.full:
             entries = self._send_append(peer, progress)
             progress.next += len(entries)
-            progress.inflight.add(progress.next - 1, sum(map(entry_bytes, entries)))
+            progress.inflight.add(progress.next - 1, sum(entry_bytes(entry) for entry in entries))
             progress.append_due = False
         if progress.append_due:
             progress.append_due = False

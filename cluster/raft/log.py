@@ -28,7 +28,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Protocol
+from typing import Final, Protocol
 
 from cluster.raft.membership import Configurations
 from storage.configuration import Configuration
@@ -36,7 +36,7 @@ from storage.entry import Entry
 
 _EMPTY = Configuration()
 
-ENTRY_OVERHEAD_BYTES = 32
+ENTRY_OVERHEAD_BYTES: Final = 32
 """Counted for each entry beside its data, so that many tiny entries are limited, too."""
 
 
@@ -130,6 +130,8 @@ class Log:
     def term(self, index: int) -> int:
         """The term of an entry between prev and last_index, both included."""
         assert self._prev_index <= index <= self.last_index, (self._prev_index, index, self.last_index)
+        if self._run_first and index >= self._run_first[-1]:
+            return self._run_term[-1]
         run = bisect_right(self._run_first, index) - 1
         return self._run_term[run] if run >= 0 else self._prev_term
 

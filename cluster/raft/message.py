@@ -2,7 +2,7 @@
 
     head | u8 version | u8 type | u8 flags | u8 reason | u64 to | u64 sender | u64 term | u64 field ... | more ... |
 
-    little-endian; the fields of each type are listed, in this order, in _FIELDS
+    little-endian; the fields of each type are listed, in this order, in _LAYOUTS
     APPEND    more: the heads of its entries, and their data as a body (storage/entry.py)
     PROPOSE   the proposal's data as a body
     the other types have neither
@@ -16,14 +16,15 @@ Pure.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum, StrEnum
-from typing import NamedTuple
+from typing import Final
 
 from storage import configuration, entry
 from storage.entry import Entry, EntryKind, MalformedEntries
 
-VERSION = 2
-NUMBER_MAX = 1 << 62
+VERSION: Final = 2
+NUMBER_MAX: Final = 1 << 62
 """Terms and indexes are below this, so that sums fit into 64 bits. Member ids and contexts may use all 64 bits."""
 
 
@@ -79,90 +80,108 @@ class ProposalDropped(Exception):
         self.reason = reason
 
 
-class Message(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Message:
     """One message. `MessageType` describes the fields. Fields that a type doesn't use have their defaults."""
 
     type: MessageType
     to: int
     sender: int
     term: int
-    index: int = 0  # type: ignore[assignment]  # hides tuple.index, which is not used
-    log_term: int = 0
-    commit: int = 0
-    hint: int = 0
-    context: int = 0
-    reject: bool = False
-    force: bool = False
-    reason: DropReason | None = None
-    entries: tuple[Entry, ...] = ()
-    data: bytes = b""
+    index: int
+    log_term: int
+    commit: int
+    hint: int
+    context: int
+    reject: bool
+    force: bool
+    reason: DropReason | None
+    entries: tuple[Entry, ...]
+    data: bytes
+
+    def __init__(
+        self,
+        type: MessageType,
+        to: int,
+        sender: int,
+        term: int,
+        index: int = 0,
+        log_term: int = 0,
+        commit: int = 0,
+        hint: int = 0,
+        context: int = 0,
+        reject: bool = False,
+        force: bool = False,
+        reason: DropReason | None = None,
+        entries: tuple[Entry, ...] = (),
+        data: bytes = b"",
+    ) -> None:
+        self.type, self.to, self.sender, self.term = type, to, sender, term
+        self.index, self.log_term, self.commit, self.hint = index, log_term, commit, hint
+        self.context, self.reject, self.force, self.reason = context, reject, force, reason
+        self.entries, self.data = entries, data
 
 
 class MalformedMessage(ValueError):
     """Head and body are not exactly one valid message."""
 
 
-_FIELDS: dict[MessageType, tuple[str, ...]] = {
-    MessageType.PRE_VOTE: ("index", "log_term"),
-    MessageType.PRE_VOTE_REPLY: (),
-    MessageType.VOTE: ("index", "log_term"),
-    MessageType.VOTE_REPLY: (),
-    MessageType.APPEND: ("index", "log_term", "commit"),
-    MessageType.APPEND_REPLY: ("index", "log_term", "hint"),
-    MessageType.HEARTBEAT: ("commit", "context"),
-    MessageType.HEARTBEAT_REPLY: ("context",),
-    MessageType.COMMIT: ("commit",),
-    MessageType.TIMEOUT_NOW: (),
-    MessageType.PROPOSE: ("context",),
-    MessageType.PROPOSE_REPLY: ("context",),
-    MessageType.READ_INDEX: ("context",),
-    MessageType.READ_INDEX_REPLY: ("index", "context"),
-    MessageType.COMMITTED: ("index", "log_term"),
-}
-_REJECT, _FORCE = 1, 2
-_FLAGS: dict[MessageType, int] = {
-    MessageType.PRE_VOTE_REPLY: _REJECT,
-    MessageType.VOTE: _FORCE,
-    MessageType.VOTE_REPLY: _REJECT,
-    MessageType.APPEND_REPLY: _REJECT,
-    MessageType.READ_INDEX_REPLY: _REJECT,
-}
-_REASONS = (None, *DropReason)
-_REASON_NUMBERS = {reason: number for number, reason in enumerate(_REASONS)}
-_KINDS = frozenset(EntryKind)
-_CONFIG = int(EntryKind.CONFIG)
+_INDEX: Final = 1
+_LOG_TERM: Final = 2
+_COMMIT: Final = 4
+_HINT: Final = 8
+_CONTEXT: Final = 16
+_REJECT: Final = 1
+_FORCE: Final = 2
 
-_HEAD = struct.Struct("<BBBBQQQ")
-_TYPES = {int(type): type for type in MessageType}
-_LAYOUTS = {type: struct.Struct("<" + "Q" * len(names)) for type, names in _FIELDS.items()}
-_NUMBERS = Message._fields[4:9]
-"""All fields that occur in _FIELDS. They follow each other in a Message."""
-_PLACES = {type: tuple(4 + _NUMBERS.index(name) for name in names) for type, names in _FIELDS.items()}
-_ORDERS = {
-    type: tuple(names.index(name) if name in names else len(names) for name in _NUMBERS)
-    for type, names in _FIELDS.items()
+
+class _Layout:
+    """The head of one type. `fields` and `flags` have a bit for each one that the type has."""
+
+    def __init__(self, type: MessageType, fields: int, flags: int = 0) -> None:
+        self.type, self.fields, self.flags = type, fields, flags
+        head = struct.Struct("<BBBBQQQ" + "Q" * fields.bit_count())
+        self.size, self.pack, self.unpack = head.size, head.pack, head.unpack_from
+
+
+_LAYOUTS: Final[dict[int, _Layout]] = {
+    layout.type: layout
+    for layout in [
+        _Layout(MessageType.PRE_VOTE, _INDEX | _LOG_TERM),
+        _Layout(MessageType.PRE_VOTE_REPLY, 0, _REJECT),
+        _Layout(MessageType.VOTE, _INDEX | _LOG_TERM, _FORCE),
+        _Layout(MessageType.VOTE_REPLY, 0, _REJECT),
+        _Layout(MessageType.APPEND, _INDEX | _LOG_TERM | _COMMIT),
+        _Layout(MessageType.APPEND_REPLY, _INDEX | _LOG_TERM | _HINT, _REJECT),
+        _Layout(MessageType.HEARTBEAT, _COMMIT | _CONTEXT),
+        _Layout(MessageType.HEARTBEAT_REPLY, _CONTEXT),
+        _Layout(MessageType.COMMIT, _COMMIT),
+        _Layout(MessageType.TIMEOUT_NOW, 0),
+        _Layout(MessageType.PROPOSE, _CONTEXT),
+        _Layout(MessageType.PROPOSE_REPLY, _CONTEXT),
+        _Layout(MessageType.READ_INDEX, _CONTEXT),
+        _Layout(MessageType.READ_INDEX_REPLY, _INDEX | _CONTEXT, _REJECT),
+        _Layout(MessageType.COMMITTED, _INDEX | _LOG_TERM),
+    ]
 }
-"""The position of each of _NUMBERS in the fields of a type. A field that the type lacks has the position after the last
-one."""
+_REASONS: Final[list[DropReason | None]] = [None, *DropReason]
+_KINDS: Final = frozenset(map(int, EntryKind))
+_CONFIG: Final = int(EntryKind.CONFIG)
 
 
 def encode(m: Message) -> tuple[bytes, bytes]:
     """The head and the body of a message, which must be one that `decode` accepts."""
-    type = m.type
-    head = _HEAD.pack(
-        VERSION,
-        type,
-        _REJECT * m.reject | _FORCE * m.force,
-        _REASON_NUMBERS[m.reason],
-        m.to,
-        m.sender,
-        m.term,
-    )
-    fields = _LAYOUTS[type].pack(*[m[place] for place in _PLACES[type]])
-    if type is MessageType.APPEND:
+    layout = _LAYOUTS[m.type]
+    flags, reason = _REJECT * m.reject | _FORCE * m.force, 0 if m.reason is None else _REASONS.index(m.reason)
+    numbers = [VERSION, m.type, flags, reason, m.to, m.sender, m.term]
+    for bit, number in enumerate([m.index, m.log_term, m.commit, m.hint, m.context]):
+        if layout.fields >> bit & 1:
+            numbers.append(number)
+    head = layout.pack(*numbers)
+    if m.type is MessageType.APPEND:
         heads, data = entry.pack(m.entries)
-        return head + fields + heads, data
-    return head + fields, m.data
+        return head + heads, data
+    return head, m.data
 
 
 def decode(head: bytes, body: bytes = b"") -> Message:
@@ -174,20 +193,22 @@ def decode(head: bytes, body: bytes = b"") -> Message:
     """
     try:
         return _decode(head, body)
-    except struct.error:
+    except (struct.error, IndexError):
         raise MalformedMessage(f"head of {len(head)} bytes is incomplete") from None
     except MalformedEntries as malformed:
         raise MalformedMessage(str(malformed)) from None
 
 
 def _decode(head: bytes, data: bytes) -> Message:
-    version, number, flags, reason, to, sender, term = _HEAD.unpack_from(head)
+    version, number, flags, reason = head[0], head[1], head[2], head[3]
     if version != VERSION:
         raise MalformedMessage(f"unknown version {version}")
-    type = _TYPES.get(number)
-    if type is None:
+    layout = _LAYOUTS.get(number)
+    if layout is None:
         raise MalformedMessage(f"unknown type {number}")
-    if flags & ~_FLAGS.get(type, 0):
+    numbers: list[int] = list(layout.unpack(head))
+    type, to, sender, term = layout.type, numbers[4], numbers[5], numbers[6]
+    if flags & ~layout.flags:
         raise MalformedMessage(f"{type.name} with flags {flags:#x}")
     if (reason != 0) != (type is MessageType.PROPOSE_REPLY) or reason >= len(_REASONS):
         raise MalformedMessage(f"{type.name} with reason {reason}")
@@ -195,10 +216,12 @@ def _decode(head: bytes, data: bytes) -> Message:
         raise MalformedMessage(f"{type.name} from {sender} to {to}")
     if not 0 < term < NUMBER_MAX:
         raise MalformedMessage(f"{type.name} of term {term}")
-    layout = _LAYOUTS[type]
-    numbers = (*layout.unpack_from(head, _HEAD.size), 0)
-    index, log_term, commit, hint, context = [numbers[place] for place in _ORDERS[type]]
-    at = _HEAD.size + layout.size
+    context = numbers.pop() if layout.fields & _CONTEXT else 0
+    hint = numbers.pop() if layout.fields & _HINT else 0
+    commit = numbers.pop() if layout.fields & _COMMIT else 0
+    log_term = numbers.pop() if layout.fields & _LOG_TERM else 0
+    index = numbers.pop() if layout.fields & _INDEX else 0
+    at = layout.size
     entries: tuple[Entry, ...] = ()
     if type is MessageType.APPEND:
         entries, data = tuple(entry.unpack(head, at, data)), b""
@@ -223,7 +246,7 @@ def _decode(head: bytes, data: bytes) -> Message:
         entries,
         data,
     )
-    _check(m)
+    _check(m, layout)
     return m
 
 
@@ -249,14 +272,14 @@ def _check_configuration(data: bytes) -> None:
         raise MalformedMessage(str(malformed)) from None
 
 
-def _check(m: Message) -> None:
+def _check(m: Message, layout: _Layout) -> None:
     """Check the numbers. An index and its term are either both 0 or both positive."""
-    if max(m.index, m.log_term, m.commit, m.hint) + len(m.entries) >= NUMBER_MAX:
+    if max(max(m.index, m.log_term), max(m.commit, m.hint)) + len(m.entries) >= NUMBER_MAX:
         raise MalformedMessage(f"{m.type.name} with a number out of range")
     if m.type is MessageType.APPEND_REPLY:
         if not m.reject and (m.hint or m.log_term):
             raise MalformedMessage("APPEND_REPLY with a hint that does not reject")
         if m.hint > m.index or (m.log_term == 0) != (m.hint == 0) or m.log_term > m.term:
             raise MalformedMessage(f"APPEND_REPLY with hint {m.hint}@{m.log_term} for {m.index}")
-    elif "log_term" in _FIELDS[m.type] and ((m.log_term == 0) != (m.index == 0) or m.log_term > m.term):
+    elif layout.fields & _LOG_TERM and ((m.log_term == 0) != (m.index == 0) or m.log_term > m.term):
         raise MalformedMessage(f"{m.type.name} of term {m.term} about {m.index}@{m.log_term}")

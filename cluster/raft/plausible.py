@@ -18,11 +18,13 @@ leader again. Pure.
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 from storage.codec import origin_of
 
-TERMS_MAX = 1 << 32
+TERMS_MAX: Final = 1 << 32
 """With one election a second they last for 136 years."""
 
 

@@ -48,10 +48,10 @@ class Voters:
         """Any voter and this many others are a majority."""
         return len(self._all) - 1 if self.joint else len(self._all) // 2
 
-    def agreed(self, values: Mapping[int, int]) -> int:
+    def agreed(self, values: dict[int, int]) -> int:
         """The highest value that a majority has reached. A voter without a value has 0. Other members don't count."""
-        reached = sorted([values.get(id, 0) for id in self.incoming], reverse=True)
-        agreed = reached[self._majority - 1] if reached else 0
+        reached = sorted([values.get(id, 0) for id in self.incoming])
+        agreed = reached[-self._majority] if reached else 0
         return agreed if self._outgoing is None else min(agreed, self._outgoing.agreed(values))
 
     def outcome(self, votes: Mapping[int, bool]) -> Outcome:

@@ -38,6 +38,7 @@ Pure.
 from __future__ import annotations
 
 from collections import deque
+from typing import Final
 
 from cluster.raft.log import Log
 from cluster.raft.membership import NEVER
@@ -45,7 +46,7 @@ from cluster.raft.message import Message, MessageType
 from cluster.raft.ready import Append, Ready, SnapshotMetadata
 from storage.entry import Entry, HardState
 
-WRITTEN_BYTES = 56
+WRITTEN_BYTES: Final = 56
 """The most that the journal writes for an entry beside its data."""
 
 
@@ -141,7 +142,7 @@ class Writes:
 
     def with_room(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
         """The first of these entries, as far as the disk has room for them."""
-        size = sum(map(written_bytes, entries))
+        size = sum(written_bytes(entry) for entry in entries)
         if size <= self.room_bytes:
             self.room_bytes -= size
             return entries

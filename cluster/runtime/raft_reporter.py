@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Final, Protocol
 
 from cluster.raft.core import Raft, Role
 from cluster.raft.participation import Participation
@@ -13,7 +13,7 @@ from cluster.runtime.cluster_log import ClusterLog
 from cluster.runtime.metrics import RaftBoard
 from storage.journal import JournalStats
 
-VOTES_BYTES = 256 << 10
+VOTES_BYTES: Final = 256 << 10
 """The room reserved for a few thousand terms and votes. Without it the member could not take part in elections."""
 
 SLOW_TICKS = 10

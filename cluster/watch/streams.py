@@ -85,7 +85,8 @@ def parse_changes(changes: Sequence[Change], spans: list[Span] | None = None) ->
     IsCreateEvent). Deletions of very many keys are added to `spans` instead.
     """
     parsed = []
-    for revision, event, prev in changes:
+    for change in changes:
+        revision, event, prev = change.revision, change.event, change.prev
         if codec.is_span(event):
             assert spans is not None
             spans.append(span_of(event, 0))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
 
 import pytest
 
@@ -367,7 +368,7 @@ def test_a_foreign_entry_with_our_number_answers_no_client(harness: ApplydHarnes
     harness.turn(ClientFrame(b"c", put(1, b"a") + put(2, b"b")))
     (proposal,) = proposals(harness)
     forged = pack_proposal(*origin_of(proposal.data), put(9, b"x"))
-    harness.commit(proposal._replace(data=forged))
+    harness.commit(replace(proposal, data=forged))
     assert harness.answers() == dict.fromkeys((1, 2), (Code.UNAVAILABLE, b"etcdserver: request timed out"))
 
 

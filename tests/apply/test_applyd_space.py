@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from cluster.apply.flushes import FLUSH_ROOM_BYTES, FLUSH_TICKS
@@ -30,7 +32,7 @@ def harness() -> ApplydHarness:
 
 def filled(harness: ApplydHarness, size: int) -> None:
     """As if the data had this size."""
-    harness.keyspace.state = harness.keyspace.state._replace(size=size)
+    harness.keyspace.state = replace(harness.keyspace.state, size=size)
 
 
 @pytest.fixture
@@ -104,7 +106,7 @@ def test_data_that_is_still_being_swept_raises_no_alarm(harness: ApplydHarness) 
     harness.turn(ClientFrame(b"c", put(1, b"a") + put(2, b"a")))
     harness.commit(*proposals(harness))
     filled(harness, 1000)
-    harness.keyspace.state = harness.keyspace.state._replace(compacted=3)
+    harness.keyspace.state = replace(harness.keyspace.state, compacted=3)
     for raised in (0, 1):
         batch = put(1, b"a")
         harness.commit(Propose(harness.session, 1, pack_proposal(2, 1, harness.index + 1, batch)))

@@ -6,6 +6,7 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -421,6 +422,6 @@ def test_a_snapshot_whose_flush_never_ends_is_refused_in_the_end() -> None:
         if harness.snapshots:
             harness.snapshots.tick(tick)
             if tick % (WAIT_ELECTIONS * ELECTION) == 1:
-                harness.snapshots.request(caller._replace(id=1 + tick), pb.SnapshotRequest(snapshot=id))
+                harness.snapshots.request(replace(caller, id=1 + tick), pb.SnapshotRequest(snapshot=id))
     assert not harness.snapshots
     assert b"could not be started" in harness.answers[max(harness.answers)][1]

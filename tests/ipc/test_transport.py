@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from itertools import pairwise
 from pathlib import Path
 
@@ -45,7 +44,7 @@ def test_there_is_a_socket_for_each_of_the_most_members(tmp_path: Path, ports: P
 def test_a_process_ticks_with_another_one_and_alone_when_that_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both have intervals of 0.1 s. Otherwise each tick of the other one would be a wake-up more."""
     now = 0.0
-    monkeypatch.setattr(time, "monotonic", lambda: now)
+    monkeypatch.setattr("cluster.ipc.transport._now", lambda: now)
     ticker = Ticker(0.1)
     ticked, woken = list[float](), 0
     others = [0.13 + 0.1 * i for i in range(10)] + [2.03 + 0.1 * i for i in range(10)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -112,7 +113,7 @@ def test_truncated_and_longer_messages_are_refused(m: Message) -> None:
     """The lengths follow from the contents. The exceptions are a proposal, which is as long as its body, and entries
     without data at the end of an append; ZeroMQ never truncates a part."""
     if m.type is M.APPEND:
-        m = m._replace(entries=tuple(entry._replace(data=entry.data + b"x") for entry in m.entries))
+        m = replace(m, entries=tuple(replace(entry, data=entry.data + b"x") for entry in m.entries))
     head, body = encode(m)
     wrong = [(head[:end], body) for end in range(len(head))] + [(head + b"\0", body)]
     if m.type is not M.PROPOSE:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from cluster.ipc.messages import (
@@ -162,7 +164,7 @@ def test_a_follower_accepts_entries_that_fit_on_its_disk_and_continues() -> None
     )
     harness.turn(peer.Message(MessageType.HEARTBEAT, 1, 2, 1, commit=2))
     assert [m.type for m in harness.sent_to_peers()] == [MessageType.HEARTBEAT_REPLY]
-    harness.turn(vote(2, index=3, log_term=1, sender=3)._replace(force=True))
+    harness.turn(replace(vote(2, index=3, log_term=1, sender=3), force=True))
     harness.sync()
     assert [m.reject for m in harness.sent_to_peers(MessageType.VOTE_REPLY)] == [False]
     harness.wal.free = 1 << 20

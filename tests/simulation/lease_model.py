@@ -31,7 +31,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import NamedTuple
 
 from kvorum import errors, wire
@@ -137,7 +137,7 @@ class LeaseModel:
         self._check(index == self.index + 1, f"entry {index} follows {self.index}")
         self.index = index
         try:
-            origin, incarnation, number, batch = unpack_proposal(data)
+            origin, incarnation, number, batch = astuple(unpack_proposal(data))
         except ValueError:
             return
         if (incarnation, number) <= self._origins.get(origin, (0, 0)):

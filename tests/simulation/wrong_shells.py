@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import astuple, replace
 from typing import Any
 
 from cluster.apply.callers import Caller
@@ -32,7 +33,7 @@ class FeedsAnySession(Applyd):
     """Applies committed entries of an earlier session with raft."""
 
     def _apply(self, committed: list[Committed]) -> None:
-        super()._apply([message._replace(session=self.raft.session) for message in committed])
+        super()._apply([replace(message, session=self.raft.session) for message in committed])
 
 
 class TakesEveryAnswerToItsAttach(Applyd):
@@ -151,7 +152,7 @@ class _ProposesAnew(Proposals):
     def _send(self, pending: Pending, now: int) -> None:
         if pending.attempts:
             self._number += 1
-            origin, incarnation, _, batch = codec.unpack_proposal(pending.data)
+            origin, incarnation, _, batch = astuple(codec.unpack_proposal(pending.data))
             pending.data = codec.pack_proposal(origin, incarnation, self._number, batch)
         super()._send(pending, now)
 
@@ -192,7 +193,7 @@ class ProposesAnewUnderANewNumber(_OtherProposals):
 
 class _TellsTheRevisionOfNow(Replies):
     def reply(self, caller: Caller, result: Result) -> None:
-        super().reply(caller, result._replace(revision=self._raft._keyspace.revision))
+        super().reply(caller, replace(result, revision=self._raft._keyspace.revision))
 
 
 class TellsTheRevisionOfNow(Applyd):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import chain, groupby
 from typing import Any
 
@@ -79,7 +80,7 @@ class Store:
         turn = self.keyspace.begin()
         outcome = turn.apply(index, 1, self.log[-1])
         changes = turn.commit()
-        return outcome._replace(results=[complete(self.keyspace, result) for result in outcome.results]), changes
+        return replace(outcome, results=[complete(self.keyspace, result) for result in outcome.results]), changes
 
     def write(self, request: Message) -> Any:
         return answer(request, self.outcome(request)[0].results[0])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import astuple
 
 import pytest
 from google.protobuf.message import DecodeError
@@ -101,7 +102,7 @@ def test_ranges_end_as_etcd_means_it() -> None:
 
 def test_proposals_come_back_as_they_went() -> None:
     proposal = codec.Proposal(1 << 63, 7, (1 << 64) - 1, b"records")
-    assert codec.unpack_proposal(codec.pack_proposal(*proposal)) == proposal
+    assert codec.unpack_proposal(codec.pack_proposal(*astuple(proposal))) == proposal
     for size in range(24):
         with pytest.raises(ValueError, match="no proposal"):
             codec.unpack_proposal(bytes(size))

@@ -15,6 +15,7 @@ import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -170,7 +171,7 @@ def test_the_checker_notices(tmp_path: Path, damage: str) -> None:
     elif damage == "a value changed":
         batch.put(place, event + b"\x08\x00")
     elif damage == "the index moved":
-        batch.put(codec.STATE, codec.pack_state(state._replace(applied=4)))
+        batch.put(codec.STATE, codec.pack_state(replace(state, applied=4)))
     engine.write(batch)
     engine.begin_flush(1)
     while engine.flushed() < 1:

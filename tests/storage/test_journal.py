@@ -13,6 +13,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -113,7 +114,7 @@ def test_an_entry_of_eight_mebibytes_fits_into_a_segment_far_smaller_than_usual(
     """DESIGN section 2: a batch is at most 8 MiB, and a log entry holds one with a little around it."""
     journal, _ = open_journal(tmp_path / "wal", 24 << 20)
     big = Entry(1, 1, 0, random.Random(1).randbytes((8 << 20) + 4096))
-    wait(journal, journal.append(None, [big, big._replace(index=2)]))
+    wait(journal, journal.append(None, [big, replace(big, index=2)]))
     assert journal.read(1, 1, 1) == [big]
     journal.close()
 
