@@ -15,12 +15,17 @@ import pytest
 from cluster.http.json_gateway import PATHS
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.exits import FINAL
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from native import segments
+from storage import auth, requests
+from storage.codec import pack_proposal
+from storage.keyspace import Result
 from storage.requests import REQUESTS
 from tests.apply.harness import attached
+from tests.storage.support import Store
 
 ROOT = Path(__file__).parents[1]
 CLIENT = "\n".join(path.read_text() for path in (ROOT / "kvorum/core").glob("*.py"))
@@ -58,6 +63,52 @@ def test_the_client_library_can_send_it(method: Method) -> None:
 def test_every_method_of_a_log_entry_has_a_message() -> None:
     """Methods from 64 up exist only in log entries, never on a client's connection."""
     assert {method for method in Method if method >= 64} <= set(REQUESTS)
+
+
+PUT = pb.PutRequest(key=b"new", value=b"v")
+EXAMPLES = {
+    Method.PUT: PUT,
+    Method.DELETE_RANGE: pb.DeleteRangeRequest(key=b"old"),
+    Method.TXN: pb.TxnRequest(success=[pb.RequestOp(request_put=PUT)]),
+    Method.COMPACT: pb.CompactionRequest(revision=2),
+    Method.LEASE_GRANT: pb.LeaseGrantRequest(ID=2, TTL=60),
+    Method.LEASE_REVOKE: pb.LeaseRevokeRequest(ID=1),
+}
+"""For each call that changes keys or leases, a request that succeeds in the store of `applied`."""
+
+
+def applied(method: int, payload: bytes, alarm: int = pb.NONE) -> tuple[list[Result], int]:
+    """The results of this request in the log of a small store, and how many bytes it adds."""
+    store = Store()
+    store.put(b"old")
+    store.grant(1)
+    store.write(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=alarm))
+    before, turn = store.keyspace.size_bytes, store.keyspace.begin()
+    outcome = turn.apply(4, 1, pack_proposal(9, 1, 1, wire.encode(method, Kind.CALL, 0, 1, payload)))
+    turn.commit()
+    return outcome.results, store.keyspace.size_bytes - before
+
+
+@pytest.mark.parametrize("method", sorted(set(REQUESTS) - {Method.ACT_FOR}), ids=lambda method: method.name)
+def test_the_store_applies_it(method: Method) -> None:
+    """storage/turn.py: without a branch in `_do`, the assertion at its end fails."""
+    results, _ = applied(method, EXAMPLES[method].SerializeToString() if method in EXAMPLES else b"")
+    assert len(results) == 1
+
+
+def test_alarms_refuse_every_change_of_keys_and_leases() -> None:
+    others = {method for method, request in REQUESTS.items() if request in (*auth.READS, *auth.CHANGES)}
+    for method in set(REQUESTS) & set(wire.METHODS) - others - {Method.RANGE, Method.ALARM}:
+        assert method in EXAMPLES, "add a request to EXAMPLES"
+        payload = EXAMPLES[method].SerializeToString()
+        [done], growth = applied(method, payload)
+        assert done.status == 0, method
+        [corrupt], _ = applied(method, payload, pb.CORRUPT)
+        assert corrupt.status == Code.DATA_LOSS, f"storage/alarms.py: _CHANGES lacks {method!r}"
+        if growth > 0 and method is not Method.DELETE_RANGE:  # deleting is the way out of a full quota
+            [full], _ = applied(method, payload, pb.NOSPACE)
+            assert full.status == Code.RESOURCE_EXHAUSTED, f"storage/requests.py: `grows` lacks {method!r}"
+            assert requests.cost(method, payload), f"storage/requests.py: `cost` lacks {method!r}"
 
 
 def test_systemd_does_not_restart_after_final_exit_codes() -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import random
 
 import pytest
+from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.key_counts import KeyCounts
 from storage.keyspace import Keyspace
-from storage.memory import MemoryEngine
+from storage.memory import LossyEngine
 from tests.storage.support import entry
 
 
@@ -18,12 +19,15 @@ class Store:
     """A keyspace whose leaves are small, so that few keys make many of them."""
 
     def __init__(self) -> None:
-        self.engine = MemoryEngine()
+        self.engine = LossyEngine()
+        self.restart()
+
+    def restart(self) -> None:
         self.keyspace = Keyspace(self.engine)
         self.keyspace.key_counts = KeyCounts(self.engine, leaf_max=32, step_keys=20)
-        self.index = 0
+        self.index = self.keyspace.applied[0]
 
-    def apply(self, *requests: pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest) -> None:
+    def apply(self, *requests: Message) -> None:
         """One turn."""
         turn = self.keyspace.begin()
         for request in requests:
@@ -45,14 +49,15 @@ class Store:
 @pytest.mark.in_turn(2)
 @pytest.mark.parametrize("seed", range(20))
 def test_counts_are_right_after_every_turn(seed: int) -> None:
+    """Also in transactions, when leases end, and after compactions and crashes."""
     dice, store = random.Random(seed), Store()
     size = dice.choice((30, 300))
 
     def key() -> bytes:
         return b"key%d" % dice.randrange(size)
 
-    def change() -> pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest:
-        match dice.randrange(8):
+    def change() -> Message:
+        match dice.randrange(14):
             case 0:
                 return pb.DeleteRangeRequest(key=key())
             case 1:
@@ -61,12 +66,24 @@ def test_counts_are_right_after_every_turn(seed: int) -> None:
                 put = pb.RequestOp(request_put=pb.PutRequest(key=b"other%d" % dice.randrange(size)))
                 delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"key", range_end=b"key2"))
                 return pb.TxnRequest(success=dice.sample([put, delete], 2))
+            case 3:
+                return dice.choice([pb.LeaseGrantRequest(ID=1, TTL=60), pb.LeaseRevokeRequest(ID=1)])
+            case 4 | 5:
+                return pb.PutRequest(key=key(), lease=1)
+            case 6:
+                return pb.CompactionRequest(revision=dice.randint(1, store.keyspace.revision))
         return pb.PutRequest(key=key())
 
     for _ in range(60):
         store.apply(*[change() for _ in range(dice.randrange(1, 30))])
         store.expect_right(dice)
-        if dice.random() < 0.5:
+        if dice.random() < 0.2:
+            store.engine.begin_flush(store.index)
+            store.engine.finish_flush()
+        elif dice.random() < 0.1:
+            store.engine.crash()
+            store.restart()
+        for _ in range(dice.randrange(6)):
             store.keyspace.sweep()
         store.expect_right(dice)
     while store.keyspace.sweep():
