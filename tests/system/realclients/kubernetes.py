@@ -33,7 +33,9 @@ Json = dict[str, Any]
 
 
 def program() -> str:
-    """The API server. To build it takes ten minutes, so it is kept below build/."""
+    """The API server. To build it takes ten minutes, so it is kept below build/. $KUBE_APISERVER names another."""
+    if given := os.environ.get("KUBE_APISERVER"):
+        return given
     if not Path(GO).exists():
         installs.lacking("Go, to build kube-apiserver with: https://go.dev/dl")
 
