@@ -432,7 +432,7 @@ class Raftd:
 
     def _judge_itself(self) -> None:
         """Can this member lead? If that has changed, tell the others. A very large entry keeps the apply processes of
-        all members busy, so a change of the leader would help nobody then."""
+        all members busy, so a change of the leader would not help then."""
         succession = self._succession
         patience = REPORT_TICKS - 1 + self._election_ticks * (1 + self._feeding.largest_bytes // LARGE_BYTES)
         has_changed = succession.judge(
@@ -457,7 +457,7 @@ class Raftd:
         if core.leader != before.leader:
             self._reporter.leader()
         if always or core.term != before.term or core.leader != before.leader:
-            alone = core.alone and not self._peers.urls  # so nobody else can ask for a change
+            alone = core.alone and not self._peers.urls  # so no other member can ask for a change
             full = int(self._reporter.full)
             self._status = Status(self._session, core.term, core.leader, core.commit, full, int(alone))
             self.link.to_apply(self._status)

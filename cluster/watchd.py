@@ -364,7 +364,7 @@ class Watchd:
             self.link.publish(frame)
 
     def _on_exposed(self, topic: bytes) -> None:
-        """Somebody without permission may receive this topic. While auth is off, nobody needs one; the topic is then
+        """A client without permission may receive this topic. While auth is off, none is needed; the topic is then
         taken back when auth is enabled."""
         if self._guard.on:
             self._publish(self._groups.rename(topic, self._ticks))

@@ -33,6 +33,7 @@ caches. So on the path of every request:
   - A constant is `Final`. Other global names are looked up in a dictionary.
   - A value is a dataclass with an `__init__` of its own. It is made in 50 ns; a named tuple takes 380, and a dataclass
     with the generated `__init__` 290. Nothing changes such a value once it is passed on, so it may have a hash.
+    Compiled, it can't be pickled; `dataclasses.replace` copies it.
   - A type is tested with `isinstance(x, A)`. `A | B` is built anew each time.
 """
 

@@ -1,7 +1,7 @@
 /* The write-ahead log: a member's promises, on disk before they are sent. WAL.md draws the bytes.
  *
  *      wal_append()                     writer thread                       disk
- *   raft --copy--> [ gathering ] --swap--> [ writing ] --pwrite, fdatasync--> segment n, segment n+1, ...
+ *   raft --copy--> [  filling  ] --swap--> [ writing ] --pwrite, fdatasync--> segment n, segment n+1, ...
  *     ^                                                          |
  *     +------------- eventfd, wal_durable() ----------- position +        ready spares <- prepared ahead, or recycled
  *

@@ -64,7 +64,7 @@ class Changes:
         self.deleted: list[bytes] = []
         """Keys, as storage.key_counts wants them. Without those that spans delete."""
         self.spans: list[Span] = []
-        self._answers = True  # somebody wants the answers to the current entry
+        self._answers = True  # callers wait for the answers to the current entry
         self._overlay = Overlay(engine, stored.ending)
         self._sub = 0  # changes that the current record has made
         self._first: dict[bytes, bytes] = {}  # what the keys that it changed were before it, b"" if they didn't exist

@@ -3,7 +3,7 @@
     of a range      the keys that had a lease are still in its index (storage.leases)
     of a lease      its index is still there, and so are the `k` rows of its keys
 
-Readers ignore both, so nobody sees how far this is, and a key may be put again before its turn comes. A step looks at
+Readers ignore both, so no read shows how far this is, and a key may be put again before its turn comes. A step looks at
 each entry of an index as if it saw it for the first time: the key belongs to the lease only if its KeyValue says so. So
 after a crash the work begins anew. The last step marks the span as clean, in the same batch. Pure.
 """

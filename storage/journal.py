@@ -391,7 +391,7 @@ class Journal:
         """Bytes that can be appended even if the disk is full, overheads (see the constants above) included.
 
         That is the room left in the segment, or in a prepared one if that is more. The sum of both is not certain,
-        since an entry is not split. Raises JournalFailed: whoever takes a failed log for a full one would append
+        since an entry is not split. Raises JournalFailed: a caller that took a failed log for a full one would append
         nothing to it, and never learn of the failure.
         """
         writer = self._open_writer()

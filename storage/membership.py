@@ -10,7 +10,7 @@ A leader that ends a joint configuration by itself knows no context. Then the me
 some are learners now.
 
 A store without the row belongs to a cluster that still has its first members. They come from the settings of each
-member (`first`), and their index is 0. The index names the membership: whoever changes it says which one the change is
+member (`first`), and their index is 0. The index names the membership: a request says which one the change is
 for, so two changes at once can't both succeed. Pure.
 """
 
@@ -30,7 +30,7 @@ class Membership(NamedTuple):
     """`index` is that of the entry that brought it, 0 for the first members. `who` has the members and the removed
     ones, each sorted by id."""
 
-    index: int  # type: ignore[assignment]  # hides tuple.index, which nobody needs
+    index: int  # type: ignore[assignment]  # hides tuple.index, which is not used
     configuration: Configuration
     who: pb.Membership
 

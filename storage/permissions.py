@@ -87,7 +87,7 @@ class Permissions:
         self._permits: dict[str, Permit] = {}
 
     def of(self, auth: Auth, name: str) -> Rights:
-        """A certificate or a signed token may name somebody who is not a user. As in etcd, this is like a user without
+        """A certificate or a signed token may name a user who does not exist. As in etcd, this is like a user without
         permissions."""
         if auth is not self._auth:
             self._auth, self._rights, self._permits = auth, {}, {}

@@ -1,6 +1,6 @@
 """Deletions of many keys, each stored as a single change: a *span*.
 
-Deleting a million keys one by one takes seconds, in which a member answers nobody. So when one request deletes more
+Deleting a million keys one by one takes seconds, in which a member answers no call. So when one request deletes more
 than KEYS_MAX keys, a few rows say so:
 
     s, r | main | sub   -> the span: the keys in [start, end) are deleted, or those of them that belong to a lease

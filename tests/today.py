@@ -4,7 +4,8 @@
                                   today   tomorrow
 
 So a test that would take minutes takes seconds and still runs every case in time. To repeat a failure on another day,
-set the day as the summary of the failed run says. `make soak` runs all cases at once, and new ones for SOAK_MINUTES.
+set the day as the summary of the failed run says. `make soak` runs all tests that are marked `in_turn`, and new seeds
+for SOAK_MINUTES.
 """
 
 from __future__ import annotations

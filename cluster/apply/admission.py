@@ -115,7 +115,7 @@ class Admission:
                     del self._late[identity]
                     self._late_bytes -= sum(map(len, late.frames))
                     first, *others = late.frames
-                    self._take_records(ClientFrame(identity, first), patient=False)
+                    self._take_records(ClientFrame(identity, first), may_wait=False)
                     for frame in others:
                         self.take(ClientFrame(identity, frame))
 
@@ -181,8 +181,8 @@ class Admission:
         self.writes.append((frame, callers))
         return True
 
-    def _take_records(self, client: ClientFrame, *, patient: bool = True) -> None:
-        """`patient`: the client may have to wait for the entry of the first token."""
+    def _take_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
+        """`may_wait`: the client may have to wait for the entry of the first token."""
         identity, frame = client.identity, client.frame
         try:
             records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
@@ -197,15 +197,15 @@ class Admission:
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
                 unchanged = False
-                if patient and self._is_late(identity, record):
+                if may_wait and self._is_late(identity, record):
                     for at in range(number, len(records), LATE_RECORDS):
                         rest = [wire.encode(*each) for each in records[at : at + LATE_RECORDS]]
                         self._postpone(ClientFrame(identity, b"".join(rest)))
                     break
-                invalid = patient and self._logins.exhausted  # too much waits already
+                invalid = may_wait and self._logins.exhausted  # too much waits already
                 self._logins.take(identity, record.id, b"" if invalid else record.payload)
                 users.pop(record.id, None)
-                patient = True
+                may_wait = True
                 continue
             if record.kind == Kind.CLIENT and self._origins.learn(identity, record.id, record.payload):
                 unchanged = False

@@ -6,7 +6,7 @@
 
 HashKV at a revision depends on the log and on the compaction point alone (storage/hashes.py). So members that name the
 same point must have the same hash. If more than half of the voters have one hash, any other member is corrupt. If there
-is no such majority, nobody can tell which one is right, and the alarm names member 0, as in etcd.
+is no such majority, it is unknown which one is right, and the alarm names member 0, as in etcd.
 
 The leader raises a CORRUPT alarm for each corrupt member. Then the cluster refuses all changes, and the member refuses
 reads of its data (cluster/apply/reader.py). An operator removes it, adds it again with an empty disk, and disarms the

@@ -2,7 +2,7 @@
 
     begin() ──▶ raft hands over the leadership
             └─▶ each client that sends something is served, and told that this node stops (LEAVING)
-    over    ◀── nobody waits for an answer, and nothing has arrived for QUIET_TICKS; or an election timeout has passed
+    over    ◀── no call waits for an answer, and nothing has arrived for QUIET_TICKS; or an election timeout has passed
 
 A client that was told sends its next requests to another node. One that sends nothing meanwhile has nothing to lose.
 Without this, a client would not know whether the writes that were under way have been done.

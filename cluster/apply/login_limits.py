@@ -5,11 +5,11 @@
 
 Each failure adds one to a level, which sinks by the limit in a minute. When it has reached the limit, logins are
 refused for about two seconds, after the next failure for four, and so on, up to a minute. It does not sink meanwhile,
-and nothing ends the pause early. So somebody who goes on guessing gets one attempt a minute, and a program that fails
+and nothing ends the pause early. So a client that keeps guessing gets one attempt a minute, and a program that fails
 now and then is never refused.
 
 The limit for a user is higher than what one address can use up. Otherwise anybody who can connect could lock a user
-out. Names of users who don't exist are treated in the same way, so that nobody can tell. Pure.
+out. Names of users who don't exist are treated in the same way, so a pause reveals no names. Pure.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ their users log in again. A token ends when it has not been used at this member 
 deleted or gets another password: it remembers the hash that the password was checked against. The token names the entry
 of the log that made it. If this member has not applied that entry yet, the client's calls wait for it
 (cluster/apply/admission.py). All clients of a gateway share a connection, so everybody's calls wait. Therefore a token
-is signed with the cluster's secret, and nobody waits for a forged one.
+is signed with the cluster's secret, so a forged one causes no wait.
 
 With --auth-token=jwt, tokens are signed instead, and the log has no part in them (cluster/apply/jwt_tokens.py).
 
@@ -65,7 +65,7 @@ _FOR_ROOT = frozenset(
     )
 )
 _ABOUT_USERS = _FOR_ROOT | {Method.USER_GET, Method.ROLE_GET}
-"""Calls that tell somebody who is not a user that he is not."""
+"""These calls fail with "user name not found" if the calling user does not exist."""
 _PARSED = (Method.RANGE, Method.RANGE_STREAM, Method.TXN, Method.ALARM, Method.USER_GET, Method.ROLE_GET)
 """Reads whose requests storage.permissions.check understands."""
 

@@ -246,7 +246,7 @@ class Passwords:
             self._add(task)
 
     def _nobodys(self, name: str) -> bytes:
-        """A hash that no password matches. Its cost is that of somebody's hash, always the same for one name: those of
+        """A hash that no password matches. Its cost is that of a user's hash, always the same for one name: those of
         an imported etcd may have other costs than the setting."""
         auth = self._keyspace.auth
         if auth is not self._costs_of:

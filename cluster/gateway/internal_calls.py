@@ -3,7 +3,7 @@
     call() ──▶ apply ──▶ its answer ──▶ `then`            watch() ──▶ watch ──▶ each response ──▶ `then`
 
 They travel in the same frames as those of clients. The bit INTERNAL in their ids tells them apart. The upper half of an
-id is the connection of the client for whom the call is made, as in the ids of the edge; 0: it is made for nobody.
+id is the connection of the client for whom the call is made, as in the ids of the edge; 0: there is no client.
 """
 
 from __future__ import annotations

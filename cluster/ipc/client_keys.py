@@ -109,7 +109,7 @@ class GuardedPort:
 class SubscriberKeys:
     """Answers libzmq's questions about the keys of subscribers. `fd` is readable when there may be one.
 
-    Create it before the socket for broadcasts: if libzmq finds nobody to ask, it refuses everybody for good.
+    Create it before the socket for broadcasts: if libzmq finds no handler, it refuses all clients from then on.
     """
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], keys: ClientKeys, board: WatchBoard) -> None:

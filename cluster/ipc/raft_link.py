@@ -65,7 +65,7 @@ class SnapshotCall(NamedTuple):
 
 
 class PassShown(NamedTuple):
-    """Somebody has shown this pass to the sender. If this node made it, the number is returned."""
+    """A caller has shown this pass to the sender. If this node made it, the number is returned."""
 
     sender: int
     number: int
@@ -225,7 +225,7 @@ class RaftLink:
             self._send(item.sender, _PASS_CONFIRMED, _NUMBER.pack(item.number))
         else:
             self._strangers.warn(
-                f"somebody asked member {item.sender:x} for a snapshot in this member's name, and got none"
+                f"member {item.sender:x} refused a snapshot to a stranger who claimed to be this member"
             )
 
     def _echo(self, echo: Echo) -> None:

@@ -41,7 +41,7 @@ class SubscriberLimit:
         self._strangers: dict[int, None] = {}  # the oldest first
         self._readers: dict[int, None] = {}
         self._warnings = log.RateLimited(60.0)
-        self.tick()  # the descriptor tells of the first event only when somebody has looked before
+        self.tick()  # the descriptor reports events only after a first attempt to read
 
     def granted(self, fd: int) -> None:
         """This connection has got a topic."""

@@ -40,7 +40,7 @@ class Subscription(NamedTuple):
 
 
 class Exposed(NamedTuple):
-    """Somebody who does not know the topic may receive it."""
+    """A subscriber that does not know the topic may receive it."""
 
     topic: bytes
 

@@ -4,7 +4,7 @@
 
 It is one file without outside resources, and complete without JavaScript. A few lines of script replace its content
 every two seconds; without them the browser loads it again. Many viewers cost as much as one, because the page is made
-at most once a second. It names no keys: whoever may read the metrics need not see those.
+at most once a second. It names no keys: a reader of the metrics may have no permission for them.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
                                                  log begins behind it, durably ──Install──▶ apply replaces its store
 
 Any of these messages may get lost. The leader names a member again after REPEAT_TICKS if that still lacks the beginning
-of its log, and apply repeats that a snapshot is ready until it hears what to do with it. So nothing else has to be
-remembered, whoever restarts.
+of its log, and apply repeats that a snapshot is ready until it hears what to do with it. So no other state has to
+survive the restart of a process.
 
 A store may lack the beginning of its own log, too: a crash came between the last two steps, or the store was lost.
 Then raft sends apply no entries. If apply has a snapshot that the log continues, that replaces the store at once.

@@ -265,7 +265,7 @@ class RaftBoard(MemberBoard):
         self.is_leader = self.gauge("etcd_server_is_leader", "1 if this member leads.")
         self.can_lead = self.gauge(
             "kvorum_raft_can_lead",
-            "0 while this member should not lead: its disk is full or hangs, or it serves nobody.",
+            "0 while this member should not lead: its disk is full or hangs, or it can't serve clients.",
         )
         self.is_learner = self.gauge("etcd_server_is_learner", "1 if this member does not vote.")
         self.leader_changes = self.counter("etcd_server_leader_changes_seen_total", "Leader changes seen.")

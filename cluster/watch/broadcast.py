@@ -168,7 +168,7 @@ class Groups:
         return [last for topic in found for last in self.rename(topic, now)]
 
     def tell(self, topic: bytes, reader: Reader) -> None:
-        """Somebody knows this topic, or may receive it."""
+        """A client knows this topic, or may receive it."""
         group = self._by_topic.get(topic)
         if group is not None:
             group.readers.add(reader)

@@ -109,7 +109,7 @@ class Guard:
     def must_wait(self, login: Login | None, now: int) -> bool:
         """Whether requests of a stream must wait: for the rules, or for the user of its token. `now` counts ticks.
 
-        While auth is off, nobody waits. But the user is asked for, so that watches can go on when it is enabled.
+        While auth is off, no watch waits. But the user is asked for, so that watches can go on when it is enabled.
         """
         if self._auth is None:
             return True

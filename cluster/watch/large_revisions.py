@@ -86,7 +86,7 @@ class LargeRevisions:
         self.fetching, self._for = 0, []
 
     def begin(self) -> int:
-        """Choose the revision to fetch next. 0: nobody waits."""
+        """Choose the revision to fetch next. 0: no watcher waits."""
         waiting = {
             watcher: revision
             for watcher, revision in self.waiting.items()
