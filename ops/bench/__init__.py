@@ -10,6 +10,11 @@
     report       RESULTS.md, results.json and the picture
     scale        one node with many watchers, connections and leases
     keyspace     one node with many keys: KEYSPACE.md
+    conditions   few calls at a time, an equal load, large values, a load that lasts, a dead leader: CONDITIONS.md
+    kubernetes   Kubernetes' API server over both: KUBERNETES.md
+    hops         the way of a lone put through the processes and the disk, without any work
+    security     the cost of users, the audit log and encryption
+    programs     builds etcd/, the newest release, and etcdload/
     holdups      how long others wait while a million keys are deleted
     edge         the cost of the gateway's C part alone
     profiling    where each kvorum process spends its time (py-spy)

@@ -9,7 +9,7 @@ turn, so that a slow moment of the machine affects both. The others run one afte
 
 `equal`: both get the same load on three nodes: half as many calls a second as etcd can answer.
 
-`values`: puts and gets of 1, 10 and 100 KB. `lasting`: puts for minutes, and a compaction every 30 s, so that all work
+`values`: puts and gets of 1, 10 and 100 KB. `lasting`: puts for minutes, and a compaction every 60 s, so that all work
 that a put causes later is paid for within the measurement. The first minute doesn't count. `leader`: all processes of
 the leader are killed at once and not started again. How long does it take until another member answers a put?
 """
@@ -29,6 +29,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 
@@ -44,12 +45,21 @@ FEW, TURNS = (1, 4, 16), 6
 SIZES = {"1 KB": 1_000, "10 KB": 10_000, "100 KB": 100_000}
 FEW_KEYS = 100
 """So few that the puts of a measurement write them all, and the gets after them find them."""
-COMPACTION_SECONDS = 30.0
+COMPACTION_SECONDS = 60.0
 LEADERS = 5
 ANSWER_SECONDS_MAX, RETRY_SECONDS = 60.0, 0.01
 
-Rows = dict[str, tuple[float, str]]
-"""A number and its text, by the title of the row."""
+
+class Row(NamedTuple):
+    """A number, its text, and the CPU time of all servers for an operation, if that belongs to the row."""
+
+    number: float
+    text: str
+    cpu_us: float = 0.0
+
+
+Rows = dict[str, Row]
+"""By title."""
 
 
 def few(systems: list[System], plan: Plan, under: Path) -> dict[str, Rows]:
@@ -61,15 +71,8 @@ def few(systems: list[System], plan: Plan, under: Path) -> dict[str, Rows]:
             for system, cluster in clusters:
                 loads.fill(plan, system, cluster)
             for name, clients in itertools.product(("get", "put", "txn"), FEW):
-                took: dict[str, list[float]] = {system.name: [] for system in systems}
-                for turn in range(TURNS):
-                    for system, cluster in clusters[:: 1 if turn % 2 else -1]:
-                        m = loads.measure(plan, Workload(name, clients, name), system, cluster, plan.seed + turn)
-                        _check(m)
-                        took[system.name].append(m.p50_ms)
-                for system in systems:
-                    median = statistics.median(took[system.name])
-                    found[system.name][f"{name}, {clients} under way, nodes: {nodes}"] = median, f"{median:.2f} ms"
+                for system_name, took in _in_turn(plan, Workload(name, clients, name), clusters).items():
+                    found[system_name][f"{name}, {clients} under way, nodes: {nodes}"] = _median(took)
     return found
 
 
@@ -79,19 +82,13 @@ def equal(systems: list[System], plan: Plan, under: Path) -> dict[str, Rows]:
         clusters = [(system, stack.enter_context(running(system, NODES, under))) for system in systems]
         for system, cluster in clusters:
             loads.fill(plan, system, cluster)
-        for name in ("put", "txn", "get"):
+        for name in ("put", "txn", "get", "get-serializable", "mixed"):
             [(etcd, of_etcd)] = [pair for pair in clusters if isinstance(pair[0], Etcd)]
             most = loads.measure(plan, Workload(name, 256, name), etcd, of_etcd, plan.seed).operations_per_second
-            took: dict[str, list[loads.Measured]] = {system.name: [] for system in systems}
-            for turn in range(TURNS):
-                for system, cluster in clusters[:: 1 if turn % 2 else -1]:
-                    m = loads.measure(plan, Workload(name, 256, name, rate=most / 2), system, cluster, plan.seed + turn)
-                    _check(m)
-                    took[system.name].append(m)
-            for system in systems:
-                rows, title = found[system.name], f"{name}, at half of etcd's rate"
-                rows[title] = _milliseconds(statistics.median(m.p50_ms for m in took[system.name]))
-                rows[f"{title}, p99"] = _milliseconds(statistics.median(m.p99_ms for m in took[system.name]))
+            for system_name, took in _in_turn(plan, Workload(name, 256, name, rate=most / 2), clusters).items():
+                rows, title = found[system_name], f"{name}, at half of etcd's rate"
+                rows[title] = _median(took)
+                rows[f"{title}, p99"] = _milliseconds(statistics.median(m.p99_ms for m in took))
     return found
 
 
@@ -103,7 +100,7 @@ def values(system: System, plan: Plan, under: Path) -> Rows:
             for name in ("put", "get"):
                 m = loads.measure(sized, Workload(name, 64, name), system, cluster, plan.seed)
                 _check(m)
-                found[f"{name}, values of {size}"] = _per_second(m.operations_per_second)
+                found[f"{name}, values of {size}"] = _per_second(m)
                 found[f"{name}, values of {size}, p99"] = _milliseconds(m.p99_ms)
     return found
 
@@ -115,10 +112,9 @@ def lasting(system: System, plan: Plan, under: Path, minutes: float) -> Rows:
         m = loads.measure(plan, Workload("put", 256, "put"), system, cluster, plan.seed)
         _check(m)
         return {
-            "put, for minutes": _per_second(m.operations_per_second),
+            "put, for minutes": _per_second(m),
             "put, for minutes, p99": _milliseconds(m.p99_ms),
             "put, for minutes, longest": _milliseconds(m.max_ms),
-            "put, for minutes, CPU time of all servers": (m.server_cpu_us, f"{m.server_cpu_us:.0f} µs"),
         }
 
 
@@ -131,7 +127,7 @@ def leader(system: System, plan: Plan, under: Path) -> Rows:
             with connected(cluster.endpoints[leads - 1]) as channel, _killed(cluster, leads):
                 took.append(_first_answer(channel))
     text = f"{statistics.median(took):.2f} s ({min(took):.2f} – {max(took):.2f})"
-    return {"the leader dies: until a put is answered": (statistics.median(took), text)}
+    return {"the leader dies: until a put is answered": Row(statistics.median(took), text)}
 
 
 def _apart(experiment: Callable[[System], Rows]) -> Callable[[list[System]], dict[str, Rows]]:
@@ -144,12 +140,28 @@ def _check(m: loads.Measured) -> None:
         raise RuntimeError(f"{m.errors} errors {m.first_errors[:1]}, {m.lost} lost writes")
 
 
-def _per_second(value: float) -> tuple[float, str]:
-    return value, f"{value:,.0f}/s"
+def _in_turn(plan: Plan, workload: Workload, clusters: list[tuple[System, Cluster]]) -> dict[str, list[loads.Measured]]:
+    """TURNS measurements of each system."""
+    took: dict[str, list[loads.Measured]] = {system.name: [] for system, _ in clusters}
+    for turn in range(TURNS):
+        for system, cluster in clusters[:: 1 if turn % 2 else -1]:
+            m = loads.measure(plan, workload, system, cluster, plan.seed + turn)
+            _check(m)
+            took[system.name].append(m)
+    return took
 
 
-def _milliseconds(value: float) -> tuple[float, str]:
-    return value, f"{value:.1f} ms"
+def _median(took: list[loads.Measured]) -> Row:
+    median = statistics.median(m.p50_ms for m in took)
+    return Row(median, f"{median:.2f} ms", statistics.median(m.server_cpu_us for m in took))
+
+
+def _per_second(m: loads.Measured) -> Row:
+    return Row(m.operations_per_second, f"{m.operations_per_second:,.0f}/s", m.server_cpu_us)
+
+
+def _milliseconds(value: float) -> Row:
+    return Row(value, f"{value:.1f} ms")
 
 
 @contextmanager
@@ -223,14 +235,15 @@ def page(results: dict[str, Rows], versions: dict[str, str]) -> str:
         f"kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by "
         "`python -m ops.bench.conditions`. Both with etcd's Go client; on three nodes where nothing else is said. The "
         "times of the first rows are medians. Those at half of etcd's rate have up to 256 calls under way. The sizes "
-        "of values have 64, the load that lasts 256; meanwhile everything is compacted every 30 s.",
+        "of values have 64, the load that lasts 256; meanwhile everything is compacted every 60 s.",
         "",
-        "| | etcd | kvorum | ratio |",
-        "| --- | ---: | ---: | ---: |",
+        "| | etcd | kvorum | ratio | CPU time of all servers for an operation: kvorum / etcd |",
+        "| --- | ---: | ---: | ---: | ---: |",
     ]
-    for title, (ours, text) in kvorum.items():
-        theirs, their_text = etcd[title]
-        lines.append(f"| {title} | {their_text} | {text} | **{ours / theirs:.2f}** |")
+    for title, ours in kvorum.items():
+        theirs = etcd[title]
+        cpu = f"{ours.cpu_us:.0f} / {theirs.cpu_us:.0f} µs = {ours.cpu_us / theirs.cpu_us:.2f}" if theirs.cpu_us else ""
+        lines.append(f"| {title} | {theirs.text} | {ours.text} | **{ours.number / theirs.number:.2f}** | {cpu} |")
     return "\n".join([*lines, ""])
 
 

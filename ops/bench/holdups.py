@@ -17,6 +17,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import threading
@@ -189,7 +190,7 @@ def measure(name: str, nodes: int, keys: int, under: Path) -> dict[str, Any]:
             client.lease_grant(LEASE_SECONDS if name == "expiry" else 3600, LEASE)
         if name == "compaction":
             for _ in range(250):
-                client.put("large", bytes(1 << 20))
+                client.put("large", os.urandom(1 << 20))
         else:
             with kept_alive(cluster.endpoints[0]) if name == "expiry" else contextlib.nullcontext():
                 fill(cluster.endpoints[0], keys, LEASE if leased else 0)

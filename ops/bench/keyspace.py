@@ -44,7 +44,7 @@ SETTLE_SECONDS, IDLE_SECONDS = 5.0, 20.0
 clock = time.perf_counter
 
 Ask = Callable[[pb.RangeRequest], int]
-"""Asks, and returns the bytes of the answer."""
+"""Asks, and returns the size of the answer."""
 
 
 class Found(NamedTuple):
@@ -108,9 +108,12 @@ def natively(client: Client) -> Ask:
     return ask
 
 
+def by_native_stream(client: Client) -> Ask:
+    return lambda request: sum(len(part.kvs) for part in client.stream(request))
+
+
 def timed(cluster: Cluster, act: Callable[[], object]) -> Found:
     """The median time of several runs, and the mean CPU time."""
-    act()
     pids = [pid for node in cluster.processes() for pid in node]
     took: list[float] = []
     cpu, first = cpu_seconds(pids), clock()
@@ -128,19 +131,22 @@ def paged(ask: Ask, count: int, revision: int) -> None:
         ask(pb.RangeRequest(key=key(first), range_end=end, limit=PAGE, revision=revision))
 
 
-def requests(keys: int) -> dict[str, pb.RangeRequest]:
-    """Parts of the keyspace, each in one answer."""
-    start, end = group(0, keys // GROUP)
-    found = {
-        f"first page of {PAGE}, of all": pb.RangeRequest(key=start, range_end=end, limit=PAGE),
-        f"page of {PAGE}, from the middle": pb.RangeRequest(key=key(keys // 2), range_end=end, limit=PAGE),
-        "count of all": pb.RangeRequest(key=start, range_end=end, count_only=True),
-        f"list of {GROUP:,}": pb.RangeRequest(key=start, range_end=group(0)[1]),
-    }
-    for groups in (10, 100):
-        if keys >= groups * GROUP:
-            found[f"list of {groups * GROUP:,}"] = pb.RangeRequest(key=start, range_end=group(0, groups)[1])
-    return found
+def whole(count: int) -> pb.RangeRequest:
+    """Asks for the first keys."""
+    return pb.RangeRequest(key=key(0), range_end=group(0, count // GROUP)[1])
+
+
+def reads(ask: Ask, streamed: Ask, keys: int) -> Iterator[tuple[str, Callable[[], object]]]:
+    """The ways to read ranges of several sizes, with their titles."""
+    revision = 1 + keys // PUTS_IN_TXN
+    for count in sorted({min(keys, groups * GROUP) for groups in (1, 10, 100)}):
+        part = partial(pb.RangeRequest, key=key(0), range_end=whole(count).range_end)
+        yield f"first page of {count:,}", partial(ask, part(limit=PAGE))
+        yield f"next page of {count:,}", partial(ask, part(key=key(PAGE), limit=PAGE, revision=revision))
+        yield f"count of {count:,}", partial(ask, part(count_only=True))
+        yield f"list of {count:,}", partial(ask, part())
+        yield f"list of {count:,}, in pages", partial(paged, ask, count, revision)
+        yield f"list of {count:,}, by RangeStream", partial(streamed, part())
 
 
 def others(channel: grpc.Channel, act: Callable[[], object]) -> float:
@@ -168,6 +174,14 @@ def memory(cluster: Cluster) -> float:
     return statistics.mean(memory_mb(node)["pss"] for node in cluster.processes())
 
 
+def idle(cluster: Cluster) -> str:
+    """The share of a CPU that the node takes without any client."""
+    pids = [pid for node in cluster.processes() for pid in node]
+    before = cpu_seconds(pids)
+    time.sleep(IDLE_SECONDS)
+    return f"{(cpu_seconds(pids) - before) / IDLE_SECONDS:.1%}"
+
+
 def measure(system: System, keys: int, under: Path, *, lists: bool) -> dict[str, str | Found]:
     """The rows of one system. Without `lists`, only memory and a restart."""
     found: dict[str, str | Found] = {}
@@ -181,15 +195,15 @@ def measure(system: System, keys: int, under: Path, *, lists: bool) -> dict[str,
         cluster = system.start(1, Path(data))
         stack.callback(lambda: cluster.stop())
         cluster.wait_ready()
+        if lists:
+            note("empty and idle: share of a CPU", idle(cluster))
+            note("empty and idle: memory (PSS)", f"{memory(cluster):.0f} MB")
         with connected(cluster.endpoints[0]) as channel:
             note(f"{keys:,} keys put" if lists else "put", Found(fill(channel, keys)))
             time.sleep(SETTLE_SECONDS)
         if lists:
             _lists(system, cluster, keys, note)
-            pids = [pid for node in cluster.processes() for pid in node]
-            before = cpu_seconds(pids)
-            time.sleep(IDLE_SECONDS)
-            note("idle: share of a CPU", f"{(cpu_seconds(pids) - before) / IDLE_SECONDS:.1%}")
+            note("idle: share of a CPU", idle(cluster))
         note("memory (PSS)", f"{memory(cluster):.0f} MB")
         cluster.stop()
         os.sync()
@@ -207,21 +221,15 @@ def measure(system: System, keys: int, under: Path, *, lists: bool) -> dict[str,
 def _lists(system: System, cluster: Cluster, keys: int, note: Callable[[str, str | Found], None]) -> None:
     with connected(cluster.endpoints[0]) as channel, connected(cluster.endpoints[0]) as second:
         ask = by_grpc(channel)
-        for title, request in requests(keys).items():
-            note(title, timed(cluster, partial(ask, request)))
+        for title, read in reads(ask, by_stream(channel), keys):
+            note(title, timed(cluster, read))
         count = min(keys, 10 * GROUP)
-        whole = partial(ask, pb.RangeRequest(key=key(0), range_end=group(0, count // GROUP)[1]))
-        pages = partial(paged, ask, count, 1 + keys // PUTS_IN_TXN)
-        note(f"list of {count:,}, in pages of {PAGE}", timed(cluster, pages))
-        for title, request in requests(keys).items():
-            if title.startswith("list of "):
-                note(f"{title}, by RangeStream", timed(cluster, partial(by_stream(channel), request)))
-        note(f"p99 of gets during lists of {count:,}", Found(others(second, whole)))
+        note(f"p99 of gets during lists of {count:,}", Found(others(second, partial(ask, whole(count)))))
     if isinstance(system, Gateway):
         host, _, port = cluster.endpoints[0].rpartition(":")
         with Client(f"{host}:{int(port) + 2}", discover=False, timeout=120) as client:
-            for title, request in requests(keys).items():
-                note(f"natively: {title}", timed(cluster, partial(natively(client), request)))
+            for title, read in reads(natively(client), by_native_stream(client), keys):
+                note(f"natively: {title}", timed(cluster, read))
 
 
 def page(keys: int, results: dict[str, dict[str, str | Found]], versions: dict[str, str]) -> str:
@@ -232,16 +240,18 @@ def page(keys: int, results: dict[str, dict[str, str | Found]], versions: dict[s
         "",
         f"kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, with values of "
         f"{VALUE_BYTES} bytes, by `python -m ops.bench.keyspace`. Times are medians, over gRPC where nothing else is "
-        "said. In brackets: the CPU time of all processes of the node.",
+        f"said. In brackets: the CPU time of all processes of the node. A page has {PAGE} keys. No client parses the "
+        "answers, except the native one of a RangeStream.",
         "",
         "| | etcd | kvorum | ratio |",
         "| --- | ---: | ---: | ---: |",
     ]
     for title, ours in kvorum.items():
         theirs = etcd.get(title.removeprefix("natively: "))
-        ratio = (
-            f"**{ours.seconds / theirs.seconds:.2f}**" if isinstance(ours, Found) and isinstance(theirs, Found) else ""
-        )
+        ratio = ""
+        if isinstance(ours, Found) and isinstance(theirs, Found):
+            ratio = f"**{ours.seconds / theirs.seconds:.2f}**"
+            ratio += f" ({ours.cpu / theirs.cpu:.2f})" if ours.cpu and theirs.cpu else ""
         shown = "" if title.startswith("natively") else _text(theirs)
         lines.append(f"| {title} | {shown} | {_text(ours)} | {ratio} |")
     return "\n".join([*lines, ""])

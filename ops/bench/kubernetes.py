@@ -4,14 +4,17 @@
 
 The API server makes one small transaction after the other, so this shows how long a lone caller waits. Both systems run
 at the same time, each with an API server of its own. They are measured in turn: a client creates, reads, patches and
-deletes objects, one request after the other on one connection.
+deletes objects, one request after the other on one connection. The API server is built from its modules, unless
+$KUBE_APISERVER names one.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -19,8 +22,8 @@ from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 
-from ops.bench.systems import ROOT, Etcd, Gateway, System, running
-from tests.system.realclients.kubernetes import ApiServer, Json, send
+from ops.bench.systems import ROOT, Etcd, Gateway, System, cpu_seconds, running
+from tests.system.realclients.kubernetes import ApiServer, Json, program, send
 
 HERE = Path(__file__).parent
 TURNS = 7
@@ -28,8 +31,8 @@ MAPS = "/api/v1/namespaces/default/configmaps"
 PATCH = "application/merge-patch+json"
 VALUE = "v" * 500
 
-Took = dict[str, float]
-"""Requests in a second, by the title of the row."""
+Took = dict[str, tuple[float, float]]
+"""Objects in a second, and the CPU time of the store's nodes for each in microseconds, by the title of the row."""
 
 
 def asked(connection: HTTPConnection, method: str, path: str, body: Json | None = None, kind: str = "") -> None:
@@ -40,8 +43,8 @@ def asked(connection: HTTPConnection, method: str, path: str, body: Json | None 
         raise RuntimeError(f"{method} {path}: {answer.status} {said[:200]!r}")
 
 
-def turn(connection: HTTPConnection, objects: int) -> Took:
-    """Create so many objects, read and patch each, and delete all with one request."""
+def turn(connection: HTTPConnection, pids: list[int], objects: int) -> Took:
+    """Create so many objects, read and patch each, and delete all with one request. `pids`: the store's."""
     names = [f"m{number:05}" for number in range(objects)]
 
     def create() -> None:
@@ -69,30 +72,36 @@ def turn(connection: HTTPConnection, objects: int) -> Took:
     }
     took: Took = {}
     for title, step in steps.items():
-        began = time.perf_counter()
+        cpu, began = cpu_seconds(pids), time.perf_counter()
         step()
-        took[title] = objects / (time.perf_counter() - began)
+        took[title] = objects / (time.perf_counter() - began), (cpu_seconds(pids) - cpu) / objects * 1e6
     return took
 
 
 def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, Took]:
-    """The medians of each system."""
+    """The median rates and the mean CPU times of each system."""
     with contextlib.ExitStack() as stack:
-        connections: dict[str, HTTPConnection] = {}
+        connections: dict[str, tuple[HTTPConnection, list[int]]] = {}
         for system in systems:
             cluster = stack.enter_context(running(system, nodes, under))
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=under)))
             server = stack.enter_context(ApiServer(home, [f"http://{endpoint}" for endpoint in cluster.endpoints]))
-            connections[system.name] = server.connect(60.0)
+            connections[system.name] = server.connect(60.0), [pid for node in cluster.processes() for pid in node]
         for connection in connections.values():
-            turn(connection, objects)
+            turn(*connection, objects)
         found: dict[str, list[Took]] = {system.name: [] for system in systems}
         for number in range(TURNS):
             for name in list(found)[:: 1 if number % 2 else -1]:
-                found[name].append(turn(connections[name], objects))
+                found[name].append(turn(*connections[name], objects))
                 print(f"{nodes} nodes, {name}: {found[name][-1]}", flush=True)
     return {
-        name: {title: statistics.median(took[title] for took in turns) for title in turns[0]}
+        name: {
+            title: (
+                statistics.median(took[title][0] for took in turns),
+                statistics.mean(took[title][1] for took in turns),
+            )
+            for title in turns[0]
+        }
         for name, turns in found.items()
     }
 
@@ -102,16 +111,20 @@ def page(results: dict[int, dict[str, Took]], versions: dict[str, str]) -> str:
     lines = [
         "# Kubernetes' API server",
         "",
-        f"Over kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by `python -m "
+        f"{versions['api']} "
+        f"over kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by `python -m "
         "ops.bench.kubernetes`. One client, one request after the other. A second, in the median:",
         "",
-        "| | etcd | kvorum | ratio |",
-        "| --- | ---: | ---: | ---: |",
+        "| | etcd | kvorum | ratio | CPU time of the store for an object: kvorum / etcd |",
+        "| --- | ---: | ---: | ---: | ---: |",
     ]
     for nodes, found in results.items():
-        for title, theirs in found["etcd"].items():
-            ours = found["gateway"][title]
-            lines.append(f"| {title}, nodes: {nodes} | {theirs:,.0f} | {ours:,.0f} | **{ours / theirs:.2f}** |")
+        for title, (theirs, their_cpu) in found["etcd"].items():
+            ours, cpu = found["gateway"][title]
+            cpus = f"{cpu:.0f} / {their_cpu:.0f} µs = {cpu / their_cpu:.2f}"
+            lines.append(
+                f"| {title}, nodes: {nodes} | {theirs:,.0f} | {ours:,.0f} | **{ours / theirs:.2f}** | {cpus} |"
+            )
     return "\n".join([*lines, ""])
 
 
@@ -124,7 +137,10 @@ def main() -> int:
     arguments.dir.mkdir(parents=True, exist_ok=True)
     systems: list[System] = [Etcd(), Gateway()]
     results = {nodes: measure(systems, nodes, arguments.objects, arguments.dir) for nodes in (1, 3)}
-    text = page(results, {system.name: system.version() for system in systems})
+    api = "Kubernetes, built from its modules,"  # such a build doesn't know its version
+    if os.environ.get("KUBE_APISERVER"):
+        api = subprocess.check_output([program(), "--version"], text=True).strip()
+    text = page(results, {"api": api} | {system.name: system.version() for system in systems})
     (arguments.out / "KUBERNETES.md").write_text(text)
     print(text)
     return 0
