@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import subprocess
 from collections.abc import Iterator
@@ -74,7 +75,13 @@ def small_disk(directory: Path, mebibytes: int) -> Iterator[Path]:
 def fill(directory: Path, but: int = 0) -> Path:
     """Fill the file system of `directory`, except `but` bytes. Returns the file."""
     ballast = directory / "ballast"
-    found = os.statvfs(directory)
-    with open(ballast, "wb") as file:
-        os.posix_fallocate(file.fileno(), 0, max(4096, found.f_bavail * found.f_frsize - but))
+    for left in reversed(range(5)):
+        with open(ballast, "wb") as file:
+            found = os.statvfs(directory)
+            try:
+                os.posix_fallocate(file.fileno(), 0, max(4096, found.f_bavail * found.f_frsize - but))
+                break
+            except OSError as error:  # a node may have taken some of the space meanwhile
+                if error.errno != errno.ENOSPC or not left:
+                    raise
     return ballast
