@@ -32,6 +32,8 @@ SAME = [
     *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
     "tests/native/test_fast_path.py",
 ]
+SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
+"""It replaces functions, which compiled code calls directly."""
 
 DIGEST = """
 import random, sys
@@ -60,7 +62,9 @@ def test_there_is_a_build_of_these_sources() -> None:
 @pytest.mark.in_turn(6)
 @pytest.mark.parametrize("first", range(3))
 def test_the_same_tests_pass(first: int) -> None:
-    done = run("-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", *SAME[first::3])
+    done = run(
+        "-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", "--deselect", SOURCE_ONLY, *SAME[first::3]
+    )
     assert done.returncode == 0, done.stdout[-5000:]
     assert " passed" in done.stdout
 
