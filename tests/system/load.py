@@ -25,6 +25,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.wire import METHODS, Method
 from tests.checkers.history import Operation, Request, deletes, pairs_seen, values_put
+from tests.system.stalls import Stalls
 
 _METHOD_OF = {
     pb.PutRequest: Method.PUT,
@@ -34,7 +35,6 @@ _METHOD_OF = {
 }
 _WEIGHTS = {"put": 6, "get": 6, "group": 2, "peek": 2, "delete": 1, "swap": 6, "create": 1, "both": 3}
 GROUPS, KEYS = 4, 3
-STEP_SECONDS = 0.05
 
 _ids = itertools.count()  # ids of operations, unique in this process, so that histories can be joined
 
@@ -66,8 +66,8 @@ class Load:
         self._threads = [
             threading.Thread(target=self._guarded, args=(number,), daemon=True) for number in range(clients)
         ]
-        self._stalls: list[tuple[float, float]] = []
-        self._threads.append(threading.Thread(target=self._watch_the_clock, daemon=True))
+        self.stalls = Stalls()
+        self._threads.append(threading.Thread(target=self.stalls.measure, args=(self._over,), daemon=True))
 
     def start(self) -> None:
         for thread in self._threads:
@@ -118,18 +118,6 @@ class Load:
                 return first - since
             assert time.monotonic() < deadline, f"node {member} acknowledged nothing for {seconds} s"
             time.sleep(0.02)
-
-    def stalled(self, since: float) -> float:
-        """How many seconds since then this process did not run, because the machine was stopped or busy."""
-        return sum(seconds for at, seconds in self._stalls if at >= since)
-
-    def _watch_the_clock(self) -> None:
-        before = time.monotonic()
-        while not self._over.wait(STEP_SECONDS):
-            now = time.monotonic()
-            if now - before > 4 * STEP_SECONDS:
-                self._stalls.append((now, now - before - STEP_SECONDS))
-            before = now
 
     # ---- the clients
 

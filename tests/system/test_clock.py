@@ -16,6 +16,7 @@ from kvorum.wire import Method
 from tests.conftest import slowness
 from tests.system.cluster import Cluster, eventually
 from tests.system.disk import compiled
+from tests.system.stalls import no_election
 
 HOUR, YEAR = 3600, 365 * 86400
 STEPS = ((HOUR, 0, -HOUR), (-YEAR, HOUR, YEAR), (0, 0, 0))
@@ -70,25 +71,26 @@ def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> 
 def test_steps_of_clocks_harm_nothing(tmp_path: Path) -> None:
     """No election, no failed write, no lease that ends early or never, no watch that misses an event."""
     written, over = itertools.count(1), threading.Event()
-    with Clocks(tmp_path, settings={"auto-compaction-retention": "1h"}) as cluster:
-        term = cluster.metric(0, "kvorum_raft_term")
-        with kvorum.client(cluster.endpoints, timeout=20) as client:
-            events, cancel = client.watch_prefix("count")
+    with (
+        Clocks(tmp_path, settings={"auto-compaction-retention": "1h"}) as cluster,
+        no_election(cluster),
+        kvorum.client(cluster.endpoints, timeout=20) as client,
+    ):
+        events, cancel = client.watch_prefix("count")
 
-            def write() -> None:
-                while not over.wait(0.01):
-                    last = next(written)
-                    client.put("count", str(last))
-                client.put("count", "end")
+        def write() -> None:
+            while not over.wait(0.01):
+                last = next(written)
+                client.put("count", str(last))
+            client.put("count", "end")
 
-            writer = threading.Thread(target=write)
-            writer.start()
-            try:
-                expect_leases_to_keep_their_time(cluster, client)
-            finally:
-                over.set()
-                writer.join()
-            values = [event.value for event in itertools.takewhile(lambda event: event.value != b"end", events)]
-            cancel()
-            assert values == [str(number).encode() for number in range(1, next(written))]
-        assert cluster.metric(0, "kvorum_raft_term") == term
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            expect_leases_to_keep_their_time(cluster, client)
+        finally:
+            over.set()
+            writer.join()
+        values = [event.value for event in itertools.takewhile(lambda event: event.value != b"end", events)]
+        cancel()
+        assert values == [str(number).encode() for number in range(1, next(written))]

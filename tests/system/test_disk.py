@@ -18,6 +18,7 @@ from tests.conftest import slowness
 from tests.system.cluster import eventually
 from tests.system.disk import Disks, fill, small_disk
 from tests.system.load import Load
+from tests.system.stalls import no_election
 from tests.system.verdict import Judge
 
 WAL, STORE = "/wal/", "/store/"
@@ -83,8 +84,7 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
     If only the leader's disk hangs, the followers are the majority."""
     leader = trio.leader()
     followers = [node for node in range(3) if node != leader]
-    term = trio.metric(leader, "kvorum_raft_term")
-    with kvorum.client([trio.endpoint(leader)], discover=False) as client:
+    with kvorum.client([trio.endpoint(leader)], discover=False) as client, no_election(trio):
         client.put("a", "before")
         for node in followers:
             trio.block(node, WAL)
@@ -106,7 +106,6 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
         finally:
             trio.heal(leader)
         eventually(lambda: client.get("a", serializable=True)[0] == b"again", 5.0, "shown there, too")
-    assert trio.metric(leader, "kvorum_raft_term") == term
 
 
 # ---- broken disks: the node ends, and the others continue

@@ -63,12 +63,11 @@ class Trio:
         """Wait until the other nodes, and then `node` itself, acknowledge writes within their bounds."""
         others = max(load.served_after(other, since, 30.0) for other in self.others(node))
         splits = max(0, max(self.term(other) for other in self.others(node)) - term - 1)
-        bound = SILENT_SECONDS_MAX + splits * SPLIT_SECONDS
+        stalled = load.stalls.seconds(since, since + others)
+        bound = SILENT_SECONDS_MAX + splits * SPLIT_SECONDS + stalled
         own = load.served_after(node, since, RESTART_SECONDS_MAX)
-        self.note(f"{what}, {splits} split votes" if splits else what, others, own, load.stalled(since))
-        assert others <= bound, (
-            f"{what}: the other nodes took {others:.2f} s to acknowledge again, {splits} split votes"
-        )
+        self.note(f"{what}, {splits} split votes" if splits else what, others, own, stalled)
+        assert others <= bound, "\n".join([self.silences[-1], *(self.cluster.log(one)[-1000:] for one in range(3))])
 
     def note(self, what: str, others: float, own: float, stalled: float) -> None:
         self.silences.append(
@@ -77,12 +76,16 @@ class Trio:
 
     @contextlib.contextmanager
     def load(self, name: str, **habits: float) -> Iterator[Load]:
-        """Run clients during the block, then check their history."""
-        with Load(self.cluster.endpoints, seed=zlib.crc32(name.encode()), name=name, **habits) as load:  # type: ignore[arg-type]
-            time.sleep(0.3)
-            yield load
+        """Run clients during the block, then check their history. If the block fails, too: the judge needs all calls
+        for the next test."""
+        load = Load(self.cluster.endpoints, seed=zlib.crc32(name.encode()), name=name, **habits)  # type: ignore[arg-type]
+        try:
+            with load:
+                time.sleep(0.3)
+                yield load
+        finally:
+            self.judge(load.history)
         assert len(load.history) > 100, "too few calls to mean anything"
-        self.judge(load.history)
         for node in range(len(self.cluster.places)):
             assert "Traceback" not in self.cluster.log(node)
 
@@ -147,7 +150,7 @@ def test_the_raft_processes_of_all_nodes_are_killed_at_once(trio: Trio) -> None:
             since = time.monotonic()
             kill([cluster.pid(node, "raft") for node in range(3)])
             silent = max(load.served_after(node, since, 30.0) for node in range(3))
-            trio.note("all raft processes killed", silent, silent, load.stalled(since))
+            trio.note("all raft processes killed", silent, silent, load.stalls.seconds(since))
 
 
 def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Trio) -> None:
@@ -161,7 +164,7 @@ def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Tri
                 cluster.start(node, wait=False)
             since = time.monotonic()
             silent = max(load.served_after(node, since, 60.0) for node in range(3))
-            trio.note("everything killed and started again", silent, silent, load.stalled(since))
+            trio.note("everything killed and started again", silent, silent, load.stalls.seconds(since))
 
 
 def test_a_single_node_loses_nothing_either(tmp_path: Path) -> None:

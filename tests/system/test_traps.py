@@ -33,6 +33,7 @@ from storage.memory import MemoryEngine
 from storage.rocks import RocksEngine
 from tests.conftest import slowness
 from tests.system.cluster import PROCESSES, ROOT, Cluster, alive, clean_environment, eventually
+from tests.system.stalls import no_election
 from tests.system.test_failpoints import FailpointCluster
 from tests.system.test_kill import kill_cluster
 from tests.system.verdict import retry
@@ -335,10 +336,9 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> No
     """T14: a large range must not delay heartbeats (raft sends them) or small requests (the range is read in
     slices)."""
     leader = trio.leader()
-    with tied(trio, leader) as client:
+    with tied(trio, leader) as client, no_election(trio):
         for number in range(100):
             client.put(f"big/{number}", bytes(100_000))
-        term, changes = trio.metric(leader, "kvorum_raft_term"), trio.metric(leader, CHANGES)
         over = threading.Event()
         read = [0, 0]
         threads = [threading.Thread(target=read_all, args=(trio, leader, over, read, at), daemon=True) for at in (0, 1)]
@@ -353,12 +353,8 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> No
         for thread in threads:
             thread.join()
         assert min(read) >= 2
-        assert (trio.metric(leader, "kvorum_raft_term"), trio.metric(leader, CHANGES)) == (term, changes)
         assert slowest < 2 * ELECTION_SECONDS * slowness()
         client.delete_prefix("big/")
-
-
-CHANGES = "etcd_server_leader_changes_seen_total"
 
 
 def read_all(cluster: Cluster, node: int, over: threading.Event, read: list[int], at: int) -> None:

@@ -21,6 +21,7 @@ from kvorum import errors
 from kvorum.core.watch import Watch
 from tests.conftest import slowness
 from tests.system.cluster import PROCESSES, Cluster, eventually
+from tests.system.stalls import Stalls
 
 SERVED_SECONDS_MAX = 2.0
 RSS_BYTES_MAX = 384 << 20
@@ -35,8 +36,8 @@ class Meter:
     """The measurements so far."""
 
     def __init__(self) -> None:
-        self.slowest = 0.0
-        self.stalled = 0.0
+        self.slowest = 0.0  # without the stalls of the machine
+        self.stalls = Stalls()
         self.calls = 0
         self.rss: dict[str, int] = {}
         self.errors: list[str] = []
@@ -61,6 +62,7 @@ def undisturbed(
     meter, over, run = Meter(), threading.Event(), next(_runs)
     threads = [threading.Thread(target=_client, args=(cluster, node, run, meter, over), daemon=True) for node in nodes]
     threads.append(threading.Thread(target=_look, args=(before, meter, over), daemon=True))
+    threads.append(threading.Thread(target=meter.stalls.measure, args=(over,), daemon=True))
     for thread in threads:
         thread.start()
     try:
@@ -72,10 +74,7 @@ def undisturbed(
         for thread in threads:
             thread.join()
     assert not meter.errors, meter.errors[:5]
-    served = meter.slowest - meter.stalled
-    assert served <= seconds_max * slowness(), (
-        f"a normal client waited {meter.slowest:.2f} s (machine {meter.stalled:.2f} s)"
-    )
+    assert meter.slowest <= seconds_max * slowness(), f"a normal client waited {meter.slowest:.2f} s"
     after = {(node, name): cluster.pids(node)[name] for node in nodes for name in PROCESSES}
     assert after == before, "a process was restarted"
     assert meter.biggest <= rss_bytes_max, {name: f"{size >> 20} MiB" for name, size in meter.rss.items()}
@@ -115,21 +114,16 @@ def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading
                 assert client.get(key)[0] == value
                 seen = events.get(timeout=15.0 * slowness()).events
                 assert [event.value for event in seen] == [value], seen
-                meter.slowest = max(meter.slowest, time.monotonic() - began)
+                meter.slowest = max(meter.slowest, time.monotonic() - began - meter.stalls.seconds(began))
                 meter.calls += 1
     except BaseException as error:
         meter.errors.append(f"a normal client of node {node}: {error!r}")
 
 
 def _look(pids: dict[tuple[int, str], int], meter: Meter, over: threading.Event) -> None:
-    """Record the size of every process, and the time in which the machine stalls."""
-    before = time.monotonic()
+    """Record the size of every process."""
     while not over.wait(STEP_SECONDS):
-        now = time.monotonic()
-        if now - before > 4 * STEP_SECONDS:
-            meter.stalled += now - before - STEP_SECONDS
         for (node, name), pid in pids.items():
             with contextlib.suppress(OSError):  # it has ended, which the check at the end finds
                 label = f"{name} of node {node}"
                 meter.rss[label] = max(meter.rss.get(label, 0), rss_bytes(pid))
-        before = time.monotonic()
