@@ -17,6 +17,7 @@ import os
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -131,9 +132,16 @@ class Both:
             for watch, (request, since) in self.watches.items():
                 if since is None:
                     stream.read_until(lambda s=stream, w=watch: w in s.ends)  # type: ignore[misc]
-                elif watch not in stream.ends:
+                else:
                     count = sum(1 for _ in events_of(request, since, everything))
-                    stream.read_until(lambda s=stream, w=watch, n=count: len(s.events[w]) >= n)  # type: ignore[misc]
+                    stream.read_until(lambda s=stream, w=watch, n=count: w in s.ends or len(s.events[w]) >= n)  # type: ignore[misc]
+
+    def prepare_compaction(self, compacted: int) -> None:
+        """Wait until no watch is behind, or the compaction would cancel it. etcd brings all watches of the past forward
+        together, every 100 ms. One without events does not show when that is, so one more watches everything."""
+        if any(compacted < request.start_revision <= self.revision for request, _ in self.watches.values()):
+            self.watch(all_since(compacted + 1), compacted)
+        self.catch_up()
 
     def compare(self) -> None:
         mine, real = self.streams
@@ -176,7 +184,7 @@ def play(seed: int, ours: Members, theirs: Members) -> tuple[int, int]:
             else:
                 request = tamed_for_all(step)
                 if isinstance(request, pb.CompactionRequest):
-                    both.catch_up()
+                    both.prepare_compaction(dice.compacted)
                 results = both.ask(request)
                 if isinstance(request, pb.CompactionRequest) and not isinstance(results, str):
                     dice.compacted = request.revision
@@ -232,6 +240,25 @@ def chosen(otherwise: Iterable[int]) -> Iterable[int]:
 @pytest.mark.long
 def test_sequences(tmp_path: Path) -> None:
     play_all(chosen(part(SEQUENCES, 200)), [tmp_path / str(i) for i in range(PAIRS)])
+
+
+def test_a_compaction_right_after_a_watch_of_the_past_without_events(tmp_path: Path) -> None:
+    with (
+        pair(tmp_path, nodes=1) as running,
+        closing(Members(running.kvorum)) as ours,
+        closing(Members(running.etcd)) as theirs,
+    ):
+        both = Both(ours, theirs, 1)
+        with closing(both.streams[0]), closing(both.streams[1]):
+            both.watch(all_since(2), 1)
+            both.ask(pb.PutRequest(key=b"a"))
+            both.ask(pb.PutRequest(key=b"a"))
+            both.watch(pb.WatchCreateRequest(key=b"b", start_revision=2), 1)
+            both.prepare_compaction(1)
+            both.ask(pb.CompactionRequest(revision=3))
+            both.ask(pb.PutRequest(key=b"b"))
+            both.catch_up()
+            both.compare()
 
 
 @pytest.mark.soak
