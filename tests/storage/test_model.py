@@ -136,7 +136,8 @@ def few_are_many(seed: int, monkeypatch: pytest.MonkeyPatch, step: int = 1) -> N
     monkeypatch.setattr(storage.history, "STEP_ROWS", step + seed % 2)
 
 
-@pytest.mark.soak
+@pytest.mark.in_turn(10)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(1000, 1500))
 def test_the_store_answers_as_the_model_does_for_long(
     engine: Engine, seed: int, monkeypatch: pytest.MonkeyPatch

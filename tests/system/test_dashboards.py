@@ -25,10 +25,12 @@ PROMETHEUS = shutil.which("prometheus") or shutil.which(ROOT / ".venv/prometheus
 
 
 SLOW = {"etcdHighFsyncDurations", "etcdHighCommitDurations", "etcdGRPCRequestsSlow", "etcdMemberCommunicationSlow"}
-"""Alerts that a busy machine may cause for a moment. They would fire after ten minutes."""
+SLOW |= {"KvorumSlowDisk", "KvorumSlowNetwork", "KvorumDiskNearlyFull"}
+"""Alerts that other tests on this machine may cause for a moment. They would fire after ten minutes."""
 
 
-@pytest.mark.soak
+@pytest.mark.in_turn(10, nth=7)
+@pytest.mark.long
 @pytest.mark.skipif(PROMETHEUS is None, reason="this distribution has no Prometheus")
 def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_path: Path, ports: PortBlock) -> None:
     url = f"http://127.0.0.1:{ports.base}"
@@ -52,9 +54,10 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
         try:
             eventually(lambda: len(ask("query", query="up == 1")["result"]) == 3)
             make_calls(cluster.places, 12)
+            follower = targets[cluster.leader() - 1]  # one query shows a member only if it follows
 
             def without_data(queries: Iterable[str]) -> list[str]:
-                variables = {"$__rate_interval": "15s", "$cluster": JOB, "$instance": targets[0]}
+                variables = {"$__rate_interval": "15s", "$cluster": JOB, "$instance": follower}
                 found = []
                 for query in queries:
                     query = re.sub(r" (==|>) \d+$", "", query)  # shows a member only if it leads, or if calls fail

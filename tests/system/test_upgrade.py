@@ -69,9 +69,12 @@ class Versions(Cluster):
         return [*python, "-m", "cluster.cli.main", *arguments]
 
 
-@pytest.mark.soak
+@pytest.mark.in_turn(10, nth=8)
+@pytest.mark.long
 def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
     """An upgrade, the way back for one of them, and the rest of the upgrade."""
+    if subprocess.run(["git", "cat-file", "-e", EARLIER], cwd=ROOT, check=False).returncode:
+        pytest.skip("this copy of the repository lacks the earlier version")
     earlier = tmp_path / "earlier"
     earlier.mkdir()
     subprocess.run(f"git archive {EARLIER} | tar -x -C {earlier}", shell=True, cwd=ROOT, check=True)
