@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.apply import logins
 from cluster.http.json_gateway import PATHS
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.exits import FINAL
@@ -63,6 +64,15 @@ def test_the_client_library_can_send_it(method: Method) -> None:
 def test_every_method_of_a_log_entry_has_a_message() -> None:
     """Methods from 64 up exist only in log entries, never on a client's connection."""
     assert {method for method in Method if method >= 64} <= set(REQUESTS)
+
+
+def test_every_call_has_a_rule_for_who_may_make_it() -> None:
+    """Every user could make a read that cluster/apply/logins.py does not know."""
+    writes = {Method.PUT, Method.DELETE_RANGE, Method.LEASE_GRANT, Method.LEASE_REVOKE}  # storage/permissions.py
+    own_rules = {Method.WATCH, Method.STATUS, Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES}
+    for_every_user = {Method.MEMBER_LIST}
+    known = {*logins.OPEN, *logins._FOR_ROOT, *logins._PARSED, *writes, *own_rules, *for_every_user}
+    assert {method for method in Method if method < 64} == known
 
 
 PUT = pb.PutRequest(key=b"new", value=b"v")
