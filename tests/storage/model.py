@@ -1,6 +1,6 @@
 """etcd's key-value semantics as dumb as they can be said: a dictionary per revision, copied for each.
 
-Written from the API reference, sharing nothing with the store but the messages. It answers whole response messages, and
+Written from etcd's behaviour, sharing nothing with the store but the messages. It answers whole response messages, and
 raises the same errors.
 """
 

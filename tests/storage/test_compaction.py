@@ -29,7 +29,7 @@ def told(changes: list[Change]) -> list[tuple[int, int, bytes]]:
 
 
 def test_what_is_left_after_a_sweep(store: Store) -> None:
-    """API reference 5: for every key the newest version up to the compaction, unless it is a deletion before it."""
+    """As in etcd: for every key the newest version up to the compaction, unless it is a deletion before it."""
     store.put(b"a")  # 2: superseded at 4
     store.put(b"b")  # 3: deleted at 5
     store.put(b"a")  # 4: the newest of a

@@ -117,7 +117,7 @@ class Trial:
 @pytest.mark.in_turn(2)
 @pytest.mark.parametrize("seed", range(6))
 def test_the_store_answers_as_the_model_does(engine: Engine, seed: int) -> None:
-    """API reference 4-6: every answer, every error, every event, whatever the batches and however far the sweep is."""
+    """As in etcd: every answer, every error, every event, whatever the batches and however far the sweep is."""
     run(Trial(engine, seed))
 
 

@@ -82,7 +82,7 @@ def test_the_limits_are_inclusive() -> None:
 
 
 def test_nested_transactions_share_the_limit() -> None:
-    """API reference 6.4: each level takes its longest list from what is left."""
+    """As in etcd: each level takes its longest list from what is left."""
 
     def nested(outer: int, inner: int) -> pb.TxnRequest:
         child = txn_op(success=[put_op(b"i%d" % n) for n in range(inner)])
@@ -133,7 +133,7 @@ NO_DUPLICATE = [
 @pytest.mark.parametrize("number", range(len(DUPLICATE)))
 @pytest.mark.parametrize("branch", ["success", "failure"])
 def test_no_key_is_put_twice_or_put_and_deleted(number: int, branch: str) -> None:
-    """API reference 6.4, over nesting too."""
+    """As in etcd, also across nested transactions."""
     with pytest.raises(errors.DuplicateKey):
         admitted(pb.TxnRequest(**{branch: DUPLICATE[number]}))
 
@@ -200,7 +200,7 @@ def test_duplicates_are_found_as_by_looking_at_each_pair() -> None:
 
 
 def test_reads_go_the_way_they_ask_for() -> None:
-    """API reference 6.4: a transaction that only reads is as serializable as all its ranges; an empty one is."""
+    """As in etcd: a transaction that only reads is as serializable as all its ranges; an empty one is."""
     near, far = range_op(b"k", serializable=True), range_op(b"k")
     assert admitted(pb.RangeRequest(key=b"k")) == Path.LINEARIZABLE
     assert admitted(pb.RangeRequest(key=b"k", serializable=True)) == Path.SERIALIZABLE
@@ -316,7 +316,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
 
 
 def test_cost_counts_what_a_request_may_add() -> None:
-    """API reference 6.2: 256 + key + value; of a transaction, the dearer branch."""
+    """As in etcd: 256 + key + value; of a transaction, the dearer branch."""
     big, small = put_op(b"key", bytes(100)), put_op(b"k", b"v")
     assert cost(Method.PUT, big.request_put.SerializeToString()) == 256 + 3 + 100
     both = txn(small, delete_op(b"x"), range_op(b"y"), failure=[big, small])

@@ -14,7 +14,7 @@ Range, Compare = pb.RangeRequest, pb.Compare
 
 
 def test_the_first_write_makes_revision_two(store: Store) -> None:
-    """API reference 5: a new store is at revision 1."""
+    """As in etcd: a new store is at revision 1."""
     assert store.range(b"k").header.revision == 1
     assert store.put(b"k", b"v").header.revision == 2
 
@@ -44,7 +44,6 @@ def test_deleting_nothing_makes_no_revision(store: Store) -> None:
 
 
 def test_ranges_mean_what_etcd_means(store: Store) -> None:
-    """API reference 4."""
     for key in (b"\0", b"a", b"a\0", b"b", b"\xff", b"\xff\xff"):
         store.put(key)
     assert store.keys(b"a", b"") == [b"a"]
@@ -59,7 +58,7 @@ def test_ranges_mean_what_etcd_means(store: Store) -> None:
 
 
 def test_count_comes_before_filters_and_limit(store: Store) -> None:
-    """API reference 6.1: Kubernetes computes what remains from it."""
+    """As in etcd: Kubernetes computes what remains from it."""
     for n in range(5):
         store.put(b"k%d" % n)
     page = store.range(b"k", b"l", limit=2)
@@ -78,7 +77,7 @@ def test_count_comes_before_filters_and_limit(store: Store) -> None:
 
 
 def test_sorting(store: Store) -> None:
-    """API reference 6.1: sorted, then cut; a target without an order ascends."""
+    """As in etcd: sorted, then cut; a target without an order ascends."""
     store.put(b"a", b"z")
     store.put(b"c", b"x")
     store.put(b"b", b"y")
@@ -155,7 +154,7 @@ def test_a_past_revision_reads_as_it_was(store: Store) -> None:
 
 
 def test_the_compact_revision_is_readable_and_what_is_below_is_not(store: Store) -> None:
-    """API reference 5; at once, however far the sweep is."""
+    """As in etcd: at once, however far the sweep is."""
     for n in range(5):
         store.put(b"k", b"%d" % n)
     assert store.compact(4).header.revision == 6
@@ -169,7 +168,7 @@ def test_the_compact_revision_is_readable_and_what_is_below_is_not(store: Store)
 
 
 def test_compaction_refuses_what_it_must(store: Store) -> None:
-    """API reference 5. Compacting to 0 once is allowed, as in etcd, where nothing is compacted yet at -1."""
+    """Compacting to 0 once is allowed, as in etcd, where nothing is compacted yet at -1."""
     store.put(b"k")
     store.put(b"k")
     assert store.keyspace.compacted == -1
@@ -215,7 +214,7 @@ def test_ignore_value_keeps_the_value(store: Store) -> None:
 
 
 def test_an_unknown_lease_is_not_found(store: Store) -> None:
-    """API reference 6.2: and nothing is written. No lease is known yet."""
+    """Nothing is written. No lease is known yet."""
     with pytest.raises(errors.LeaseNotFound):
         store.put(b"k", lease=7)
     with pytest.raises(errors.LeaseNotFound):
@@ -239,7 +238,6 @@ def outcomes(store: Store, key: bytes, target: Any, **value: Any) -> list[bool]:
 
 
 def test_comparisons(store: Store) -> None:
-    """API reference 6.4."""
     store.put(b"k", b"m")
     store.put(b"k", b"m")
     assert outcomes(store, b"k", Compare.VERSION, version=2) == [True, False, False, False]
@@ -254,7 +252,7 @@ def test_comparisons(store: Store) -> None:
 
 
 def test_a_missing_key_compares_as_zero_but_has_no_value(store: Store) -> None:
-    """API reference 6.4, trap list: NOT_EQUAL is false as well."""
+    """As in etcd: NOT_EQUAL is false as well."""
     for target, field in ((Compare.VERSION, "version"), (Compare.CREATE, "create_revision"), (Compare.LEASE, "lease")):
         assert outcomes(store, b"none", target, **{field: 0}) == [True, False, False, False]
     assert outcomes(store, b"none", Compare.VALUE, value=b"") == [False] * 4
@@ -315,7 +313,7 @@ def test_ranges_see_what_was_written_before_them_in_the_transaction(store: Store
 
 
 def test_answers_inside_carry_only_a_revision(store: Store) -> None:
-    """API reference 2.11: Kubernetes reads response_put.header.revision. Before the first change it is the old one."""
+    """As in etcd: Kubernetes reads response_put.header.revision. Before the first change it is the old one."""
     store.put(b"k")
     answer = store.txn(
         success=[delete_op(b"none"), range_op(b"k"), put_op(b"a"), delete_op(b"none"), txn_op(success=[put_op(b"b")])]
@@ -327,7 +325,7 @@ def test_answers_inside_carry_only_a_revision(store: Store) -> None:
 
 
 def test_comparisons_see_the_state_before_the_transaction(store: Store) -> None:
-    """API reference 6.4: those of nested transactions too."""
+    """As in etcd: those of nested transactions too."""
     answer = store.txn(
         success=[put_op(b"a", b"1"), txn_op([exists(b"a")], [put_op(b"then")], [put_op(b"else")])],
     )
@@ -336,7 +334,7 @@ def test_comparisons_see_the_state_before_the_transaction(store: Store) -> None:
 
 
 def test_preconditions_are_checked_before_anything_is_done(store: Store) -> None:
-    """API reference 6.4: in the branch that is taken, at every depth; the other one may ask for nonsense."""
+    """As in etcd: in the branch that is taken, at every depth; the other one may ask for nonsense."""
     store.put(b"k")
     store.put(b"k")
     store.compact(3)
