@@ -26,6 +26,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -179,13 +180,13 @@ def _compacting(cluster: Cluster) -> Iterator[None]:
                 revision = count(pb.RangeRequest(key=b"a"), timeout=30).header.revision
                 compact(pb.CompactionRequest(revision=revision), timeout=30)
 
-    thread = threading.Thread(target=work)
-    thread.start()
-    try:
-        yield
-    finally:
-        done.set()
-        thread.join()
+    with ThreadPoolExecutor(1) as pool:
+        compactions = pool.submit(work)
+        try:
+            yield
+        finally:
+            done.set()
+        compactions.result()
 
 
 def _leads(endpoint: str) -> bool:

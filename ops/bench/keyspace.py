@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import random
 import statistics
 import sys
 import tempfile
@@ -66,17 +67,19 @@ def group(first: int, count: int = 1) -> tuple[bytes, bytes]:
 @contextmanager
 def connected(endpoint: str) -> Iterator[grpc.Channel]:
     options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
+    # By default gRPC connects again after 1, 2.6, 5, 9, 16 and 26 s, and a restart would seem to take one of these.
+    options += [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 100)]
     with grpc.insecure_channel(endpoint, options) as channel:
         yield channel
 
 
 def fill(channel: grpc.Channel, keys: int) -> float:
-    """Put all keys, in transactions. Returns the seconds that it took."""
+    """Put all keys, in transactions, with values that cannot be compressed. Returns the seconds that it took."""
     txn = channel.unary_unary("/etcdserverpb.KV/Txn", pb.TxnRequest.SerializeToString, bytes)
     began, under_way = clock(), deque[Any]()
     for first in range(0, keys, PUTS_IN_TXN):
         puts = [
-            pb.RequestOp(request_put=pb.PutRequest(key=key(number), value=bytes(VALUE_BYTES)))
+            pb.RequestOp(request_put=pb.PutRequest(key=key(number), value=random.randbytes(VALUE_BYTES)))
             for number in range(first, min(keys, first + PUTS_IN_TXN))
         ]
         if len(under_way) == IN_FLIGHT:
@@ -239,9 +242,9 @@ def page(keys: int, results: dict[str, dict[str, str | Found]], versions: dict[s
         f"# One node with {keys:,} keys",
         "",
         f"kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, with values of "
-        f"{VALUE_BYTES} bytes, by `python -m ops.bench.keyspace`. Times are medians, over gRPC where nothing else is "
-        f"said. In brackets: the CPU time of all processes of the node. A page has {PAGE} keys. No client parses the "
-        "answers, except the native one of a RangeStream.",
+        f"{VALUE_BYTES} random bytes, by `python -m ops.bench.keyspace`. Times are medians, over gRPC where nothing "
+        f"else is said. In brackets: the CPU time of all processes of the node. A page has {PAGE} keys. No client "
+        "parses the answers, except the native one of a RangeStream.",
         "",
         "| | etcd | kvorum | ratio |",
         "| --- | ---: | ---: | ---: |",
