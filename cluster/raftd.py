@@ -11,6 +11,7 @@
   3. Send the messages that need no disk. A leader's appends are among them, because they claim nothing about its disk.
   4. Give the journal what must be written. The core holds back the messages that depend on it until `_collect_syncs`
      finds the write durable. So after a crash at any moment, no peer relies on something that this member has lost.
+Steps 2 and 3 do not depend on each other. The member that made the newest proposal is served first: its client waits.
 
 **A member takes part only when it knows that it has its whole log** (cluster/raft/participation.py). First, apply
 attaches and reports how far the store is: the log must not end before it. So a raft process that starts while apply is
@@ -133,6 +134,11 @@ class MembersFound(Exception):
     """Now this member knows who belongs to the cluster, so the raft process must begin anew."""
 
 
+def _first_to(member: int, messages: Sequence[peer.Message]) -> list[peer.Message]:
+    """The messages to this member, then the others. Each member gets its own in the same order as before."""
+    return [m for m in messages if m.to == member] + [m for m in messages if m.to != member]
+
+
 class Raftd:
     """The state of the raft process beside its core: the writes in progress, and the session with apply."""
 
@@ -176,6 +182,7 @@ class Raftd:
         )
         self._epoch = 0
         self._feeding = Feeding(core, link)
+        self._proposer = 0  # the peer that has forwarded the newest proposal; 0: it came from this node
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
         self._entries = Release(core.config.id, catch_up_entries)
@@ -200,11 +207,14 @@ class Raftd:
             else:
                 self.handle(item)
         self._collect_syncs()
-        self._feeding.send()  # before anything else is sent, because clients wait for it
+        if not self._proposer:
+            self._feeding.send()  # before anything else is sent, because clients wait for it
         ready = self.core.ready()
         if ready.messages:
             hit("raftBeforeSend")
-            self.link.send(ready.messages)
+            self.link.send(_first_to(self._proposer, ready.messages) if self._proposer else ready.messages)
+        if self._proposer:
+            self._feeding.send()
         if ready.append is not None:
             hit("raftBeforeSave")
             if ready.append.snapshot is not None:
@@ -233,6 +243,8 @@ class Raftd:
         """Give a peer's message to the core, unless it can't be true (cluster/raft/plausible.py)."""
         wrong = objection(self.core, m)
         if not wrong:
+            if m.type is peer.MessageType.PROPOSE:
+                self._proposer = m.sender
             self.core.step(m)
             return
         self.board.implausible_messages.add()
@@ -379,6 +391,7 @@ class Raftd:
         self._changes.changed()
 
     def _propose(self, number: int, data: bytes) -> None:
+        self._proposer = 0
         try:
             self.core.propose(data, number)
         except ProposalDropped as dropped:

@@ -63,6 +63,28 @@ def test_apply_gets_entries_that_are_committed_and_durable_here() -> None:
     assert harness.sent_to_apply(Committed) == [Committed(session, entries[:1])]
 
 
+@pytest.mark.parametrize(("proposer", "order"), [(1, [1, 2, 3]), (2, [2, 3, 1]), (3, [3, 2, 1])])
+def test_the_member_that_proposed_learns_first_of_the_commit(
+    proposer: int, order: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness, told = RaftdHarness(), list[int]()
+    session, data = harness.make_leader(), pack_proposal(proposer, 1, 1, b"x")
+    term = harness.core.term
+
+    def acknowledge() -> None:
+        index = harness.core.log.last_index
+        harness.turn(*(peer.Message(MessageType.APPEND_REPLY, 1, member, term, index=index) for member in (2, 3)))
+
+    acknowledge()
+    forwarded = peer.Message(MessageType.PROPOSE, 1, proposer, term, context=1, data=data)
+    harness.turn(Propose(session, 1, data) if proposer == 1 else forwarded)
+    harness.sync()
+    monkeypatch.setattr(harness, "send", lambda messages: told.extend(m.to for m in messages))
+    monkeypatch.setattr(harness, "to_apply", lambda message: isinstance(message, Committed) and told.append(1))
+    acknowledge()
+    assert told == order
+
+
 @pytest.mark.parametrize("when", ["append", "durable"])
 def test_an_error_of_the_journal_ends_the_process(when: str) -> None:
     """T3: the write is not repeated, and no message of this turn that depends on it is sent."""
