@@ -3,9 +3,9 @@
     bounds   ""       "k/00512"    "k/01013"     ...       the keys are cut into leaves
     sizes    512        501          497                   so many keys has each
 
-A count adds up the sizes of the leaves inside the range, and scans the two at its ends. Keys that are created and
-deleted change the sizes, with the commit that does it. A leaf that has grown too large is divided, and small
-neighbours become one.
+A count takes the sum of the leaves inside the range from a Fenwick tree, in O(log n), and scans the two at its ends.
+Keys that are created and deleted change the sizes, with the commit that does it. A leaf that has grown too large is
+divided, and small neighbours become one.
 
 Only the memory has this: a million keys take a quarter of a megabyte. After a start, and after a deletion of very many
 keys (storage.spans), the keys are counted anew, some thousand at a time, when nothing else is to be done. For ranges
@@ -30,6 +30,36 @@ STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
 
 
+class FenwickTree:
+    """Sums of a list of numbers. Node i has the sum of those from place i & (i + 1) to place i."""
+
+    def __init__(self) -> None:
+        self._nodes: list[int] = []
+
+    def sum_before(self, place: int) -> int:
+        total = 0
+        while place:
+            total += self._nodes[place - 1]
+            place &= place - 1
+        return total
+
+    def add(self, place: int, amount: int) -> None:
+        while place < len(self._nodes):
+            self._nodes[place] += amount
+            place |= place + 1
+
+    def rebuild(self, numbers: list[int], first: int) -> None:
+        """The list has other numbers from place `first` on. Takes a time in proportion to them."""
+        nodes = self._nodes
+        del nodes[first:]
+        for place in range(first, len(numbers)):
+            total, bit = numbers[place], 1
+            while place & bit:
+                total += nodes[place - bit]
+                bit *= 2
+            nodes.append(total)
+
+
 class KeyCounts:
     """`leaf_max`: a leaf with more keys is divided."""
 
@@ -37,6 +67,7 @@ class KeyCounts:
         self._engine, self._leaf_max, self._step_keys = engine, leaf_max, step_keys
         self._bounds: list[bytes] = []
         self._sizes: list[int] = []
+        self._sums = FenwickTree()
         self._reached: bytes | None = b""  # all keys below it are counted; None: all keys
 
     @property
@@ -56,7 +87,7 @@ class KeyCounts:
             return self._scanned(start, end)
         head = sizes[first] if start == bounds[first] else self._scanned(start, bounds[first + 1])
         tail = sizes[last - 1] if end is None else self._scanned(bounds[last - 1], end)
-        return head + sum(sizes[first + 1 : last - 1]) + tail
+        return head + self._sums.sum_before(last - 1) - self._sums.sum_before(first + 1) + tail
 
     def is_large(self, start: bytes, end: bytes | None) -> bool:
         """Whether [start, end) has some thousand keys, as far as it is known."""
@@ -73,19 +104,31 @@ class KeyCounts:
         for key in created:
             leaf = bisect_right(bounds, key) - 1
             sizes[leaf] += 1
+            self._sums.add(leaf, 1)
             if sizes[leaf] > self._leaf_max:
                 large.add(leaf)
         for key in deleted:
             leaf = bisect_right(bounds, key) - 1
             sizes[leaf] -= 1
+            self._sums.add(leaf, -1)
             if sizes[leaf] < self._leaf_max // 32:
                 small.add(leaf)
-        for leaf in sorted(large | small, reverse=True):  # from behind: the places before it stay
+        if large or small:
+            self._resize(large | small)
+
+    def _resize(self, leaves: set[int]) -> None:
+        """Divide or join these leaves, as far as it is needed."""
+        bounds, sizes = self._bounds, self._sizes
+        first = len(sizes)
+        for leaf in sorted(leaves, reverse=True):  # from behind: the places before it stay
             if sizes[leaf] > self._leaf_max:
                 self._divide(leaf)
+                first = leaf
             elif leaf and sizes[leaf - 1] + sizes[leaf] <= self._leaf_max // 8:
                 sizes[leaf - 1] += sizes[leaf]
                 del bounds[leaf], sizes[leaf]
+                first = leaf - 1
+        self._sums.rebuild(sizes, first)
 
     def extend(self) -> None:
         """Count some more keys, as of the last commit."""
@@ -100,12 +143,13 @@ class KeyCounts:
         self._bounds, self._sizes, self._reached = [], [], b""
 
     def _append(self, keys: list[bytes]) -> None:
-        piece = self._leaf_max // 8
+        piece, first = self._leaf_max // 8, len(self._sizes)
         for at in range(0, len(keys), piece):
             self._bounds.append(keys[at] if self._bounds else b"")
             self._sizes.append(len(keys[at : at + piece]))
         if not self._bounds:
             self._bounds, self._sizes = [b""], [0]
+        self._sums.rebuild(self._sizes, first)
 
     def _scanned(self, start: bytes, end: bytes | None) -> int:
         rows = self._engine.scan_keys(b"k" + start, codec.LATEST_END if end is None else b"k" + end)
