@@ -108,6 +108,9 @@ if TYPE_CHECKING:
 
 DELIVERY_BYTES = 1 << 18
 """Changes that have arrived together are delivered together, in pieces of about this size."""
+ACKNOWLEDGE_BYTES = 1 << 18
+"""Changes are acknowledged after so many bytes, and at every tick. An acknowledgement wakes apply, and only makes room
+in a window that is far larger (cluster/apply/feed.py)."""
 DETACH_TICKS = 50
 """After so many ticks without watch streams and subscribers the session with apply ends."""
 WAITING_REQUESTS_MAX = 10_000
@@ -175,6 +178,7 @@ class Watchd:
         self._delivery = Delivery(node, board, self._clients, self._groups, link.publish, response_bytes_max)
         self._session = 0  # with apply; 0: none
         self._sequence = self._acknowledged = 0
+        self._unacknowledged_bytes = 0
         self._attaching = False
         self._history_id = 0
         self._history_requested = False
@@ -320,13 +324,15 @@ class Watchd:
         """Deliver the changes that have arrived. Returns how many."""
         if not self._undelivered:
             return 0
+        self._unacknowledged_bytes += self._undelivered_bytes
+        if self._unacknowledged_bytes >= ACKNOWLEDGE_BYTES:
+            self._acknowledge()
         changes, self._undelivered, self._undelivered_bytes = self._undelivered, [], 0
-        self._acknowledge()
         self._delivery.deliver(changes, self._undelivered_revision, self._ticks)
         return len(changes)
 
     def _acknowledge(self) -> None:
-        self._acknowledged = self._sequence
+        self._acknowledged, self._unacknowledged_bytes = self._sequence, 0
         self.link.to_apply(WatchAck(self._session, self._sequence))
 
     def _on_progress(self, item: Progress) -> None:

@@ -308,6 +308,21 @@ def event_key(event: bytes) -> bytes:
     return event[at + 1 : at + 1 + size]
 
 
+def creates_key(event: bytes) -> bool:
+    """Whether create_revision and mod_revision of a put's event are equal. They are the fields behind the key."""
+    create = _behind_field(event, _behind_field(event, 0)) + len(event_key(event))
+    mod = _behind_field(event, create)
+    return event[create + 1 : mod] == event[mod + 1 : _behind_field(event, mod)]
+
+
+def _behind_field(message: bytes, at: int) -> int:
+    """The place behind the tag at `at` and the number or length that follows it."""
+    at += 1
+    while message[at] > 127:
+        at += 1
+    return at + 1
+
+
 def is_deletion(event: bytes) -> bool:
     """Of one key, or of many."""
     return event[0] == 8

@@ -445,13 +445,17 @@ class WatchLost(NamedTuple):
     session: int
 
 
-class Changes(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class Changes:
     """The changes since the last message of the session, up to `revision`."""
 
     session: int
     sequence: int
     revision: int
     changes: Sequence[Change]
+
+    def __init__(self, session: int, sequence: int, revision: int, changes: Sequence[Change]) -> None:
+        self.session, self.sequence, self.revision, self.changes = session, sequence, revision, changes
 
 
 class Rules(NamedTuple):
@@ -574,6 +578,9 @@ def encode(message: Message) -> tuple[bytes, bytes]:
     if isinstance(message, Committed):
         heads, data = entry.pack(message.entries)
         return _COMMITTED_HEAD.pack(_COMMITTED, message.session) + heads, data
+    if isinstance(message, Changes):
+        head = _CHANGES_HEAD.pack(message.session, message.sequence, message.revision)
+        return bytes([_CHANGES]) + head, _pack_changes(message.changes)
     plain = _PLAIN_BY_TYPE.get(type(message))
     if plain is not None:
         return plain[0] + plain[1].pack(*message), b""
@@ -582,9 +589,6 @@ def encode(message: Message) -> tuple[bytes, bytes]:
         body = message[-1]
         assert isinstance(body, bytes), message
         return bodied[0] + bodied[1].pack(*message[:-1]), body
-    if isinstance(message, Changes):
-        head = _CHANGES_HEAD.pack(message.session, message.sequence, message.revision)
-        return bytes([_CHANGES]) + head, _pack_changes(message.changes)
     if isinstance(message, History):
         return bytes([_HISTORY]) + _HISTORY_HEAD.pack(*message[:5]), _pack_changes(message.changes)
     if isinstance(message, RevisionPart):

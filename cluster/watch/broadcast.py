@@ -35,6 +35,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Container, Iterator, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from cluster.watch.range_index import RangeIndex
@@ -55,7 +56,8 @@ PULSE_TICKS = 30
 """... and then again every so many ticks. Both are checked every SILENCE_TICKS."""
 
 
-class ParsedChange(NamedTuple):
+@dataclass(init=False, slots=True, unsafe_hash=True)
+class ParsedChange:
     """A change with the fields by which watchers are found."""
 
     revision: int
@@ -63,6 +65,10 @@ class ParsedChange(NamedTuple):
     key: bytes
     event: bytes
     prev: bytes
+
+    def __init__(self, revision: int, kind: int, key: bytes, event: bytes, prev: bytes) -> None:
+        self.revision, self.kind, self.key, self.event = revision, kind, key, event
+        self.prev = prev
 
 
 class Reader(NamedTuple):

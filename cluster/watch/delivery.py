@@ -21,6 +21,7 @@ or for apply's history: after a mass reconnect there may be 100,000.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 
 from cluster.config.identity import Node
 from cluster.ipc.messages import History, RevisionPart
@@ -134,7 +135,7 @@ class Delivery:
         another watcher wanted it."""
         if not changes or changes[0].revision > self.compacted:
             return changes
-        return [one._replace(prev=b"") if one.revision <= self.compacted else one for one in changes]
+        return [replace(one, prev=b"") if one.revision <= self.compacted else one for one in changes]
 
     # ---- watchers that are behind
 

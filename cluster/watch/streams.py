@@ -91,9 +91,10 @@ def parse_changes(changes: Sequence[Change], spans: list[Span] | None = None) ->
             assert spans is not None
             spans.append(span_of(event, 0))
             continue
-        if prev and pb.Event.FromString(event).kv.create_revision == revision:
+        deleted = codec.is_deletion(event)
+        if prev and not deleted and codec.creates_key(event):
             prev = b""
-        kind = codec.DELETE if codec.is_deletion(event) else codec.PUT
+        kind = codec.DELETE if deleted else codec.PUT
         parsed.append(ParsedChange(revision, kind, codec.event_key(event), event, prev))
     return parsed
 

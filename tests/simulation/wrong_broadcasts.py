@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 from cluster.ipc.messages import History
@@ -94,7 +95,7 @@ class _ForgetsFilters(Groups):
     def publications(
         self, changes: Sequence[ParsedChange], last: int, header: bytes, now: int, spans: Sequence[Span] = ()
     ) -> Iterator[bytes]:
-        yield from super().publications([change._replace(kind=-1) for change in changes], last, header, now, spans)
+        yield from super().publications([replace(change, kind=-1) for change in changes], last, header, now, spans)
 
 
 class PublishesWhatNobodyWants(_OtherGroups):

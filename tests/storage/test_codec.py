@@ -93,7 +93,6 @@ def test_varints_of_every_length() -> None:
 
 
 def test_ranges_end_as_etcd_means_it() -> None:
-    """API reference 4."""
     assert codec.span_end(b"k", b"") == b"k\0"
     assert codec.span_end(b"k", b"\0") is None
     assert codec.span_end(b"k", b"m") == b"m"
@@ -142,3 +141,9 @@ def test_a_number_alone_is_what_protobuf_finds(message: bytes) -> None:
         except DecodeError:
             return
         assert known.ID <= 0 or known != pb.LeaseKeepAliveRequest(ID=known.ID) or len(message) > known.ByteSize()
+
+
+@given(st.sampled_from([1, 127, 128, 20_000]), st.integers(1, 1 << 62), st.sampled_from([0, 1, 128, 1 << 40]))
+def test_an_event_shows_whether_it_creates_its_key(key_bytes: int, created: int, age: int) -> None:
+    kv = pb.KeyValue(key=b"\xff" * key_bytes, create_revision=created, mod_revision=created + age, version=2)
+    assert codec.creates_key(codec.put_event(kv.SerializeToString())) == (age == 0)

@@ -8,6 +8,7 @@ import pytest
 
 from cluster.ipc.messages import Changes, Tick, WatchAck
 from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD
+from cluster.watchd import ACKNOWLEDGE_BYTES
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -447,3 +448,15 @@ def test_apply_is_asked_for_its_session_only_when_it_is_silent(world: World) -> 
     world.to_watch.append(Tick())
     world.watchd.turn()
     assert [type(message) for message in world.to_apply] == [WatchAck]
+
+
+def test_changes_are_acknowledged_by_their_size_and_at_a_tick(world: World) -> None:
+    world.watch(b"c", key=b"a")
+    for size, acknowledgements in (1, 0), (ACKNOWLEDGE_BYTES // 2, 0), (ACKNOWLEDGE_BYTES // 2, 1), (1, 1):
+        world.put(b"a", bytes(size))
+        world.watchd.turn()
+        assert len(world.to_apply) == acknowledgements
+    world.feed.tick(1)
+    world.to_watch.append(Tick())
+    world.watchd.turn()
+    assert list(world.to_apply) == [WatchAck(1, 3), WatchAck(1, 4)]
