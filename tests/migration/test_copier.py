@@ -76,6 +76,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("seed", part(range(2000), 50))
+@pytest.mark.long
 def test_a_copier_may_die_at_any_time(seed: int) -> None:
     """While others write, compact the history, and end leases, and while it is finished after they have stopped.
 

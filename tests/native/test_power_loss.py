@@ -67,6 +67,7 @@ def records_found(found: State, expected: Expected, at_least: int, at_most: int)
 
 @pytest.mark.in_turn(2)
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.long
 def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed: int) -> None:
     """The power fails at every step of appending, switching segments, preparing and recycling them."""
     dice = random.Random(seed)
@@ -94,6 +95,7 @@ def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.long
 def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int) -> None:
     """Failures in a row. Each process ends at some change to the disk, by a power loss or by a kill, which keeps
     unsynced data unsynced. The next process opens what is left, and the power may fail at any step of that, too.

@@ -21,6 +21,7 @@ STEPS = 500
 
 @pytest.mark.in_turn(2)
 @pytest.mark.parametrize("chunk", range(5))
+@pytest.mark.long
 def test_random_walks_break_no_promise(chunk: int) -> None:
     """Raft paper, figure 3, and the promises about disks and reads. A failure names its seed."""
     for seed in range(chunk * SEEDS // 5, (chunk + 1) * SEEDS // 5):

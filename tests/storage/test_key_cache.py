@@ -16,6 +16,7 @@ from tests.storage.test_determinism import a_log
 
 @pytest.mark.parametrize("size", [8, 200, 5000])
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.long
 def test_remembering_changes_nothing_that_is_written_or_answered(seed: int, size: int) -> None:
     """Puts, deletions, transactions and compactions of few keys, in turns of any length, with little to remember, some
     of them dropped and done again."""

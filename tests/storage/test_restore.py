@@ -179,6 +179,7 @@ def test_a_cut_file_is_refused() -> None:
 
 
 @pytest.mark.in_turn(3, nth=2)
+@pytest.mark.long
 def test_a_flipped_bit_is_refused_or_changes_what_it_hit() -> None:
     """Without the checksum a changed value can't be seen. Only Damaged is raised, and no walk is endless."""
     data = small()
