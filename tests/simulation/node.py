@@ -345,9 +345,10 @@ class Node:
         assert self.disk.lost is not None, f"member {self.id} has lost nothing: {why}"
         self.world.seen["member refused after its disk was lost"] += 1
         self.world.tell(lambda: f"node {self.id} stops: {why}")
-        self._stop_for_good()
+        self.stop_for_good()
 
-    def _stop_for_good(self) -> None:
+    def stop_for_good(self) -> None:
+        """End all processes. They are not started again."""
         self.refused = True
         for actor in self.actors:
             self.kill(actor)
@@ -388,7 +389,7 @@ class Node:
             return
         except MemberRemoved:
             self.world.seen["removed member stopped"] += 1
-            self._stop_for_good()
+            self.stop_for_good()
             return
         except MembersFound as why:
             self._ends(self.raft, str(why))

@@ -486,12 +486,20 @@ class Run:
             missing = [one.missing for one in (*self.stream_watchers, *self.broadcast_watchers)]
             if converged and not any(missing):
                 return
+            if converged:
+                self._turn_off_removed()
         places = {id: node.applyd and node.applyd.keyspace.applied for id, node in self.nodes.items()}
         self.safety.check(converged, f"stores do not converge: {places} of {len(self.safety.committed) - 1}")
         self.safety.check(not any(missing), f"watchers do not receive revisions {missing}")
 
+    def _turn_off_removed(self) -> None:
+        """As an operator does. A member that never learns of its removal keeps its watchers, and has no events."""
+        for node in self.nodes.values():
+            if not self._belongs(node):
+                node.stop_for_good()
+
     def _belongs(self, node: Node) -> bool:
-        """A removed member may wait for ever: it has also lost its disk, and all members that it knew have left."""
+        """A removed member may wait for ever, if all members that it knew have left."""
         return not node.refused and node.id not in self.admin.membership.removed
 
     def _converged(self) -> bool:
