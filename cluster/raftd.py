@@ -225,6 +225,8 @@ class Raftd:
             if self.wal.newest != self._newest_segment:  # the oldest one may become the next spare, before one is made
                 self._newest_segment = self.wal.newest
                 self._release()
+            elif self.core.writes.room_bytes < ROOM_BYTES:  # the rest may be used up before the next tick
+                self._release()
             hit("raftAfterSave")
         for member, index in ready.snapshots:
             self._snapshots.wanted(member, index)

@@ -158,6 +158,18 @@ def test_a_leader_whose_journal_has_no_room_refuses_what_others_forward() -> Non
     assert harness.core.role is Role.LEADER
 
 
+def test_a_log_that_runs_out_of_room_is_released_without_waiting_for_a_tick(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Large values use up the last megabytes in a fraction of a second, and then writes would be refused."""
+    harness = RaftdHarness(terms=(1, 1, 1), hard_state=HardState(1, 0, 3))
+    monkeypatch.setattr(harness.wal, "excess", lambda bytes_max: 0 if bytes_max else 3)
+    harness.turn(Applied(harness.attach(3), 3, 3))
+    for index, room, released in (4, 2 * ROOM_BYTES, 3 - CATCH_UP), (5, ROOM_BYTES - 1, 3):
+        harness.wal.free = room
+        entries = (Entry(1, index, 0, b"x"),)
+        harness.turn(peer.Message(MessageType.APPEND, 1, 2, 1, index=index - 1, log_term=1, entries=entries))
+        assert harness.wal.released == released
+
+
 def test_the_core_knows_what_the_journal_adds_to_an_entry() -> None:
     assert WRITTEN_BYTES >= ENTRY_OVERHEAD_BYTES
 

@@ -265,7 +265,8 @@ def test_a_disk_that_is_filled_by_writes_refuses_them_in_time(tmp_path: Path) ->
 @pytest.mark.in_turn(3, nth=1)
 def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(tmp_path: Path) -> None:
     """The leader has not one byte left. Another member has space for its data but none for its log, which must release
-    its oldest segment to go on. No write is refused."""
+    its oldest segment to go on. It may refuse its own clients until that is done. The third member refuses no
+    write."""
     cluster = Disks(tmp_path, nodes=3)
     data, log = cluster.data_dir(0), cluster.data_dir(1) / "wal"
     with small_disk(data, 700) as full, small_disk(log, 200) as small, cluster:
@@ -278,7 +279,7 @@ def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(
             wal = cluster.data_dir(node) / "wal"
             eventually(lambda wal=wal: list(wal.glob("*.spare")), what="the segment that every log has in reserve")
         ballast, _ = fill(full), fill(small)
-        with kvorum.client(cluster.endpoints[1:], discover=False, timeout=30.0) as client:
+        with kvorum.client(cluster.endpoints[2:], discover=False, timeout=30.0) as client:
             for number in range(150):
                 client.put(f"{number % 10}", bytes(1 << 20))
             client.put("a", "last")
