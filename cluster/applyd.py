@@ -107,6 +107,7 @@ from storage.failpoint import hit
 from storage.keyspace import Keyspace, Result
 from storage.requests import Limits
 from storage.rocks import RocksEngine
+from storage.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
     from cluster.runtime.audit import AuditFile
@@ -604,7 +605,7 @@ def main(argv: Sequence[str]) -> int:
     except OSError as error:
         return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
     try:
-        keyspace = Keyspace(engine, first_members(config))
+        keyspace = Keyspace(WriteBuffer(engine), first_members(config))
     except UnknownFormat as unknown:
         return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
     try:
@@ -661,6 +662,7 @@ def main(argv: Sequence[str]) -> int:
             board.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
+        keyspace.engine.close()
     except Superseded as superseded:
         return process.fatal(1, str(superseded))
     except Replaced as replaced:
@@ -670,5 +672,4 @@ def main(argv: Sequence[str]) -> int:
         return process.fatal(exit_for(error), f"writing the store in {config.data_dir} failed: {error}")
     if audit_file is not None:
         audit_file.close()
-    engine.close()
     return 0

@@ -66,7 +66,8 @@ MODULES = {
     "store": [
         "kvorum.wire",
         *_in("native", "fast_path key_cache row_encoder scanner"),
-        *_in("storage", "alarms changes cleaning codec compaction configuration cursors entry failpoint hashes"),
+        *_in("storage", "alarms changes cleaning codec compaction configuration cursors engine entry failpoint"),
+        *_in("storage", "hashes write_buffer"),
         *_in("storage", "history key_counts keyspace leases overlay permissions places reads requests spans turn txn"),
     ],
     "raft": [

@@ -21,7 +21,7 @@ from storage import codec, spans
 from storage.alarms import Alarms
 from storage.alarms import Changes as AlarmChanges
 from storage.codec import State as Applied
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.history import Change, Past
 from storage.leases import Changes as LeaseChanges
 from storage.leases import Leases
@@ -54,7 +54,7 @@ class Changes:
         self._base = applied.revision
         self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
         self.compacted, self.size = applied.compacted, applied.size
-        self.batch = engine.batch()
+        self.batch = Batch()
         self.leases = LeaseChanges(leases, self.batch)
         self.alarms = AlarmChanges(alarms, self.batch)
         self.changes: list[Change] = []
@@ -175,12 +175,11 @@ class Changes:
         this record; None: changes need not say. `mods`: the revisions of their last changes, if they are known on every
         member."""
         main, batch, changes = self.revision + 1, self.batch, self.changes
-        delete, put, visit = batch.delete, batch.put, self._visits.append
         at = 0
         for history, event in codec.deletions(keys, main, self._sub):
-            delete(b"k" + keys[at])
-            put(history, b"")
-            visit((history, 0 if mods is None else max(mods[at] - main, -codec.AGE_MAX)))
+            batch.delete(b"k" + keys[at])
+            batch.put(history, b"")
+            self._visits.append((history, 0 if mods is None else max(mods[at] - main, -codec.AGE_MAX)))
             changes.append(Change(main, event, b"" if prevs is None else prevs[at]))
             at += 1
         self._cache.drop(keys)

@@ -2,27 +2,56 @@
 
 A write is one atomic batch. A crash leaves an exact prefix of the written batches: never a part of one, and never a
 later one without an earlier one. An engine may lose only the newest batches that `flushed()` does not cover yet.
-`storage.memory` and `storage.rocks` implement this and pass the same tests.
+`storage.memory`, `storage.rocks` and `storage.write_buffer` implement this and pass the same tests.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 
-class Batch(Protocol):
+class Batch:
     """Changes that are written together. Later changes of a key win. Keys and values are any bytes; values may be
-    empty."""
+    empty. An engine deletes `ranges` first, and then writes `rows`."""
 
-    def put(self, key: bytes, value: bytes) -> None: ...
+    def __init__(self) -> None:
+        self.ranges: list[tuple[bytes, bytes]] = []
+        self.rows: dict[bytes, bytes | None] = {}
+        """None: the key is deleted."""
+        self.size = 0
+        """The bytes of all keys and values, also of those that were replaced."""
 
-    def delete(self, key: bytes) -> None: ...
+    def put(self, key: bytes, value: bytes) -> None:
+        self.rows[key] = value
+        self.size += len(key) + len(value)
+
+    def delete(self, key: bytes) -> None:
+        self.rows[key] = None
+        self.size += len(key)
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         """Delete the keys in [start, end) that are in the store, or in this batch already. The cost does not depend on
-        their number."""
-        ...
+        the number of those in the store."""
+        self.rows = {key: value for key, value in self.rows.items() if not start <= key < end}
+        self.ranges.append((start, end))
+
+    def replay(
+        self,
+        put: Callable[[bytes, bytes], object],
+        delete: Callable[[bytes], object],
+        delete_range: Callable[[bytes, bytes], object],
+    ) -> None:
+        """Make the changes with these functions. The rows come in order: then each search in RocksDB's memtable finds
+        most of its way in the CPU's cache."""
+        for start, end in self.ranges:
+            delete_range(start, end)
+        for key in sorted(self.rows):
+            value = self.rows[key]
+            if value is None:
+                delete(key)
+            else:
+                put(key, value)
 
 
 class Values(Protocol):
@@ -55,8 +84,6 @@ class Engine(Protocol):
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         """The first pair in [start, end)."""
         ...
-
-    def batch(self) -> Batch: ...
 
     def write(self, batch: Batch) -> None:
         """Write all of `batch` or nothing. It is visible at once, and durable when a later flush covers it."""

@@ -30,7 +30,7 @@ from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
 from storage import auth, cleaning, codec, compaction, hashes, membership, requests, txn
 from storage.alarms import Alarms
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.history import Change, Past, events, revision_changes
 from storage.key_counts import KeyCounts
 from storage.leases import Leases
@@ -316,7 +316,7 @@ class Keyspace:
     def sweep(self) -> bool:
         """Tidy up behind large deletions, free compacted space, or count keys: one bounded step. False: nothing is left
         to do."""
-        batch = self.engine.batch()
+        batch = Batch()
         if self.spans.unclean:
             span = self.spans.unclean[0]
             self._cleaning = cleaning.step(self.engine, batch, span, self.spans.ending, self._cleaning)

@@ -17,22 +17,7 @@ from itertools import islice
 
 from sortedcontainers import SortedDict
 
-Change = tuple[bytes, bytes | tuple[bytes] | None]
-"""A key, and its new value, or None if it is deleted; a start, and the end of a range that is deleted."""
-
-
-class MemoryBatch:
-    def __init__(self) -> None:
-        self.changes: list[Change] = []
-
-    def put(self, key: bytes, value: bytes) -> None:
-        self.changes.append((key, value))
-
-    def delete(self, key: bytes) -> None:
-        self.changes.append((key, None))
-
-    def delete_range(self, start: bytes, end: bytes) -> None:
-        self.changes.append((start, (end,)))
+from storage.engine import Batch
 
 
 class MemoryValues:
@@ -81,11 +66,8 @@ class MemoryEngine:
             return key, self._map[key]
         return None
 
-    def batch(self) -> MemoryBatch:
-        return MemoryBatch()
-
-    def write(self, batch: MemoryBatch) -> None:
-        _replay(self._map, batch.changes)
+    def write(self, batch: Batch) -> None:
+        _replay(self._map, batch)
 
     def begin_flush(self, mark: int) -> None:
         assert mark >= self._flushed, (mark, self._flushed)
@@ -113,7 +95,7 @@ class LossyEngine(MemoryEngine):
     def __init__(self) -> None:
         super().__init__()
         self._disk: SortedDict = SortedDict()
-        self._tail: list[list[Change]] = []
+        self._tail: list[Batch] = []
         self._running: tuple[int, int] | None = None  # mark, batches of the tail it covers
         self._waiting: int | None = None
         self._failed = False
@@ -127,9 +109,9 @@ class LossyEngine(MemoryEngine):
     def flushing(self) -> bool:
         return self._running is not None
 
-    def write(self, batch: MemoryBatch) -> None:
+    def write(self, batch: Batch) -> None:
         super().write(batch)
-        self._tail.append(list(batch.changes))
+        self._tail.append(batch)
 
     def begin_flush(self, mark: int) -> None:
         assert mark >= self._flushed, (mark, self._flushed)
@@ -168,17 +150,14 @@ class LossyEngine(MemoryEngine):
         self._running, self._waiting, self._flushed, self._failed = None, None, 0, False
 
     def _harden(self, batches: int) -> None:
-        for changes in self._tail[:batches]:
-            _replay(self._disk, changes)
+        for batch in self._tail[:batches]:
+            _replay(self._disk, batch)
         del self._tail[:batches]
 
 
-def _replay(onto: SortedDict, changes: list[Change]) -> None:
-    for key, value in changes:
-        if value is None:
-            onto.pop(key, None)
-        elif isinstance(value, tuple):
-            for one in list(onto.irange(key, value[0], inclusive=(True, False))):
-                del onto[one]
-        else:
-            onto[key] = value
+def _replay(onto: SortedDict, batch: Batch) -> None:
+    def delete_range(start: bytes, end: bytes) -> None:
+        for key in list(onto.irange(start, end, inclusive=(True, False))):
+            del onto[key]
+
+    batch.replay(onto.__setitem__, lambda key: onto.pop(key, None), delete_range)

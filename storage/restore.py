@@ -30,7 +30,7 @@ from storage import auth, codec
 from storage.alarms import Alarms
 from storage.alarms import Changes as AlarmChanges
 from storage.bolt_reader import Damaged, Database
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.entry import RESTORED
 from storage.leases import Changes as LeaseChanges
 from storage.leases import Leases
@@ -84,7 +84,7 @@ def restore(
         raise Damaged(f"revision {revision} is beyond what etcd's API can say")
     if mark_compacted:
         compacted = revision
-    batch = engine.batch()
+    batch = Batch()
     batch.put(codec.SWEEP, codec.pack_sweep(codec.Sweep(swept, swept)))
     batch.put(codec.STATE, codec.pack_state(codec.State(*RESTORED, revision, compacted, size)))
     engine.write(batch)
@@ -94,7 +94,7 @@ def restore(
 def _changes(snapshot: Database, engine: Engine, swept: int, progress: Callable[[int], None]) -> tuple[int, int, int]:
     """The newest revision, the number of changes, and their size (codec.State). The next compaction visits only what
     changed from `swept` on."""
-    batch, size, count, main, total = engine.batch(), 0, 0, 0, 0
+    batch, size, count, main, total = Batch(), 0, 0, 0, 0
     granted = {_ID.unpack(key)[0] for key, _ in snapshot.entries(b"lease")}
     visits: list[codec.Visit] = []
     put, delete, parse, unpack = batch.put, batch.delete, pb.KeyValue.FromString, _REVISION.unpack_from
@@ -132,7 +132,7 @@ def _changes(snapshot: Database, engine: Engine, swept: int, progress: Callable[
         if size > BATCH_BYTES:
             engine.write(batch)
             progress(count)
-            batch, size = engine.batch(), 0
+            batch, size = Batch(), 0
             put, delete = batch.put, batch.delete
     if visits:
         put(*codec.visits_row(visits))
@@ -142,7 +142,7 @@ def _changes(snapshot: Database, engine: Engine, swept: int, progress: Callable[
 
 def _leases(snapshot: Database, engine: Engine) -> int:
     """First the leases, then their keys, which only the newest KeyValues name."""
-    batch = engine.batch()
+    batch = Batch()
     changes, granted = LeaseChanges(Leases(engine), batch), set[int]()
     for key, lease in snapshot.entries(b"lease"):
         (id,) = _ID.unpack(key)
@@ -156,7 +156,7 @@ def _leases(snapshot: Database, engine: Engine) -> int:
         granted.add(id)
     engine.write(batch)
     if granted:
-        leases, batch, attached = Leases(engine), engine.batch(), 0
+        leases, batch, attached = Leases(engine), Batch(), 0
         changes = LeaseChanges(leases, batch)
         for key, kv in engine.scan(codec.LATEST, codec.LATEST_END):
             id = codec.lease_of(kv)
@@ -165,7 +165,7 @@ def _leases(snapshot: Database, engine: Engine) -> int:
                 attached += 1
                 if attached % 10_000 == 0:
                     engine.write(batch)
-                    batch = engine.batch()
+                    batch = Batch()
                     changes = LeaseChanges(leases, batch)
         engine.write(batch)
     return len(granted)
@@ -192,7 +192,7 @@ def _varints(message: bytes) -> dict[int, int]:
 
 
 def _alarms(snapshot: Database, engine: Engine) -> None:
-    batch = engine.batch()
+    batch = Batch()
     changes = AlarmChanges(Alarms(engine), batch)
     for key, _ in snapshot.entries(b"alarm"):
         alarm = pb.AlarmMember.FromString(key)
@@ -201,7 +201,7 @@ def _alarms(snapshot: Database, engine: Engine) -> None:
 
 
 def _auth(snapshot: Database, engine: Engine) -> None:
-    batch = engine.batch()
+    batch = Batch()
     for bucket, (start, _) in codec.AUTH.items():
         for key, value in snapshot.entries(bucket):
             batch.put(start + key, value)

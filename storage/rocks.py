@@ -218,13 +218,11 @@ class RocksEngine:
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return next(self.scan(start, end), None)
 
-    def batch(self) -> WriteBatch:
-        return WriteBatch(raw_mode=True)
-
     def write(self, batch: Batch) -> None:
-        assert isinstance(batch, WriteBatch)
+        rows = WriteBatch(raw_mode=True)
+        batch.replay(rows.put, rows.delete, rows.delete_range)
         try:
-            self._db.write(batch, self._unlogged)
+            self._db.write(rows, self._unlogged)
         except Exception as error:
             raise _os_error(error) from error
 

@@ -217,13 +217,12 @@ class Turn(Changes):
         return self._commit(self)
 
     def _record_history(self) -> None:
-        """Add the `r` rows of all changes behind everything else in the batch. RocksDB's memtable begins to look for a
-        row's place where it has put the row before, so rows that follow each other cost less (5 % of a put)."""
-        put, main, sub = self.batch.put, 0, 0
+        """Add the `r` rows of all changes."""
+        main = sub = 0
         for change in self.changes:
             sub = sub + 1 if change.revision == main else 0
             main = change.revision
-            put(codec.revision_key(main, sub), change.event)
+            self.batch.put(codec.revision_key(main, sub), change.event)
 
     # ---- the records of an entry
 
@@ -348,7 +347,7 @@ class Turn(Changes):
     def _take_changes(self, done: Done, at: int, end: int) -> None:
         """Add changes to the turn: those whose ends stand from `at` to `end`."""
         batch, changes, overlay = self.batch, self.changes, self._overlay
-        put, rows, ends, main = batch.put, done.rows, done.ends, self.revision + 1
+        rows, ends, main = done.rows, done.ends, self.revision + 1
         prev, begin, size = b"", ends[at - fast_path.ENDS + 3] if at else 0, 0
         for i in range(at, end, fast_path.ENDS):
             history, event, after = ends[i], ends[i + 1], ends[i + 3]
@@ -357,12 +356,12 @@ class Turn(Changes):
             if self._tells_prev:
                 prev = overlay.get(key) or b""
             if kv:
-                put(latest, kv)
-                put(entry, rows[event : ends[i + 2]])
+                batch.put(latest, kv)
+                batch.put(entry, rows[event : ends[i + 2]])
                 size += len(kv)
             else:
                 batch.delete(latest)
-                put(entry, b"")
+                batch.put(entry, b"")
                 self.deleted.append(key)
             overlay.set(key, kv or None)
             age = ends[i + 5]

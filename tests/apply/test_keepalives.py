@@ -5,6 +5,7 @@ from __future__ import annotations
 from cluster.apply.callers import Caller
 from cluster.apply.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives
 from cluster.apply.lease_timer import LeaseTimer
+from storage.engine import Batch
 from storage.leases import Changes, Leases
 from storage.memory import MemoryEngine
 
@@ -33,7 +34,7 @@ class Member:
         self._change(lambda changes: [changes.grant(id, ttl, 1) for id in ids])
 
     def _change(self, do: object) -> None:
-        batch = self.engine.batch()
+        batch = Batch()
         changes = Changes(self.leases, batch)
         do(changes)  # type: ignore[operator]
         self.engine.write(batch)

@@ -8,6 +8,7 @@ import pytest
 
 from cluster.apply import lease_timer as module
 from cluster.apply.lease_timer import CHECKPOINT_SECONDS, EXPIRE_WORK, STALL_SECONDS, THROTTLE, LeaseTimer
+from storage.engine import Batch
 from storage.leases import Changes, Leases, LessorId
 from storage.memory import MemoryEngine
 
@@ -31,7 +32,7 @@ class Bench:
         self._change(lambda changes: [changes.end(id) for id in ids])
 
     def attach(self, id: int, count: int) -> None:
-        batch = self.engine.batch()
+        batch = Batch()
         changes = Changes(self.leases, batch)
         for number in range(count):
             changes.attach(id, b"%d" % number)
@@ -42,7 +43,7 @@ class Bench:
         self._change(lambda changes: changes.checkpoint(id, left))
 
     def _change(self, do: object) -> None:
-        batch = self.engine.batch()
+        batch = Batch()
         changes = Changes(self.leases, batch)
         do(changes)  # type: ignore[operator]
         self.engine.write(batch)

@@ -17,6 +17,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
 from storage import auth
+from storage.engine import Batch
 from storage.memory import MemoryEngine
 from tests.apply.harness import ApplydHarness, proposals
 from tests.apply.test_passwords import Slow
@@ -41,7 +42,7 @@ def engine() -> MemoryEngine:
     for id, key in ((7, b"a"), (8, b"x"), (9, b"r")):
         store.grant(id)
         store.put(key, b"value", lease=id)
-    batch = store.engine.batch()
+    batch = Batch()
     batch.put(b"asauthEnabled", b"\x01")
     batch.put(b"mauth-secret", b"of the cluster")
     store.engine.write(batch)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from storage import codec
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.history import Change
 from storage.keyspace import Keyspace, Turn
 from storage.membership import Membership
@@ -44,7 +44,7 @@ class WritesTheIndexApart(Keyspace):
         after = self.engine.get(codec.STATE)
         if before is not None and after is not None and changes:
             self._back_date(before)
-            batch = self.engine.batch()
+            batch = Batch()
             batch.put(codec.STATE, after)
             self.engine.write(batch)
         return changes
@@ -84,7 +84,7 @@ class SweepsTooMuch(Keyspace):
 
     def sweep(self) -> bool:
         for key in list(self.engine.scan_keys(codec.revision_key(2, 0), codec.revision_key(self.compacted + 1, 0))):
-            batch = self.engine.batch()
+            batch = Batch()
             batch.delete(key)
             self.engine.write(batch)
         return super().sweep()

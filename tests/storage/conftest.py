@@ -1,4 +1,4 @@
-"""Both engines, for whatever must hold on either."""
+"""All engines, for whatever must hold on each."""
 
 from __future__ import annotations
 
@@ -10,16 +10,19 @@ import pytest
 from storage.engine import Engine
 from storage.memory import LossyEngine, MemoryEngine
 from storage.rocks import RocksEngine
+from storage.write_buffer import WriteBuffer
 from tests.storage.support import Store
 
 
-@pytest.fixture(params=["memory", "lossy", "rocks"])
+@pytest.fixture(params=["memory", "lossy", "rocks", "buffered"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Engine]:
     engine: Engine
     if request.param == "memory":
         engine = MemoryEngine()
     elif request.param == "lossy":
         engine = LossyEngine()
+    elif request.param == "buffered":
+        engine = WriteBuffer(MemoryEngine(), rows_max=32)
     else:
         engine = RocksEngine(tmp_path / "store")
     yield engine

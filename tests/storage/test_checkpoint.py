@@ -14,6 +14,7 @@ import pytest
 
 from storage import codec, failpoint, membership, replacement
 from storage.checkpoint import Checkpoint, inspect, remove_copies
+from storage.engine import Batch
 from storage.membership import Contents
 from storage.replacement import Incoming, Rejected
 from storage.rocks import RocksEngine
@@ -33,7 +34,7 @@ class Owner:
     def write(self, count: int = 1) -> None:
         for _ in range(count):
             self.index += 1
-            batch = self.engine.batch()
+            batch = Batch()
             batch.put(codec.STATE, codec.pack_state(codec.State(applied=self.index, term=3)))
             batch.put(membership.ROW, b"row")
             for key in range(KEYS):
@@ -113,7 +114,7 @@ def test_a_store_takes_the_place_of_another(owner: Owner, store: Path) -> None:
     assert [path.name for path in store.parent.iterdir()] == ["store"]
     assert replacement.ready(store) is None
     with closing(RocksEngine(store)) as engine:  # and it can be written
-        batch = engine.batch()
+        batch = Batch()
         batch.put(b"k", b"v")
         engine.write(batch)
 

@@ -10,7 +10,7 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import codec, compaction
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.keyspace import Change, Keyspace
 from storage.memory import LossyEngine, MemoryEngine
 from tests.storage.model import Model
@@ -297,7 +297,7 @@ def test_a_store_of_an_earlier_version_is_swept(store: Store) -> None:
     for n in range(6):
         store.put(b"k%d" % (n % 2))
     store.delete(b"k0")
-    batch = store.engine.batch()
+    batch = Batch()
     for row, packed in store.engine.scan(b"c", b"d"):
         batch.put(row, packed[: -4 * len(codec.visits_in(packed))])
     store.engine.write(batch)

@@ -24,6 +24,7 @@ from rocksdict import Rdict
 
 from kvorum import etcd_pb2 as pb
 from storage import codec, rocks
+from storage.engine import Batch
 from storage.keyspace import Keyspace
 from storage.memory import MemoryEngine
 from storage.rocks import RocksEngine
@@ -164,7 +165,7 @@ def test_the_checker_notices(tmp_path: Path, damage: str) -> None:
     for index in range(1, 6):
         turn.apply(index, 1, log_entry(index))
     turn.commit()
-    batch = engine.batch()
+    batch = Batch()
     place, event = next(iter(engine.scan(b"r", b"s")))
     state = codec.unpack_state(engine.get(codec.STATE) or b"")
     if damage == "an event gone":

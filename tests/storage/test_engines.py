@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from rocksdict import Options, Rdict
 
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.memory import LossyEngine
 from storage.rocks import MEMTABLE_BYTES, NotOurStore, RocksEngine, StoreInUse
 
 
 def written(engine: Engine, *pairs: tuple[bytes, bytes | None]) -> None:
-    batch = engine.batch()
+    batch = Batch()
     for key, value in pairs:
         if value is None:
             batch.delete(key)

@@ -13,6 +13,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import hashes
 from storage.codec import DELETE, parse_event
+from storage.engine import Batch
 from storage.keyspace import Keyspace, Scan
 from storage.memory import MemoryEngine
 from storage.reads import SLICE_BYTES
@@ -77,11 +78,11 @@ def test_a_store_in_which_one_value_is_another_has_other_hashes() -> None:
         """Whether each hash notices."""
         before = engine.get(key)
         assert before is not None
-        batch = engine.batch()
+        batch = Batch()
         batch.delete(key) if value is None else batch.put(key, value)
         engine.write(batch)
         found = hash_kv(keyspace) != kv, hash_all(keyspace) != everything
-        batch = engine.batch()
+        batch = Batch()
         batch.put(key, before)
         engine.write(batch)
         return found

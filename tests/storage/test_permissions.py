@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.auth import new_token
+from storage.engine import Batch
 from storage.permissions import Range, Ranges
 from tests.storage.support import Store, delete_op, put_op, range_op, txn_op
 
@@ -71,7 +72,7 @@ class Guarded:
         self.store.grant(7)
         self.store.grant(8)
         self.store.put(b"x", b"old", lease=8)
-        batch = self.store.engine.batch()
+        batch = Batch()
         batch.put(b"asauthEnabled", b"\x01")
         self.store.engine.write(batch)
         self.store = Store(self.store.engine)

@@ -8,10 +8,10 @@ import storage.spans
 from kvorum import etcd_pb2 as pb
 from storage import codec, restore
 from storage.bolt_reader import Database
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.export import snapshot
 from storage.keyspace import Keyspace
-from storage.memory import MemoryBatch, MemoryEngine
+from storage.memory import MemoryEngine
 from tests.storage.support import Store, delete_op, entry, put_op
 
 KEYS = 60
@@ -30,9 +30,9 @@ def fill(store: Store, lease: int = 0) -> None:
 class Counting(MemoryEngine):
     rows = 0
 
-    def write(self, batch: MemoryBatch) -> None:
+    def write(self, batch: Batch) -> None:
         super().write(batch)
-        self.rows = len(batch.changes)
+        self.rows = len(batch.rows) + len(batch.ranges)
 
 
 @pytest.mark.parametrize("how", ["range", "txn", "lease"])

@@ -11,7 +11,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import codec
 from storage.codec import pack_proposal
-from storage.engine import Engine
+from storage.engine import Batch, Engine
 from storage.keyspace import Keyspace, Outcome, Result
 from storage.memory import MemoryEngine
 from tests.storage.requests_at_random import Dice
@@ -72,11 +72,9 @@ def test_every_batch_carries_the_applied_index() -> None:
     """etcd 3.5 lost data because it wasn't (DESIGN.md, T1). Sweeps write batches, too."""
 
     class Watched(MemoryEngine):
-        def write(self, batch: object) -> None:
-            states = [value for key, value in batch.changes if key == codec.STATE]  # type: ignore[attr-defined]
-            assert len(states) == 1
-            written.append(codec.unpack_state(states[0]))
-            super().write(batch)  # type: ignore[arg-type]
+        def write(self, batch: Batch) -> None:
+            written.append(codec.unpack_state(batch.rows[codec.STATE]))
+            super().write(batch)
 
     written: list[codec.State] = []
     store = Store(Watched())

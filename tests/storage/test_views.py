@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from storage.engine import Batch
 from storage.rocks import RocksEngine
 from tests.system.cluster import eventually
 
@@ -25,7 +26,7 @@ def owner(tmp_path: Path) -> Iterator[RocksEngine]:
 
 def write(owner: RocksEngine, number: int) -> None:
     """Batch `number`: all keys say so."""
-    batch = owner.batch()
+    batch = Batch()
     batch.put(NUMBER, number.to_bytes(8, "big"))
     for key in range(KEYS):
         batch.put(b"k%04d" % key, number.to_bytes(8, "big") + bytes(500))
@@ -102,7 +103,7 @@ def test_a_view_changes_nothing_and_writes_nothing(owner: RocksEngine, tmp_path:
     flush(owner, 1)
     before = files(tmp_path / "store")
     view = RocksEngine.view(tmp_path / "store")
-    batch = view.batch()
+    batch = Batch()
     batch.put(b"a", b"b")
     with pytest.raises(OSError, match="read only"):
         view.write(batch)

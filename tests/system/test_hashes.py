@@ -19,6 +19,7 @@ from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
 from storage.codec import parse_event, revision_key
+from storage.engine import Batch
 from storage.rocks import RocksEngine
 from tests.etcds import binary
 from tests.system.cluster import Cluster, eventually
@@ -119,7 +120,7 @@ def tamper(store: Path, revision: int) -> None:
     event = parse_event(engine.get(key) or b"")
     assert event.kv.value == b"one"
     event.kv.value = b"two"
-    batch = engine.batch()
+    batch = Batch()
     batch.put(key, event.SerializeToString())
     engine.write(batch)
     engine.begin_flush(1)
