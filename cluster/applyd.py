@@ -662,6 +662,7 @@ def main(argv: Sequence[str]) -> int:
             board.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
+        keyspace.save_counts()
         keyspace.engine.close()
     except Superseded as superseded:
         return process.fatal(1, str(superseded))

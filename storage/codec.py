@@ -12,6 +12,7 @@ One ordered map holds everything. The first byte of a key says what it is:
     a | s, r or u | key in etcd's bucket           -> users, roles and permissions, as etcd writes them (storage.auth)
     m | name                                       -> the state machine's own records
     i, n                                           -> zeros, which keep large values apart from small rows (FENCES)
+    FF | name                                      -> what may differ between members, and is in no hash (KEY_COUNTS)
 
 (main, sub) names a change: the revision, and the place among the changes of that revision. `h` sorts by key, then
 newest first. The state of a key at revision R is its first `h` entry at or behind (R, last sub), and the bytes are in
@@ -49,6 +50,7 @@ VISITS_MAX = 250
 
 STATE: Final = b"mstate"
 SWEEP = b"msweep"
+KEY_COUNTS = b"\xffcounts"
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"

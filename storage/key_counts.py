@@ -7,17 +7,23 @@ A count takes the sum of the leaves inside the range from a Fenwick tree, in O(l
 Keys that are created and deleted change the sizes, with the commit that does it. A leaf that has grown too large is
 divided, and small neighbours become one.
 
-Only the memory has this: a million keys take a quarter of a megabyte. After a start, and after a deletion of very many
-keys (storage.spans), the keys are counted anew, some thousand at a time, when nothing else is to be done. For ranges
-that are not reached yet `count` returns None, and the caller visits the keys. So nothing here must survive a crash.
-Pure.
+A million keys take a quarter of a megabyte of memory. A checkpoint, one row of the store, has the leaves as of a
+revision. After a start they are read from it, and the changes since then from the history.
+
+Why a crash is harmless: a checkpoint is written after the revision that it describes, and the engine loses only its
+newest batches. So whatever checkpoint is found is true of a past revision of this store, however old it is. If the
+history since then is compacted or very long, it is not used. Then, as after a deletion of very many keys
+(storage.spans), the keys are counted anew, some thousand at a time. For ranges that are not reached yet `count` returns
+None, and the caller visits the keys. Pure.
 """
 
 from __future__ import annotations
 
+import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import islice
+from typing import Final
 
 from storage import codec
 from storage.engine import Engine
@@ -25,9 +31,13 @@ from storage.engine import Engine
 LEAF_MAX = 4096
 """A larger leaf is divided into eight, for which its keys are scanned. So the creation of a key costs one scanned key,
 1 us."""
-LARGE_LEAVES = 4
+LARGE_LEAVES: Final = 4
 STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
+REPLAY_MAX = 500_000
+"""The most changes that are read at a start, in about half a second."""
+_HEAD = struct.Struct("<QI")
+"""A checkpoint: its revision and number of leaves. Then their sizes, the lengths of their bounds, and the bounds."""
 
 
 class FenwickTree:
@@ -137,6 +147,41 @@ class KeyCounts:
         rows = list(islice(self._engine.scan_keys(b"k" + self._reached, codec.LATEST_END), self._step_keys + 1))
         self._append([row[1:] for row in rows[: self._step_keys]])
         self._reached = rows[self._step_keys][1:] if len(rows) > self._step_keys else None
+
+    def checkpoint(self, revision: int) -> bytes | None:
+        """The value of the row codec.KEY_COUNTS, for the last commit, which has made `revision`. None: not all keys are
+        counted, or one step would count them."""
+        count = len(self._sizes)
+        if not self.complete or self._sums.sum_before(count) <= self._step_keys:
+            return None
+        numbers = struct.pack(f"<{2 * count}I", *self._sizes, *[len(bound) for bound in self._bounds])
+        return b"".join([_HEAD.pack(revision, count), numbers, *self._bounds])
+
+    def restore(self, state: codec.State) -> None:
+        """Continue from the checkpoint of the store, if it has one that can be used."""
+        row = self._engine.get(codec.KEY_COUNTS)
+        if row is None:
+            return
+        revision, count = _HEAD.unpack_from(row)
+        if revision < state.compacted or state.revision - revision > REPLAY_MAX:
+            return
+        created: list[bytes] = []
+        deleted: list[bytes] = []
+        since = self._engine.scan(codec.revision_key(revision + 1, 0), codec.revision_key(state.revision + 1, 0))
+        for number, (_, event) in enumerate(since):
+            if number == REPLAY_MAX or codec.is_span(event):
+                return
+            if codec.is_deletion(event):
+                deleted.append(codec.event_key(event))
+            elif codec.parse_event(event).kv.version == 1:
+                created.append(codec.event_key(event))
+        numbers, at = struct.unpack_from(f"<{2 * count}I", row, _HEAD.size), _HEAD.size + 8 * count
+        self._bounds, self._sizes, self._reached = [], list(numbers[:count]), None
+        for length in numbers[count:]:
+            self._bounds.append(row[at : at + length])
+            at += length
+        self._sums.rebuild(self._sizes, 0)
+        self.update(created, deleted)
 
     def forget(self) -> None:
         """Begin anew."""

@@ -98,7 +98,8 @@ class _View:
 
 
 class Keyspace:
-    """Opening reads a few meta records and the leases. An empty engine is a new store: revision 1, nothing applied.
+    """Opening reads a few meta records, the leases and the counts of keys. An empty engine is a new store: revision 1,
+    nothing applied.
 
     Raises UnknownFormat if another version wrote the store.
     """
@@ -117,6 +118,7 @@ class Keyspace:
         self.leases = Leases(engine)
         self.spans = Spans(engine)
         self.key_counts = KeyCounts(engine)
+        self.key_counts.restore(self.state)
         self._cleaning = b""  # the cursor of storage.cleaning
         self.alarms = Alarms(engine)
         self.auth = auth.stored(engine)
@@ -312,6 +314,15 @@ class Keyspace:
         if revision < self.compacted:
             raise errors.Compacted
         return revision_changes(self.engine, self.spans, revision, self.compacted, prev=prev)
+
+    def save_counts(self) -> None:
+        """Write a checkpoint of the counts of keys, for the next start. Call it between turns."""
+        row = self.key_counts.checkpoint(self.revision)
+        if row is not None:
+            batch = Batch()
+            batch.put(codec.KEY_COUNTS, row)
+            batch.put(codec.STATE, codec.pack_state(self.state))  # the applied index is in every batch
+            self.engine.write(batch)
 
     def sweep(self) -> bool:
         """Tidy up behind large deletions, free compacted space, or count keys: one bounded step. False: nothing is left

@@ -61,4 +61,5 @@ class Flushes:
 
     def _begin(self) -> None:
         self._flushed, self._flushed_at, self._bytes = self._keyspace.applied[0], self._now, 0
+        self._keyspace.save_counts()
         self._keyspace.engine.begin_flush(self._flushed)

@@ -25,6 +25,7 @@ class Store:
     def restart(self) -> None:
         self.keyspace = Keyspace(self.engine)
         self.keyspace.key_counts = KeyCounts(self.engine, leaf_max=32, step_keys=20)
+        self.keyspace.key_counts.restore(self.keyspace.state)
         self.index = self.keyspace.applied[0]
 
     def apply(self, *requests: Message) -> None:
@@ -77,11 +78,13 @@ def test_counts_are_right_after_every_turn(seed: int) -> None:
     for _ in range(60):
         store.apply(*[change() for _ in range(dice.randrange(1, 30))])
         store.expect_right(dice)
+        if dice.random() < 0.3:
+            store.keyspace.save_counts()
         if dice.random() < 0.2:
             store.engine.begin_flush(store.index)
             store.engine.finish_flush()
-        elif dice.random() < 0.1:
-            store.engine.crash()
+        elif dice.random() < 0.3:
+            store.engine.crash(dice.randint(0, store.engine.unflushed))
             store.restart()
         for _ in range(dice.randrange(6)):
             store.keyspace.sweep()
@@ -104,6 +107,37 @@ def test_a_deletion_of_very_many_keys_is_counted_anew(monkeypatch: pytest.Monkey
         pass
     assert store.keyspace.key_counts.count(b"", None) == 200 - 111 - 11 + 1
     store.expect_right(dice)
+
+
+@pytest.mark.parametrize(
+    ("since", "known"),
+    [
+        ([], True),
+        ([pb.PutRequest(key=b"key1/%d" % (n % 70)) for n in range(90)], True),
+        ([pb.DeleteRangeRequest(key=b"key2", range_end=b"key5"), pb.PutRequest(key=b"key3")], True),
+        ([pb.PutRequest(key=b"a"), pb.CompactionRequest(revision=201)], True),
+        ([pb.DeleteRangeRequest(key=b"key7"), pb.PutRequest(key=b"a"), pb.CompactionRequest(revision=203)], False),
+        ([pb.DeleteRangeRequest(key=b"key1", range_end=b"key3")], False),
+        ([pb.PutRequest(key=b"a")] * 101, False),
+    ],
+    ids=["nothing", "puts", "deletions", "compacted before", "compacted behind", "very many keys", "very long"],
+)
+def test_counts_are_known_at_once_after_a_restart(
+    since: list[Message], known: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Unless the history since the checkpoint can't be used."""
+    monkeypatch.setattr("storage.spans.KEYS_MAX", 50)
+    monkeypatch.setattr("storage.key_counts.REPLAY_MAX", 100)
+    store = Store()
+    store.keyspace.sweep()
+    store.apply(*[pb.PutRequest(key=b"key%d" % n) for n in range(200)])
+    store.keyspace.save_counts()
+    store.apply(*since)
+    while store.keyspace.sweep():
+        pass
+    store.restart()
+    assert store.keyspace.key_counts.complete == known
+    store.expect_right(random.Random(1))
 
 
 def test_a_page_and_a_count_of_the_newest_state_say_the_same_as_without_counts() -> None:
