@@ -16,7 +16,7 @@ Pure.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -61,6 +61,9 @@ def admit(method: int, payload: bytes, limits: Limits) -> Path:
     EmptyKey, KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
     DuplicateKey, LeaseTTLTooLarge, RequestTooLarge, Unimplemented.
     """
+    key = lone_key(payload) if method == Method.RANGE else None
+    if key is not None:
+        return Path.SERIALIZABLE if payload[len(key) + 2 :] == _SERIALIZABLE else Path.LINEARIZABLE
     request = parse(method, payload, limits.max_txn_ops)
     if method == Method.RANGE:
         return Path.SERIALIZABLE if request.serializable else Path.LINEARIZABLE
@@ -139,12 +142,14 @@ def lone_key(payload: bytes) -> bytes | None:
     size = len(payload)
     if size > 2 and payload[0] == 0x0A:
         length = payload[1]
-        if 0 < length < 0x80 and (length + 2 == size or (length + 4 == size and payload.endswith(_SERIALIZABLE))):
+        if 0 < length < 0x80 and (length + 2 == size or payload[length + 2 :] in _BEHIND_LONE_KEY):
             return payload[2 : length + 2]
     return None
 
 
-_SERIALIZABLE = b"\x38\x01"
+_SERIALIZABLE: Final = b"\x38\x01"
+_BEHIND_LONE_KEY: Final = (_SERIALIZABLE, b"\x18\x01")
+"""Serializable; or a limit of 1, which Kubernetes sends."""
 
 
 def read_only(txn: Txn) -> bool:

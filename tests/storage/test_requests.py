@@ -308,11 +308,16 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
         key = requests.lone_key(payload)
         if key is not None:
             read = pb.RangeRequest.FromString(payload)
+            path = requests.admit(Method.RANGE, payload, requests.Limits())
+            assert path is (requests.Path.SERIALIZABLE if read.serializable else requests.Path.LINEARIZABLE)
             read.serializable = False
-            assert read == pb.RangeRequest(key=key)
+            assert read in (pb.RangeRequest(key=key), pb.RangeRequest(key=key, limit=1))
             assert key
     assert requests.lone_key(pb.RangeRequest(key=b"k").SerializeToString()) == b"k"
     assert requests.lone_key(pb.RangeRequest(key=b"k", serializable=True).SerializeToString()) == b"k"
+    assert requests.lone_key(pb.RangeRequest(key=b"k", limit=1).SerializeToString()) == b"k"
+    looks_serializable = pb.RangeRequest(key=b"k\x38\x01").SerializeToString()
+    assert requests.admit(Method.RANGE, looks_serializable, requests.Limits()) is requests.Path.LINEARIZABLE
 
 
 def test_cost_counts_what_a_request_may_add() -> None:
