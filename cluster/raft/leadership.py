@@ -7,7 +7,7 @@ proposals. The core asks it for facts, and decides: about commits, confirmed rea
 `replicate` runs once for each `Raft.ready` and sends each member what it needs:
 
     entries, in as many appends as the window allows   they hold the commit index, too
-    else a new commit index                            at once, because clients of that member wait for it
+    else a new commit index                            at once, also before it has acknowledged: its clients wait
     else an empty append                               if its answer is needed to find a lost message
 
 `switch_configuration` changes the members. One that leaves is sent one more append, so that it can learn of its
@@ -285,7 +285,7 @@ class Leadership:
         return (
             progress.append_due
             or (progress.next <= log.last_index and not progress.inflight.full)
-            or min(progress.match, log.committed) > progress.sent_commit
+            or min(progress.next - 1, log.committed) > progress.sent_commit
         )
 
     def _replicate(self, peer: int, progress: Progress) -> None:
@@ -301,10 +301,14 @@ class Leadership:
         if progress.append_due:
             progress.append_due = False
             self._send_append(peer, progress)
-        commit = min(progress.match, self._log.committed)
+        commit = min(progress.next - 1, self._log.committed)
         if commit > progress.sent_commit:
             progress.sent_commit = commit
-            self._send(Message(MessageType.COMMIT, peer, self._id, self._term, commit=commit))
+            if commit <= progress.match:
+                self._send(Message(MessageType.COMMIT, peer, self._id, self._term, commit=commit))
+            else:  # the member may lack the entry, so it must compare
+                term = self._log.term(commit)
+                self._send(Message(MessageType.COMMITTED, peer, self._id, self._term, index=commit, log_term=term))
 
     def _send_append(self, peer: int, progress: Progress, *, empty: bool = False) -> tuple[Entry, ...]:
         """Send the entries from `next` on; none if `empty`, or if the window is full."""
