@@ -21,7 +21,7 @@ Some code can't be compiled, and stays out of MODULES:
     object
   - code in which only a local variable holds memory whose address is in a struct of C. A compiled function releases a
     local variable after its last use, not at its end, and cffi then frees the memory. Memory that is an argument of the
-    call, or that an attribute holds, is safe. The compiled modules of native/ have no other.
+    call, or that an attribute or a `with` holds, is safe. The compiled modules have no other.
 
 A name must have one type in a function, also in `except ... as name`: mypyc gives it the first type, and fails when an
 exception of another type comes.
@@ -73,6 +73,7 @@ MODULES = {
     "raft": [
         "cluster.ipc.messages",
         "cluster.raftd",
+        "storage.journal",
         *_in("cluster.runtime", "cells raft_reporter"),
         *_in("cluster.raft", "bootstrap config core elections feeding leadership log membership message participation"),
         *_in("cluster.raft", "plausible progress quorum reads ready release snapshots writes"),

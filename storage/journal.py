@@ -34,13 +34,14 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from native import segments
 from native._wal import ffi, lib
 from native.segments import Damaged, dump, verify
 from storage.entry import HEAD, Entry, HardState
 from storage.failpoint import hit
+from storage.journal_errors import JournalFailed, NoSpace, Released
 from storage.places import Places, Span
 
 __all__ = ["Damaged", "Journal", "JournalFailed", "JournalStats", "NoSpace", "Recovered", "Released", "dump", "verify"]
@@ -50,20 +51,14 @@ ENTRY_OVERHEAD_BYTES = 56
 CALL_OVERHEAD_BYTES = 128
 """A call of `append` writes at most this much more."""
 _ROWS = 64
-_BYTES = ffi.typeof("uint8_t[]")
-_DATA_AT = lib.WAL_RECORD_BYTES + HEAD.size
-
-
-class NoSpace(OSError):
-    """The disk is full. No part of the call was accepted. Everything that was accepted before is unaffected."""
-
-
-class JournalFailed(OSError):
-    """A write or sync failed. Nothing more becomes durable through this journal."""
-
-
-class Released(KeyError):
-    """The entry is not kept: released, or not yet durable."""
+_BYTES: Final = ffi.typeof("uint8_t[]")
+_DATA_AT: Final[int] = lib.WAL_RECORD_BYTES + HEAD.size
+_from_buffer: Final = ffi.from_buffer
+_append: Final = lib.wal_append
+_clear: Final = lib.wal_clear
+_durable: Final = lib.wal_durable
+_failed: Final = lib.wal_failed
+_room: Final = lib.wal_room
 
 
 class Recovered(NamedTuple):
@@ -117,7 +112,8 @@ class Journal:
         self._files: dict[int, int] = {}  # sequence -> descriptor, of segments that were read from
         self._undurable: deque[tuple[int, int]] = deque()  # (position, first index) not known to be durable
         self._hard = ffi.new("struct wal_hard *")
-        self._rows = ffi.new("struct wal_entry[]", _ROWS)
+        self._rows, self._rows_max = ffi.new("struct wal_entry[]", _ROWS), _ROWS
+        self._stats = ffi.new("struct wal_stats *")
         self._position = ffi.new("uint64_t *")
         self._record = ffi.new("struct wal_record *")
 
@@ -171,11 +167,9 @@ class Journal:
         names = segments.listing(directory)
         last, places = _load(directory, (cluster_id, member_id), prev)
         spares = _usable_spares(directory, names.spares, segment_bytes)
-        numbers = ffi.new("uint64_t[]", spares)
         start = ffi.new("struct wal_start *")
         start.cluster_id, start.member_id, start.capacity = cluster_id, member_id, segment_bytes
         start.log_id = int.from_bytes(os.urandom(8), "little")
-        start.spares, start.spare_count = numbers, len(spares)
         start.next_spare = names.spares[-1] + 1 if names.spares else 1
         hard = HardState()
         if last is None:
@@ -190,7 +184,9 @@ class Journal:
             start.oldest, (start.last_index, start.last_term) = last.oldest, last.last
         start.hard.term, start.hard.vote, start.hard.commit = hard
         error = ffi.new("int *")
-        writer = lib.wal_open(lock, start, error)
+        with ffi.new("uint64_t[]", spares) as numbers:  # keeps the memory until the call has ended
+            start.spares, start.spare_count = numbers, len(spares)
+            writer = lib.wal_open(lock, start, error)
         if writer == ffi.NULL:
             kind = NoSpace if error[0] in (errno.ENOSPC, errno.EDQUOT) else JournalFailed
             raise kind(error[0], os.strerror(error[0]), str(directory))
@@ -212,7 +208,9 @@ class Journal:
         hit("journalBeforeAppend")
         writer, places = self._open_writer(), self._places
         count = len(entries)
-        rows = self._rows if count <= _ROWS else ffi.new("struct wal_entry[]", count)
+        if count > self._rows_max:
+            self._rows, self._rows_max = ffi.new("struct wal_entry[]", count), count
+        rows = self._rows
         prev_term = 0
         if count:
             first = entries[0].index
@@ -220,12 +218,12 @@ class Journal:
                 raise ValueError(f"entry {first} is not in {places.prev[0] + 1}..{places.last_index + 1}")
             prev_term = places.term(first - 1)
             for i, entry in enumerate(entries):
-                rows[i] = entry.term, entry.index, ffi.from_buffer(_BYTES, entry.data), len(entry.data), entry.kind
+                rows[i] = entry.term, entry.index, _from_buffer(_BYTES, entry.data), len(entry.data), entry.kind
         hard = ffi.NULL
         if hard_state is not None:
             hard = self._hard
             hard[0] = hard_state
-        error = lib.wal_append(writer, hard, prev_term, rows, count, self._position)
+        error = _append(writer, hard, prev_term, rows, count, self._position)
         if error:
             self._refuse(error)
         position: int = self._position[0]
@@ -245,10 +243,10 @@ class Journal:
     def durable(self) -> int:
         """The newest position up to which everything is on disk. Clears the descriptor. Raises JournalFailed."""
         writer = self._open_writer()
-        lib.wal_clear(writer)
-        if lib.wal_failed(writer):
+        _clear(writer)
+        if _failed(writer):
             self._refuse(0)
-        position: int = lib.wal_durable(writer)
+        position: int = _durable(writer)
         self._drop_durable(position)
         return position
 
@@ -272,7 +270,7 @@ class Journal:
           Damaged: the disk returned other bytes than were written.
         """
         writer = self._open_writer()
-        self._drop_durable(lib.wal_durable(writer))
+        self._drop_durable(_durable(writer))
         stable = min((index for _, index in self._undurable), default=self._places.last_index + 1) - 1
         if not self._places.prev[0] < first <= stable:
             raise Released(first)
@@ -305,7 +303,7 @@ class Journal:
 
     def _decode(self, content: bytes, at: int, sequence: int, offset: int, index: int) -> Entry:
         verdict = lib.wal_record_read(
-            ffi.from_buffer(content) + at, len(content) - at, self._log_id, sequence, offset, self._record
+            _from_buffer(content) + at, len(content) - at, self._log_id, sequence, offset, self._record
         )
         if verdict == lib.WAL_RECORD_OK and self._record.type == lib.WAL_ENTRY:
             term, found, length, kind = HEAD.unpack_from(content, at + lib.WAL_RECORD_BYTES)
@@ -395,13 +393,13 @@ class Journal:
         nothing to it, and never learn of the failure.
         """
         writer = self._open_writer()
-        room: int = lib.wal_room(writer)
-        if not room and lib.wal_failed(writer):
+        room: int = _room(writer)
+        if not room and _failed(writer):
             self._refuse(0)
         return room
 
     def stats(self) -> JournalStats:
-        raw = ffi.new("struct wal_stats *")
+        raw = self._stats
         lib.wal_stats(self._open_writer(), raw)
         return JournalStats(
             raw.appends,
@@ -446,7 +444,7 @@ class Journal:
 
     def _refuse(self, error: int) -> NoReturn:
         """Raise the exception for an errno of the writer."""
-        failed = lib.wal_failed(self._writer)
+        failed = _failed(self._writer)
         if failed:
             raise JournalFailed(failed, os.strerror(failed), str(self._directory))
         if error in (errno.ENOSPC, errno.EDQUOT):

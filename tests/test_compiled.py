@@ -30,7 +30,7 @@ SAME = [
     *("tests/apply/test_proposals.py", "tests/apply/test_outbox.py", "tests/ipc/test_messages.py"),
     *("tests/apply/test_lease_timer.py", "tests/apply/test_keepalives.py", "tests/watch/test_range_index.py"),
     *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
-    "tests/native/test_fast_path.py",
+    *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/native/test_disk_failures.py"),
 ]
 SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
 """It replaces functions, which compiled code calls directly."""

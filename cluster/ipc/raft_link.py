@@ -99,6 +99,15 @@ _CANNOT_LEAD = b"\1"
 _VERDICTS = tuple(Verdict)
 
 
+class _Peer:
+    """The connection to a member, and the bytes that have passed since the last tick."""
+
+    def __init__(self, address: str, socket: int, head: bytes) -> None:
+        self.address, self.socket = address, socket
+        self.head = head  # of the core's messages to it
+        self.sent = self.received = 0
+
+
 class RaftLink:
     """Links the raft process to its peers and to this node's apply process.
 
@@ -113,7 +122,7 @@ class RaftLink:
         self._sockets = own = Sockets(self._ticker)
         self._listener = own.add(sockets.peer_listener(node.listen_peer, node.peer_tls))
         self._apply = own.add(sockets.local_listener(node.ipc("raft")))
-        self._peers: dict[int, tuple[str, int]] = {}  # address and socket of each member
+        self._peers: dict[int, _Peer] = {}
         self._removed: dict[int, str] = {}  # addresses of the removed ones
         self._told: dict[int, int] = {}  # sockets to those of them that still send; the last one sent most recently
         self._disk = own.add(wal_fd)
@@ -128,18 +137,17 @@ class RaftLink:
 
     def connect(self, urls: Mapping[int, str], removed: Mapping[int, str]) -> None:
         """Link to these members. A removed one is told so whenever it sends something."""
-        self._peers = self._linked(self._peers, urls)
+        wanted = {id: peer_address(url) for id, url in urls.items()}
+        for id, other in list(self._peers.items()):
+            if wanted.get(id) != other.address:
+                self._sockets.remove(self._peers.pop(id).socket)
+        for id, address in wanted.items():
+            if id not in self._peers:
+                self._peers[id] = _Peer(address, self._add_peer(address), self._head(_RAFT, id))
         self._removed = {id: peer_address(url) for id, url in removed.items()}
 
-    def _linked(self, known: dict[int, tuple[str, int]], urls: Mapping[int, str]) -> dict[int, tuple[str, int]]:
-        wanted = {id: peer_address(url) for id, url in urls.items()}
-        for id, (address, socket) in known.items():
-            if wanted.get(id) != address:
-                self._sockets.remove(socket)
-        return {
-            id: known[id] if id in known and known[id][0] == address else (address, self._add_peer(address))
-            for id, address in wanted.items()
-        }
+    def _head(self, what: int, to: int) -> bytes:
+        return _pack_head(VERSION, what, self._history, self._id, to)
 
     def _add_peer(self, address: str) -> int:
         return self._sockets.add(sockets.peer_caller(address, self._node.peer_tls))
@@ -182,6 +190,7 @@ class RaftLink:
             self._pass_snapshots_on()
         if self._ticker.due():
             self._explain()
+            self._report_bytes()
             if self._ticker.late and self._board.is_leader.value:
                 self._board.heartbeat_send_failures.add()
             for question in self._snapshots.questions():
@@ -191,10 +200,17 @@ class RaftLink:
             yield Tick()
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
-        self._board.peer_received_bytes[sender].add(sum(len(frame) for frame in frames[1:]))
+        self._peers[sender].received += sum(len(frame) for frame in frames) - len(frames[0])
+
+    def _report_bytes(self) -> None:
+        for id, other in self._peers.items():
+            if other.sent or other.received:
+                self._board.peer_sent_bytes[id].add(other.sent)
+                self._board.peer_received_bytes[id].add(other.received)
+                other.sent = other.received = 0
 
     def _pass_snapshots_on(self) -> None:
-        head = _pack_head(VERSION, FETCH, self._history, self._id, 0)
+        head = self._head(FETCH, 0)
         for identity, socket in list(self._snapshots.fetchers.items()):
             for (frame,) in self._sockets.receive(socket):  # an empty one only asks whether this end is there
                 if frame and self._sockets.reply(self._listener, identity, head, frame) is None:
@@ -204,8 +220,8 @@ class RaftLink:
     def _explain(self) -> None:
         """Log why there are no connections with members."""
         self._sockets.explain(self._listener, "peer port", self._refusals)
-        for address, socket in self._peers.values():
-            self._sockets.explain(socket, f"no connection to the member at {address}", self._refusals)
+        for other in self._peers.values():
+            self._sockets.explain(other.socket, f"no connection to the member at {other.address}", self._refusals)
 
     def _ping(self) -> None:
         self._ping_at = time.monotonic() + PING_SECONDS
@@ -240,7 +256,7 @@ class RaftLink:
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, what, history, sender, to = _unpack_head(frames[1])
-        if (version, to) != (VERSION, self._id):
+        if version != VERSION or to != self._id:
             return None
         if history != self._history:
             if sender in self._peers:
@@ -270,7 +286,7 @@ class RaftLink:
             message = peer.decode(head, body)
         except peer.MalformedMessage:
             return None
-        return message if (message.sender, message.to) == (sender, to) else None
+        return message if message.sender == sender and message.to == to else None
 
     def _aside(self, what: int, sender: int, head: bytes, body: bytes) -> FromPeer | peer.Message | Aside | None:
         """Decode a message that is not for the core. It has one number, and some types have a body."""
@@ -342,7 +358,7 @@ class RaftLink:
                 self._sockets.remove(self._told.pop(next(iter(self._told))))
             socket = self._add_peer(self._removed[to])
         self._told[to] = socket
-        head = _pack_head(VERSION, _REMOVED, self._history, self._id, to)
+        head = self._head(_REMOVED, to)
         self._sockets.send(socket, head + _NUMBER.pack(base))
 
     def answer_join(self, identity: bytes, data: bytes) -> None:
@@ -353,12 +369,12 @@ class RaftLink:
         self._send(to, _SNAPSHOT, _NUMBER.pack(index), sources)
 
     def _send(self, to: int, what: int, head: bytes, body: bytes = b"") -> None:
-        address, socket = self._peers.get(to, ("", 0))
-        if not address:
+        other = self._peers.get(to)
+        if other is None:
             return  # a new member, whose address the store has not told yet
-        head = _pack_head(VERSION, what, self._history, self._id, to) + head
-        if self._sockets.send(socket, head, body):
-            self._board.peer_sent_bytes[to].add(len(head) + len(body))
+        head = (other.head if what == _RAFT else self._head(what, to)) + head
+        if self._sockets.send(other.socket, head, body):
+            other.sent += len(head) + len(body)
         else:  # not connected, or the queue is full: Raft repeats the message
             self._board.peer_send_failures[to].add()
 
