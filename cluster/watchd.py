@@ -37,7 +37,7 @@ They hold across
                        sees a hole. The ring may still hold compacted changes, and then they are sent; apply reports a
                        compaction to this process before it answers the client that asked for it
 
-After it has delivered changes this process rests, and delivers together what has arrived meanwhile. A request of a
+While changes come often this process rests, and delivers together what has arrived meanwhile. A request of a
 client ends the rest. Apply sends a change to this process before it answers the client that made the change, and this
 process reads apply's messages before those of clients. A watch that starts "now" therefore starts after everything that
 its client knows.
@@ -59,7 +59,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 import zmq
 from google.protobuf.message import DecodeError
@@ -117,7 +117,7 @@ WAITING_REQUESTS_MAX = 10_000
 PARTS_AHEAD = 2
 """Parts of a revision that are requested before they are needed."""
 
-REST_SHARE = 20
+REST_SHARE: Final = 20
 """After a delivery this process rests for so many times the CPU time that it took, so it uses a twentieth of a CPU, and
 changes that arrive meanwhile are delivered together. Sending one event to a hundred watchers costs nearly as much as
 sending them fifty, here and at the clients; so the more there is to send, the less often it is sent."""
@@ -590,12 +590,17 @@ def main(argv: Sequence[str]) -> int:
         key_user=link.user,
     )
     process.freeze_heap()
-    used = time.process_time()
+    process.wake_without_preempting()
+    used, busy_until = time.process_time(), 0.0
     while not process.stopping:
         link.wait()
+        busy = time.monotonic() < busy_until
         delivered = watchd.turn()
         board.last_turn.set_to_current_time()
         before, used = used, time.process_time()  # over the whole loop: ZeroMQ's thread works between the turns, too
         if delivered:
-            link.rest(min(REST_SECONDS_MAX, max(REST_SECONDS_MIN, REST_SHARE * (used - before))))
+            seconds = min(REST_SECONDS_MAX, max(REST_SECONDS_MIN, REST_SHARE * (used - before)))
+            if busy:  # else the next changes will probably come after the rest, whose end would cost a wake-up
+                link.rest(seconds)
+            busy_until = time.monotonic() + (REST_SECONDS_MIN if busy else seconds)
     return 0

@@ -16,7 +16,7 @@ asks for the revision, and gets it in slices.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from cluster.ipc.messages import (
     Changes,
@@ -110,7 +110,7 @@ class Feed:
             self._unacknowledged_bytes += len(rules)
             self._send(Rules(self._session, self._sequence, rules))
 
-    def changed(self, changes: Sequence[Change]) -> None:
+    def changed(self, changes: list[Change]) -> None:
         """Send all changes of a committed store batch, in order."""
         if not changes or not self._open:
             return

@@ -21,7 +21,6 @@ their usual form (storage/entry.py). Pure.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -452,9 +451,9 @@ class Changes:
     session: int
     sequence: int
     revision: int
-    changes: Sequence[Change]
+    changes: list[Change]
 
-    def __init__(self, session: int, sequence: int, revision: int, changes: Sequence[Change]) -> None:
+    def __init__(self, session: int, sequence: int, revision: int, changes: list[Change]) -> None:
         self.session, self.sequence, self.revision, self.changes = session, sequence, revision, changes
 
 
@@ -495,7 +494,7 @@ class History(NamedTuple):
     first: int
     covered: int
     compacted: int
-    changes: Sequence[Change]
+    changes: list[Change]
 
 
 class RevisionPart(NamedTuple):
@@ -507,7 +506,7 @@ class RevisionPart(NamedTuple):
     revision: int
     more: int
     compacted: int
-    changes: Sequence[Change]
+    changes: list[Change]
 
 
 Message = (
@@ -544,7 +543,8 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2
 _COMMITTED: Final = 12
-_REJECTED, _CHANGES, _HISTORY, _REVISION = 16, 32, 34, 35
+_CHANGES: Final = 32
+_REJECTED, _HISTORY, _REVISION = 16, 34, 35
 _TWO = struct.Struct("<QQ")
 _BODIED: dict[int, tuple[type, struct.Struct]] = {
     1: (Attach, struct.Struct("<QQQQ")),
@@ -566,9 +566,10 @@ _BODIED: dict[int, tuple[type, struct.Struct]] = {
 _BODIED_BY_TYPE = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _BODIED.items()}
 _PROPOSE_HEAD: Final = struct.Struct("<BQQ")
 _COMMITTED_HEAD: Final = struct.Struct("<BQ")
-_CHANGES_HEAD = struct.Struct("<QQq")
+_CHANGES_HEAD: Final = struct.Struct("<BQQq")
 _HISTORY_HEAD = struct.Struct("<QQqqq")
 _CHANGE: Final = struct.Struct("<qII")
+_CHANGE_BYTES: Final = _CHANGE.size
 
 
 def encode(message: Message) -> tuple[bytes, bytes]:
@@ -579,8 +580,8 @@ def encode(message: Message) -> tuple[bytes, bytes]:
         heads, data = entry.pack(message.entries)
         return _COMMITTED_HEAD.pack(_COMMITTED, message.session) + heads, data
     if isinstance(message, Changes):
-        head = _CHANGES_HEAD.pack(message.session, message.sequence, message.revision)
-        return bytes([_CHANGES]) + head, _pack_changes(message.changes)
+        head = _CHANGES_HEAD.pack(_CHANGES, message.session, message.sequence, message.revision)
+        return head, _pack_changes(message.changes)
     plain = _PLAIN_BY_TYPE.get(type(message))
     if plain is not None:
         return plain[0] + plain[1].pack(*message), b""
@@ -613,6 +614,9 @@ def _decode(head: bytes, body: bytes) -> Message:
     if tag == _COMMITTED:
         _, session = _COMMITTED_HEAD.unpack_from(head)
         return Committed(session, entry.unpack(head, _COMMITTED_HEAD.size, body))
+    if tag == _CHANGES:
+        _, session, sequence, revision = _CHANGES_HEAD.unpack(head)
+        return Changes(session, sequence, revision, _unpack_changes(body))
     plain = _PLAIN.get(tag)
     if plain is not None:
         cls, layout = plain
@@ -625,9 +629,6 @@ def _decode(head: bytes, body: bytes) -> Message:
         cls, layout = bodied
         found: Message = cls(*_fields(head, layout), body)
         return found
-    if tag == _CHANGES:
-        session, sequence, revision = _fields(head, _CHANGES_HEAD)
-        return Changes(session, sequence, revision, _unpack_changes(body))
     if tag == _HISTORY:
         session, id, first, covered, compacted = _fields(head, _HISTORY_HEAD)
         return History(session, id, first, covered, compacted, _unpack_changes(body))
@@ -646,7 +647,7 @@ def _fields(head: bytes, layout: struct.Struct) -> tuple[int, ...]:
     return layout.unpack_from(head, 1)
 
 
-def _pack_changes(changes: Sequence[Change]) -> bytes:
+def _pack_changes(changes: list[Change]) -> bytes:
     parts: list[bytes] = []
     for change in changes:
         parts += (_CHANGE.pack(change.revision, len(change.event), len(change.prev)), change.event, change.prev)
@@ -657,8 +658,8 @@ def _unpack_changes(body: bytes) -> list[Change]:
     changes, at, size = [], 0, len(body)
     while at < size:
         revision, event, prev = _CHANGE.unpack_from(body, at)
-        middle = at + _CHANGE.size + event
-        changes.append(Change(revision, body[at + _CHANGE.size : middle], body[middle : middle + prev]))
+        middle = at + _CHANGE_BYTES + event
+        changes.append(Change(revision, body[at + _CHANGE_BYTES : middle], body[middle : middle + prev]))
         at = middle + prev
     if at != size:
         raise MalformedFrame(f"{at - size} bytes are missing at the end")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import gc
+import os
 import signal
 from types import FrameType
 
@@ -33,6 +34,15 @@ class Process:
         gc.collect()
         gc.freeze()
         gc.set_threshold(50_000, 20, 100)
+
+    def wake_without_preempting(self) -> None:
+        """From now on this thread does not interrupt the one that wakes it, which may be about to answer a client. Its
+        share of the CPUs stays the same. A policy that the operator has chosen is kept."""
+        try:
+            if os.sched_getscheduler(0) == os.SCHED_OTHER:
+                os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+        except OSError as error:
+            log.info(f"the scheduling policy SCHED_BATCH is not available: {error.strerror}")
 
     def fatal(self, code: int, reason: str) -> int:
         """Log the reason for the end as this process's last line, and return the exit code."""

@@ -42,7 +42,8 @@ class Ring:
         self._sizes.append(size)
         self._bytes += size
         dropped = 0
-        while self._bytes > self._bytes_max:
+        # Many blocks at a time, because all others must be moved.
+        while self._bytes > self._bytes_max or 0 < dropped < len(self._blocks) // 128:
             self._bytes -= self._sizes[dropped]
             dropped += 1
         if dropped:
