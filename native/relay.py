@@ -14,18 +14,16 @@ class Relay:
     """Waits in the gateway's place.
 
     Args:
-      edge_source, apply_source: numbers in `poller`, of the edge's descriptor and of the Dealer to apply.
+      edge, apply, watch: numbers in `poller`, of the edge's descriptor and of the Dealers to the two processes.
       few: with so many calls under way, Python gathers them.
     """
 
-    def __init__(self, front: Edge, poller: Poller, edge_source: int, apply_source: int, few: int) -> None:
+    def __init__(self, front: Edge, poller: Poller, edge: int, apply: int, watch: int, few: int) -> None:
         self._used = front, poller  # they must live as long
         functions = (_poller.ffi.addressof(_poller.lib, f"poller_{name}") for name in ("wait", "take", "send"))
         addresses = (ffi.cast("void *", int(_poller.ffi.cast("uintptr_t", one))) for one in functions)
         pointer = ffi.cast("void *", int(_poller.ffi.cast("uintptr_t", poller.pointer)))
-        self._relay = ffi.new(
-            "struct relay *", [front.pointer, pointer, *addresses, edge_source, apply_source, few, 0, ffi.NULL, 0]
-        )
+        self._relay = ffi.new("struct relay *", [front.pointer, pointer, *addresses, edge, apply, watch, few])
         self._ready = ffi.new("uint64_t *")
         self._counted = 0
 
@@ -36,10 +34,10 @@ class Relay:
         ready: int = self._ready[0]
         return ready
 
-    def taken(self) -> list[bytes]:
-        """What has come from apply for Python in the last wait. Take it before anything else of that socket."""
+    def taken(self, source: int) -> list[bytes]:
+        """What has come from this socket for Python in the last wait. Take it before anything else of that socket."""
         relay = self._relay
-        if not relay.part_count:
+        if not relay.part_count or relay.part_source != source:
             return []
         found = [ffi.buffer(part.data, part.size)[:] for part in relay.parts[0 : relay.part_count]]
         relay.part_count = 0

@@ -43,7 +43,7 @@ class GatewayLink:
         edge_source = own.add(front.fileno())
         self._apply = own.add(sockets.gateway_caller(node.ipc("calls")))
         self._watch = own.add(sockets.gateway_caller(node.ipc("streams")))
-        self._relay = Relay(front, own.poller, edge_source, self._apply, few)
+        self._relay = Relay(front, own.poller, edge_source, self._apply, self._watch, few)
 
     def wait(self, *, ms_max: int, relayed: bool) -> int:
         """Wait until a message arrives, the edge has events, the next tick is due, or `ms_max` have passed. With
@@ -55,8 +55,10 @@ class GatewayLink:
         return self._relay.passed()
 
     def receive(self) -> Iterator[Tick | Answers | Streamed | Lost]:
-        for frame in self._relay.taken():
+        for frame in self._relay.taken(self._apply):
             yield Answers(frame)
+        for frame in self._relay.taken(self._watch):
+            yield Streamed(frame)
         for (frame,) in self._sockets.receive(self._apply):
             yield Answers(frame)
         for (frame,) in self._sockets.receive(self._watch):

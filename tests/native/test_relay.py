@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from h2.events import DataReceived
 
 from native import edge
 from native.edge import Edge, Limits, record
@@ -28,11 +29,16 @@ class Gateway(Peer):
         self.apply = path.listener()
         self.front, self.poller = Edge(METHODS, Limits()), Poller()
         self.sources = [self.poller.add(self.front.fileno()), self.poller.add(Dealer(*path, notify_disconnect=True))]
+        streams = Place(path[0] + "w")
+        self.watch = streams.listener()
+        self.sources.append(self.poller.add(Dealer(*streams, notify_disconnect=True)))
         self.relay = Relay(self.front, self.poller, *self.sources, few=FEW)
         self.ready = 0
         super().__init__(self.front, Answering(self.front))
         until(lambda: self.wait() >= 0 and self.poller.send(self.sources[1], b"hello") == 0, self.apply)
         ((self.name, _),) = self.apply.take(1)
+        until(lambda: self.wait() >= 0 and self.poller.send(self.sources[2], b"hello") == 0, self.watch)
+        ((self.watch_name, _),) = self.watch.take(1)
         self.until(lambda: self.ready)  # OPENED
         assert [event[5] for event in self.front.poll().events] == [edge.OPENED]
 
@@ -75,7 +81,7 @@ def test_calls_and_answers_pass_without_python(gateway: Gateway) -> None:
         assert gateway.result(stream) == (0, "", framed(b"answer"))
         assert not gateway.ready
     assert (gateway.relay.passed(), gateway.relay.passed()) == (20, 0)
-    assert gateway.relay.taken() == []
+    assert gateway.relay.taken(gateway.sources[1]) == []
 
 
 def test_with_many_calls_under_way_python_gathers_them(gateway: Gateway) -> None:
@@ -104,7 +110,7 @@ def test_what_only_python_understands_ends_the_wait(gateway: Gateway) -> None:
 
     def both() -> bool:
         ready = gateway.wait()
-        found.extend(gateway.relay.taken())
+        found.extend(gateway.relay.taken(gateway.sources[1]))
         if ready >> gateway.sources[1] & 1:
             found.extend(frame for (frame,) in gateway.poller.take(gateway.sources[1])[0])
         return len(found) == 2
@@ -116,6 +122,22 @@ def test_what_only_python_understands_ends_the_wait(gateway: Gateway) -> None:
     gateway.call(token="secret")
     gateway.until(lambda: gateway.ready)
     assert [event[5] for event in gateway.front.poll().events] == [edge.CALL]
+
+
+def test_events_pass_without_python_but_not_the_end_of_their_stream(gateway: Gateway) -> None:
+    assert not gateway.wait()
+    stream = gateway.open("/test.Echo/Chat")
+    gateway.until(lambda: gateway.ready)
+    (begun,) = gateway.front.poll().events
+    assert gateway.watch.send(record(edge.SEND, begun[0], b"event"), to=gateway.watch_name) == 0
+    gateway.until(lambda: gateway.of(DataReceived, stream))
+    assert not gateway.relay.taken(gateway.sources[2])
+    for frame in (record(edge.SEND, INTERNAL | 5, b"own"), record(edge.END, begun[0])):
+        assert gateway.watch.send(frame, to=gateway.watch_name) == 0
+        gateway.wait(LONG)
+        assert [gateway.relay.taken(source) for source in gateway.sources[1:]] == [[], [frame]]
+    gateway.front.deliver(frame)
+    assert gateway.result(stream) == (0, "", framed(b"event"))
 
 
 def test_the_end_of_apply_ends_the_wait(gateway: Gateway) -> None:
