@@ -16,10 +16,21 @@ static uint64_t *wanted(struct key_cache *c, bool surely, const uint8_t *batch, 
     return out;
 }
 
+/* key_cache_prefetch for the key of each put, and for the first key that each transaction compares. */
+static void prefetch(const struct key_cache *c, const uint8_t *batch, const uint64_t *numbers, size_t count, bool entry) {
+    for (const uint64_t *n = numbers; n < numbers + count;) {
+        const uint64_t *key = *n == SCAN_PUT ? n + 4 : *n == SCAN_TXN && n[5] ? n + 8 : NULL;
+        if (key) key_cache_prefetch(c, batch + key[0], key[1] - key[0], entry);
+        n = *n == SCAN_TXN ? numbers + n[4] : n + (*n == SCAN_PUT ? SCAN_PUT_NUMBERS : SCAN_HEAD_NUMBERS);
+    }
+}
+
 size_t fast_path_keys(struct key_cache *c, bool changed, const uint8_t *batch, const uint64_t *numbers, size_t count,
                       uint64_t *out) {
     const uint64_t *n = numbers, *end = numbers + count;
     uint64_t *o = out;
+    prefetch(c, batch, numbers, count, false);
+    prefetch(c, batch, numbers, count, true);
     while (n < end) {
         if (*n == SCAN_PUT) {
             o = wanted(c, changed, batch, n + 4, o);

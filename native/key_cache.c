@@ -116,6 +116,13 @@ void key_cache_clear(struct key_cache *c) {
     empty(c, &c->old);
 }
 
+void key_cache_prefetch(const struct key_cache *c, const uint8_t *key, size_t size, bool entry) {
+    if (size > KEY_CACHE_KEY_MAX) return;
+    const uint32_t *place = &c->young.index[hash(key, size) & c->mask];
+    if (!entry) __builtin_prefetch(place);
+    else if (*place) __builtin_prefetch(c->young.entries + (size_t)(*place - 1) * UNIT);
+}
+
 bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct key_meta *meta) {
     if (size > KEY_CACHE_KEY_MAX) return false;
     uint32_t h = hash(key, size);

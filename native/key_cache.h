@@ -46,6 +46,10 @@ void key_cache_close(struct key_cache *c);
 /* Drop all entries. */
 void key_cache_clear(struct key_cache *c);
 
+/* Begin to load what a look-up of this key will read. In a batch, the waits for memory then overlap. `entry`: its entry,
+ * for which the place in the index must be read; else that place. */
+void key_cache_prefetch(const struct key_cache *c, const uint8_t *key, size_t size, bool entry);
+
 /* Copy the metadata of a key to `meta`. False: the key is not in the cache. */
 bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct key_meta *meta);
 void key_cache_set(struct key_cache *c, const uint8_t *key, size_t size, uint64_t version, uint64_t create,
