@@ -29,7 +29,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.apply.admission import LATE_SECONDS, Admission
 from cluster.apply.auto_compaction import AutoCompaction
@@ -112,7 +112,7 @@ from storage.write_buffer import WriteBuffer
 if TYPE_CHECKING:
     from cluster.runtime.audit import AuditFile
 
-REPORT_BYTES = 1 << 20
+REPORT_BYTES: Final = 1 << 20
 """Size of applied entries after which raft gets a report before the next tick."""
 RECOVERY_ELECTIONS = 3
 """Election timeouts after which a restarted process answers serializable reads without a leader."""
@@ -306,7 +306,8 @@ class Applyd:
         self._admission.turn(self.keyspace.applied[0])
         self._identify()
         self._passwords.turn()
-        self._propose()  # before the lessor's proposals, for which no client waits
+        if self._admission.writes:
+            self._propose()  # before the lessor's proposals, for which no client waits
         self._lessor.turn()
         self._request_read_index()
         self._answer_reads()

@@ -106,9 +106,9 @@ from storage.keyspace import Change
 if TYPE_CHECKING:
     from cluster.runtime.audit import Audit
 
-DELIVERY_BYTES = 1 << 18
+DELIVERY_BYTES: Final = 1 << 18
 """Changes that have arrived together are delivered together, in pieces of about this size."""
-ACKNOWLEDGE_BYTES = 1 << 18
+ACKNOWLEDGE_BYTES: Final = 1 << 18
 """Changes are acknowledged after so many bytes, and at every tick. An acknowledgement wakes apply, and only makes room
 in a window that is far larger (cluster/apply/feed.py)."""
 DETACH_TICKS = 50

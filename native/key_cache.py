@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from native._fast_path import ffi, lib
 
 CACHE_BYTES = 8 << 20
 """Half of what the entries take at most: 170,000 keys of 12 bytes."""
+_get: Final = lib.key_cache_get
+_set: Final = lib.key_cache_set
 
 
 class KeyCache:
@@ -21,12 +24,12 @@ class KeyCache:
         self._meta = ffi.new("struct key_meta *")
 
     def __contains__(self, key: bytes) -> bool:
-        found: bool = lib.key_cache_get(self.table, key, len(key), self._meta)
+        found: bool = _get(self.table, key, len(key), self._meta)
         return found
 
     def set(self, key: bytes, version: int, create: int, mod: int, leased: bool = False) -> None:
         """All numbers 0: the key doesn't exist."""
-        lib.key_cache_set(self.table, key, len(key), version, create, mod, leased)
+        _set(self.table, key, len(key), version, create, mod, leased)
 
     def drop(self, keys: Sequence[bytes]) -> None:
         for key in keys:

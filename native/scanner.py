@@ -17,6 +17,7 @@ PUT_NUMBERS: Final[int] = lib.SCAN_PUT_NUMBERS
 COMPARE_NUMBERS: Final[int] = lib.SCAN_COMPARE_NUMBERS
 OP_NUMBERS: Final[int] = lib.SCAN_OP_NUMBERS
 _scan: Final = lib.scan_batch
+_unpack: Final = ffi.unpack
 NO_LIMIT = (1 << 32) - 1
 ROOM_MAX = 1 << 19
 """The most numbers of a batch, 4 MiB; a batch of usual size has fewer."""
@@ -61,7 +62,7 @@ class Scanner:
     def numbers(self) -> list[int]:
         """The numbers of the last batch. They are converted once."""
         if self._numbers is None:
-            self._numbers = ffi.unpack(self.out, self.count)
+            self._numbers = _unpack(self.out, self.count)
         return self._numbers
 
     def places_of_others(self) -> list[int]:

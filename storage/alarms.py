@@ -100,7 +100,9 @@ class Changes:
     def __init__(self, alarms: Alarms, batch: Batch) -> None:
         self.raised = alarms.raised
         self._batch = batch
-        self._see()
+        self._corrupt = self._full = self.closed = False
+        if self.raised:
+            self._see()
 
     def _see(self) -> None:
         types = {type for type, _ in self.raised}

@@ -45,7 +45,7 @@ LATEST, LATEST_END = b"k", b"l"
 REVISIONS = b"r"
 HISTORY, HISTORY_END = b"h", b"i"
 VISITS_END = b"d"
-VISITS_MAX = 250
+VISITS_MAX: Final = 250
 """The most changes in a `c` row. A row for each change would cost as much as its `h` row."""
 
 STATE: Final = b"mstate"
@@ -57,7 +57,8 @@ MEMBER, MEMBER_END = b"mmember/", b"mmember0"
 AUTH = {b"auth": (b"as", b"at"), b"authRoles": (b"ar", b"as"), b"authUsers": (b"au", b"av")}
 """For each of etcd's buckets about users: what its rows begin with here, and the end of the rows."""
 
-FENCES, FENCE, FENCED_BYTES = (b"i", b"n"), bytes(4096), 64 << 10
+FENCED_BYTES: Final = 64 << 10
+FENCES, FENCE = (b"i", b"n"), bytes(4096)
 """RocksDB reads whole blocks. It ends one after 4 KB, behind the row that reaches them. So when a file has few `h`
 rows, they share a block with the first value behind them, perhaps a megabyte, and reading 250 of them took 0.4 s. With
 each entry of the log that has FENCED_BYTES, a row that fills a block is written behind `h`, and one behind `m`."""
@@ -67,7 +68,7 @@ _MAIN_MAX: Final = 0xFFFFFFFFFFFFFFFF
 _PLACE: Final = struct.Struct(">QI")
 _INVERTED = struct.Struct(">qI")
 """Packs ~main, which has the bytes of _MAIN_MAX - main but is a small number."""
-_REVISION: Final = struct.Struct(">cQI")
+_pack_revision: Final = struct.Struct(">cQI").pack
 _ID: Final = struct.Struct(">Q")
 _MAIN, _SUB, _LEASE = struct.Struct(">Q"), struct.Struct(">I"), struct.Struct("<q")
 PLACE_SIZE: Final = _PLACE.size
@@ -77,7 +78,7 @@ unpack_place = _PLACE.unpack
 
 
 def revision_key(main: int, sub: int) -> bytes:
-    return _REVISION.pack(b"r", main, sub)
+    return _pack_revision(b"r", main, sub)
 
 
 def revision_place(key: bytes) -> tuple[int, int]:
@@ -209,19 +210,12 @@ def _varint(n: int) -> bytes:
 
 
 _SHORT: Final = tuple(_varint(n) for n in range(2048))
+_CONTINUED: Final = tuple(bytes([n | 0x80]) for n in range(128))
 
 
 def varint(n: int) -> bytes:
     """`n` >= 0 as protobuf writes an integer or a length."""
-    if n < 2048:
-        return _SHORT[n]
-    if n < 1 << 14:
-        return bytes((n & 0x7F | 0x80, n >> 7))
-    if n < 1 << 21:
-        return bytes((n & 0x7F | 0x80, n >> 7 & 0x7F | 0x80, n >> 14))
-    if n < 1 << 28:
-        return bytes((n & 0x7F | 0x80, n >> 7 & 0x7F | 0x80, n >> 14 & 0x7F | 0x80, n >> 21))
-    return _varint(n)
+    return _SHORT[n] if n < 2048 else _CONTINUED[n & 0x7F] + varint(n >> 7)
 
 
 def field(tag: bytes, body: bytes) -> bytes:

@@ -24,7 +24,7 @@ import errno
 import os
 import signal
 import time
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 VARIABLE = "KVORUM_FAILPOINT"
 
@@ -72,9 +72,15 @@ def _strike(part: str, nth: int, action: str) -> _Strike:
     raise Malformed(f"failpoint {part!r}: unknown action {action!r} (known: panic, sleep(MS), error, error(ERRNO))")
 
 
+class _Switch:
+    """Whether there may be failpoints. Compiled code reads this faster than a global variable."""
+
+    on = False
+
+
 def arm(text: str) -> None:
     """Replace this process's failpoints by those in `text`, and reset all counts. For tests, and for the start."""
-    global _live, _file, _stamp
+    global _file, _stamp
     _file = text[1:] if text.startswith("@") else ""
     if _file:
         _stamp = _stamp_of(_file)
@@ -87,7 +93,7 @@ def arm(text: str) -> None:
     _armed.clear()
     _hits.clear()
     _armed.update(armed)
-    _live = bool(_armed or _file)
+    _switch.on = bool(_armed or _file)
 
 
 def _stamp_of(path: str) -> tuple[int, int] | None:
@@ -101,7 +107,7 @@ def _stamp_of(path: str) -> tuple[int, int] | None:
 
 def hit(name: str) -> None:
     """Run the action of failpoint `name`, if it has one."""
-    if _live:
+    if _switch.on:
         _act(name)
 
 
@@ -127,7 +133,7 @@ def _act(name: str) -> None:
 
 _armed: dict[str, _Strike] = {}
 _hits: dict[str, int] = {}
-_live = False
+_switch: Final = _Switch()
 _file = ""
 _stamp: tuple[int, int] | None = None
 arm(os.environ.get(VARIABLE, ""))

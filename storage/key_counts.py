@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
@@ -104,7 +103,7 @@ class KeyCounts:
         last = len(self._bounds) if end is None else bisect_left(self._bounds, end)
         return last - bisect_right(self._bounds, start) >= LARGE_LEAVES
 
-    def update(self, created: Sequence[bytes], deleted: Sequence[bytes]) -> None:
+    def update(self, created: list[bytes], deleted: list[bytes]) -> None:
         """These keys were created and deleted by a commit, each as often as it stands here."""
         bounds, sizes, reached = self._bounds, self._sizes, self._reached
         if reached is not None:

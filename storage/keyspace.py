@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -43,10 +44,10 @@ from storage.turn import Outcome, Result, Turn, refusal
 __all__ = ["Change", "Keyspace", "Outcome", "Result", "Scan", "Turn"]
 
 
-_RANGE = int(Method.RANGE)
+_RANGE: Final = int(Method.RANGE)
 _AUTH = {method for method, request in requests.REQUESTS.items() if request in auth.READS}
 NEVER = 1 << 63
-LEASE_BYTES = 64
+LEASE_BYTES: Final = 64
 
 
 class Scan:

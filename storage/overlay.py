@@ -29,11 +29,14 @@ class Overlay:
         self._order: list[bytes] | None = None  # the keys of `kvs`, kept sorted from the first range on
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of `k` rows that are deleted below
 
-    def fetch(self, keys: Sequence[bytes]) -> None:
+    def fetch(self, keys: list[bytes]) -> None:
         """Look up many keys at once."""
         kvs = self.kvs
         missing = [key for key in keys if key not in kvs]
-        if missing:
+        if len(missing) == 1:
+            self.get(missing[0])
+        elif missing:
+            missing = list(dict.fromkeys(missing))
             for key, kv in zip(missing, self._below.get_many(missing), strict=True):
                 self.set(key, None if self._cleared and self._is_cleared(key, len(self._cleared)) else kv)
 

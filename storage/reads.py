@@ -21,7 +21,7 @@ The bodies built here are RangeResponse without its header. Pure.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -39,15 +39,15 @@ Entries = Iterator[tuple[bytes, bytes] | None]
 """For each key, in order: a key of the engine, which means nothing here, and a handle for `State.load`. None stands for
 work without a result."""
 
-SLICE_BYTES = 1 << 20
-KEY_COST = SLICE_BYTES // 2000
+SLICE_BYTES: Final = 1 << 20
+KEY_COST: Final = SLICE_BYTES // 2000
 _PASSED_COST = KEY_COST // 4
 COUNTS_MAX = 1000
 LONG_BYTES = 1 << 20
 """A copy of more bytes would keep others waiting."""
-PIECE_BYTES = 256 << 10
+PIECE_BYTES: Final = 256 << 10
 """About the size at which a page begins another piece of its answer."""
-_TOGETHER = 64
+_TOGETHER: Final = 64
 """Values that a page loads at once."""
 _FEW = 8
 """The same for `paged`, which may load so many too many."""

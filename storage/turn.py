@@ -235,7 +235,7 @@ class Turn(Changes):
         at, end = 0, self._fast.scanner.count
         while at < end:
             request = others.get(at)
-            if type(request) is pb.ActFor:
+            if request is not None and type(request) is pb.ActFor:
                 self._who = request
                 at += scanner.HEAD_NUMBERS
                 continue
@@ -308,7 +308,7 @@ class Turn(Changes):
             wanted += _wanted(others[at])
         if wanted:
             overlay, cache = self._overlay, self._cache
-            overlay.fetch(list(dict.fromkeys(wanted)))
+            overlay.fetch(wanted)
             for key in wanted:
                 if key not in cache:
                     kv = overlay.get(key)
@@ -349,7 +349,8 @@ class Turn(Changes):
         batch, changes, overlay = self.batch, self.changes, self._overlay
         rows, ends, main = done.rows, done.ends, self.revision + 1
         prev, begin, size = b"", ends[at - fast_path.ENDS + 3] if at else 0, 0
-        for i in range(at, end, fast_path.ENDS):
+        for number in range((end - at) // fast_path.ENDS):
+            i = at + number * fast_path.ENDS
             history, event, after = ends[i], ends[i + 1], ends[i + 3]
             latest, entry, kv = rows[begin:history], rows[history:event], rows[ends[i + 2] : after]
             key = latest[1:]

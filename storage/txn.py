@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Generator, Iterator
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -217,7 +217,7 @@ def answer(kind: int, revision: int, body: bytes) -> bytes:
     return codec.field(b"\x1a", codec.field(_TAGS[kind], _header(revision) + body))
 
 
-_TAGS = {scanner.GET: _RANGE, scanner.PUT: _PUT, scanner.DELETE: _DELETE}
+_TAGS: Final = {scanner.GET: _RANGE, scanner.PUT: _PUT, scanner.DELETE: _DELETE}
 
 
 def _header(revision: int) -> bytes:

@@ -52,8 +52,6 @@ class WriteBuffer:
         return rows[key] if key in rows else self._engine.get(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        if len(keys) == 1:
-            return [self.get(keys[0])]
         rows, found = self._pending.rows, self._engine.get_many(keys)
         for at, key in enumerate(keys):
             if key in rows:

@@ -38,7 +38,7 @@ from native import scanner
 from native.scanner import Scanner
 from storage.requests import Limits, Path, admit, cost
 
-ENTRY_BYTES = 1 << 20
+ENTRY_BYTES: Final = 1 << 20
 """The approximate size at which the writes of a wake-up are split into several entries."""
 _PUT: Final = int(Method.PUT)
 _TXN: Final = int(Method.TXN)

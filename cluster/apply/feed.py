@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from cluster.ipc.messages import (
     Changes,
@@ -37,7 +38,7 @@ from kvorum import errors
 from storage import auth
 from storage.keyspace import Change, Keyspace
 
-WINDOW_BYTES = 32 << 20
+WINDOW_BYTES: Final = 32 << 20
 
 
 class Feed:

@@ -31,6 +31,7 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from cluster.apply.callers import Caller, Who
 from cluster.apply.jwt_tokens import Claims, JwtTokens
@@ -48,7 +49,7 @@ TOKEN_BYTES_MAX = 2048
 SLOT_MAX = 65535
 """The largest that a call can name."""
 PURGE_TICKS = 100
-CHECKED_MAX = 16
+CHECKED_MAX: Final = 16
 """Signed tokens in a turn. To check one takes 0.1 to 0.2 ms, and anybody can send forged ones."""
 NODE = Who("", 0, node=True)
 

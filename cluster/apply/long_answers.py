@@ -64,6 +64,8 @@ class LongAnswers:
     @property
     def busy(self) -> bool:
         """Whether the next turn can send a part."""
+        if not self._answers:
+            return False
         return any(self._outbox.has_room_for_part(answer.caller.identity) for answer in self._answers)
 
     def turn(self) -> None:

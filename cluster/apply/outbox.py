@@ -22,13 +22,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import islice
+from typing import Final
 
 from cluster.apply.callers import Caller
 from kvorum import wire
 from kvorum.wire import Method
 from storage.requests import lone_key
 
-TURN_BYTES = wire.BATCH_BYTES_MAX
+TURN_BYTES: Final = wire.BATCH_BYTES_MAX
 """When the answers of a turn have reached this size, it begins no more reads."""
 UNSENT_BYTES_MAX = 2 * wire.BATCH_BYTES_MAX
 """Unsent answers that are kept for a client, not counting the largest one. The reads of a turn produce less, so only
@@ -107,6 +108,8 @@ class Outbox:
 
     def flush(self) -> None:
         """Send the answers of this turn, after unsent ones of the same client. Also retry some other unsent answers."""
+        if not self._out and self.unlimited:
+            return
         out, self._out, self._bytes = self._out, {}, 0
         if self._slow:
             for identity in [

@@ -75,7 +75,7 @@ class Proposals:
         Pending batches with lower numbers can no longer be applied. They get new numbers, except those that were
         proposed `once`.
         """
-        while self._pending:
+        while len(self._pending) > (number in self._pending):  # there are others
             first = next(iter(self._pending.values()))
             if first.number >= number:
                 break

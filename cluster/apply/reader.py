@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 from cluster.apply.callers import Caller
 from cluster.apply.long_answers import LongAnswers
@@ -27,9 +28,9 @@ from kvorum.wire import Method
 from storage.alarms import CORRUPT
 from storage.keyspace import Keyspace, Result, Scan
 
-READS_MAX = 100_000
-READS_BYTES_MAX = 64 << 20
-SCANS_PER_TURN = 4
+READS_MAX: Final = 100_000
+READS_BYTES_MAX: Final = 64 << 20
+SCANS_PER_TURN: Final = 4
 HASHES_MAX = 100
 """Hashes that wait for the one under way. More are refused."""
 _HASHES = (Method.HASH, Method.HASH_KV)
@@ -133,8 +134,9 @@ class Reader:
 
     def turn(self) -> None:
         """Begin the reads for which there is room now, and continue some that are under way."""
-        for caller, payload in self._outbox.due():
-            self.read(caller, payload, admitted=True)
+        if not self._outbox.unlimited:
+            for caller, payload in self._outbox.due():
+                self.read(caller, payload, admitted=True)
         for _ in range(min(SCANS_PER_TURN, len(self._scans))):
             caller, scan = self._scans.popleft()
             result = scan.step()

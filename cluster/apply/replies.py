@@ -6,7 +6,7 @@ Logs requests that fail although nothing is wrong with them: no leader, no space
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from cluster.apply.callers import Caller
 from cluster.apply.outbox import Outbox
@@ -21,6 +21,7 @@ from storage.keyspace import Result
 
 TROUBLE = {Code.RESOURCE_EXHAUSTED, Code.UNAVAILABLE, Code.DATA_LOSS}
 """The codes of errors that the state of the cluster causes, not the request."""
+_pack_head: Final = wire.HEADER.pack
 
 
 class Audit(Protocol):
@@ -65,11 +66,11 @@ class Replies:
         else:
             header, body = self._node.header(result.revision, self._raft.status.term), result.body
             if result.parts is None:
-                head = wire.HEADER.pack(len(header) + len(body), caller.method, 1, 0, caller.id)
+                head = _pack_head(len(header) + len(body), caller.method, 1, 0, caller.id)
                 self._outbox.put(caller.identity, b"".join([head, header, body]))
             else:
                 size = len(header) + sum(map(len, result.parts))
-                head = wire.HEADER.pack(size, caller.method, 1, 0, caller.id)
+                head = _pack_head(size, caller.method, 1, 0, caller.id)
                 self._outbox.put(caller.identity, b"".join([head, header, *result.parts]))
             self.note(caller)
 
@@ -89,7 +90,7 @@ class Replies:
 
     def send(self, caller: Caller, status: int, payload: bytes) -> None:
         """Answer with this payload, which includes the header if the method has one."""
-        record = wire.HEADER.pack(len(payload), caller.method, 1, status, caller.id) + payload
+        record = _pack_head(len(payload), caller.method, 1, status, caller.id) + payload
         self._outbox.put(caller.identity, record)
         if self._audit is not None:
             self._note(self._audit, caller, status, payload)

@@ -42,7 +42,8 @@ class Reporter:
         board = self._board
         deleted = sum(change.event[0] == _DELETION for change in changes)
         board.puts.add(len(changes) - deleted)
-        board.deletes.add(deleted)
+        if deleted:
+            board.deletes.add(deleted)
         board.batch_entries.observe(entries)
         board.backend_commit_seconds.observe(seconds)
         if seconds > self._slow_seconds:

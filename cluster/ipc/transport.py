@@ -325,7 +325,7 @@ class WatchLink:
         self._received_bytes = 0
         apply_ticked = False
         for frames in self._sockets.receive(self._apply):
-            self._received_bytes += sum(map(len, frames))
+            self._received_bytes += sum(len(frame) for frame in frames)
             message = message_of(frames, 0)
             apply_ticked |= isinstance(message, Progress)
             yield message

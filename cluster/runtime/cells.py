@@ -6,9 +6,11 @@ from __future__ import annotations
 import time
 from bisect import bisect_left
 from collections.abc import MutableSequence
+from typing import Final
 
 Cells = MutableSequence[float]
 """The doubles of a board: a writable memoryview in format "d", which the type checker doesn't know."""
+_time: Final = time.time
 
 
 class Counter:
@@ -43,7 +45,7 @@ class Gauge:
         self._cells[self._at] = value
 
     def set_to_current_time(self) -> None:
-        self._cells[self._at] = time.time()
+        self._cells[self._at] = _time()
 
     def clear(self) -> None:
         self._cells[self._at] = 0.0
@@ -52,17 +54,19 @@ class Gauge:
 class Histogram:
     """Counts observations by size. Cells: one for each bound, one for larger values, then the sum."""
 
-    __slots__ = ("_at", "_bounds", "_cells")
+    __slots__ = ("_at", "_bounds", "_cells", "_least")
 
     def __init__(self, cells: Cells, at: int, bounds: tuple[float, ...]) -> None:
         self._cells, self._at, self._bounds = cells, at, bounds
+        self._least = float(bounds[0])
 
     def observe(self, value: float) -> None:
         self.add(value, 1, value)
 
     def add(self, value: float, count: float, total: float) -> None:
         """Add `count` observations of about `value`, whose sum is `total`."""
-        self._cells[self._at + bisect_left(self._bounds, value)] += count
+        bucket = 0 if value <= self._least else bisect_left(self._bounds, value)
+        self._cells[self._at + bucket] += count
         self._cells[self._at + len(self._bounds) + 1] += total
 
     def clear(self) -> None:

@@ -209,6 +209,11 @@ class Groups:
         if group is not None:
             group.subscribed, group.wanted_at = False, now
 
+    @property
+    def exist(self) -> bool:
+        """Whether there is any group."""
+        return bool(self._by_spec)
+
     def publications(
         self, changes: Sequence[ParsedChange], last: int, header: bytes, now: int, spans: Sequence[Span] = ()
     ) -> Iterator[bytes]:

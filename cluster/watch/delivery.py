@@ -98,7 +98,7 @@ class Delivery:
 
     # ---- new changes
 
-    def deliver(self, new: Sequence[Change], revision: int, now: int) -> None:
+    def deliver(self, new: list[Change], revision: int, now: int) -> None:
         """Send all changes after `head` up to `revision` to the synced watchers. `now` counts ticks."""
         first, self.head = self.head + 1, revision
         spans: list[Span] = []
@@ -106,9 +106,10 @@ class Delivery:
         self.ring.add(parsed, revision)
         changes = self.readable(parsed)
         hit("watchBeforeSend")
-        header = self.node.header(revision, self.term)
-        for frame in self.groups.publications(changes, revision, header, now, spans):
-            self.publish(frame)
+        if self.groups.exist:
+            header = self.node.header(revision, self.term)
+            for frame in self.groups.publications(changes, revision, header, now, spans):
+                self.publish(frame)
         found: dict[Interval[Watcher], list[ParsedChange]] = {}
         if spans:
             self._learn(spans)
