@@ -96,6 +96,7 @@ from cluster.ipc.origins import Origins
 from cluster.ipc.transport import ApplyLink, ClientFrame
 from cluster.runtime import log, metrics
 from cluster.runtime.exits import Exit
+from cluster.runtime.heap import KEPT_SECONDS, Heap
 from cluster.runtime.metrics import ApplyBoard
 from cluster.runtime.process import Process, exit_for
 from kvorum import errors
@@ -654,6 +655,7 @@ def main(argv: Sequence[str]) -> int:
         measure=Measurements(config, keyspace).read,
     )
     process.freeze_heap()
+    heap, release_at = Heap(), 0
     try:
         while not applyd.departure.over:
             if process.stopping and not applyd.departure.begun:
@@ -663,6 +665,9 @@ def main(argv: Sequence[str]) -> int:
             board.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
+            if applyd.raft.ticks > release_at:
+                release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
+                heap.release()
         keyspace.save_counts()
         keyspace.engine.close()
     except Superseded as superseded:

@@ -187,6 +187,7 @@ bool zmtp_serve(struct zmtp *z) {
     struct epoll_event events[EVENTS_MAX];
     zmtp_release_taken(z);
     int count = epoll_wait(z->epoll, events, EVENTS_MAX, 0), steps = 0;
+    bool has_room = false;
     for (int i = 0; i < count; i++) {
         uint32_t index = (uint32_t)events[i].data.u64;
         switch ((enum kind)(events[i].data.u64 >> 32)) {
@@ -214,6 +215,10 @@ bool zmtp_serve(struct zmtp *z) {
             }
             if (c->curve && !c->open && steps++ >= STEPS_MAX) break;
             if (events[i].events & EPOLLOUT) zmtp_flush(z, c);
+            if (c->room_wanted && !c->out.messages) {
+                c->room_wanted = false;
+                has_room = true;
+            }
             if (events[i].events & (EPOLLIN | EPOLLHUP | EPOLLERR)) zmtp_read(z, c);
         }
         }
@@ -221,7 +226,7 @@ bool zmtp_serve(struct zmtp *z) {
     if (z->accept_paused_until) accept_more(z, false);
     keep_limit(z);
     check_deadlines(z);
-    return zmtp_has_something(z);
+    return has_room || zmtp_has_something(z);
 }
 
 bool zmtp_has_messages(const struct zmtp *z) {

@@ -93,7 +93,8 @@ int zmtp_fd(const struct zmtp *z);
 /* Milliseconds until zmtp_serve has something to do though its descriptor is not readable; -1: never. */
 int zmtp_timeout_ms(const struct zmtp *z);
 
-/* Read, write, accept. Releases the messages that were taken before. Returns the result of zmtp_has_something. */
+/* Read, write, accept. Releases the messages that were taken before. True if zmtp_has_something, and once when a
+ * queue of a ROUTER that has refused a message is empty again. */
 bool zmtp_serve(struct zmtp *z);
 bool zmtp_has_messages(const struct zmtp *z);
 /* There are messages; or, with notify_disconnect, a connection was lost. */

@@ -36,6 +36,7 @@ struct connection {
     int fd;
     uint32_t slot, serial; /* its name */
     bool greeted, open, writable_wanted;
+    bool room_wanted;  /* its full queue has refused a message */
     bool write_failed; /* nothing more is sent */
     bool refused;  /* nothing more is read */
     int64_t since; /* when its handshake began */

@@ -131,7 +131,10 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
         if (!c) return EHOSTUNREACH;
         q = &c->out;
     }
-    if (z->limits.queue_max && q->messages >= z->limits.queue_max) return EAGAIN;
+    if (z->limits.queue_max && q->messages >= z->limits.queue_max) {
+        if (!z->dial) c->room_wanted = true;
+        return EAGAIN;
+    }
     if (c && c->curve) {
         struct iovec frames[2] = {{(void *)head, head_size}, {(void *)body, body_size}};
         return zmtp_push_sealed(z, c, frames, body_size ? 2 : 1, 0);

@@ -25,7 +25,8 @@ from kvorum import wire
 from kvorum.wire import Kind
 from storage.keyspace import Result
 
-PART_BYTES = 1 << 20
+PART_BYTES = 160 << 10
+"""A part fits into the buffer of the socket, so it needs no copy for a queue."""
 _WHOLE = struct.Struct("<I")
 
 

@@ -226,6 +226,17 @@ def test_who_does_not_read_has_a_full_queue_and_then_all_of_it_in_order(path: Pl
     assert client.take(1, listener) == [[b"again"]]
 
 
+def test_a_wait_ends_once_when_a_queue_that_has_refused_a_message_is_empty(path: Place) -> None:
+    listener, client = path.listener(queue_max=1), Lone(Dealer(*path, queue_offline=True))
+    client.send(b"here")
+    [[name, _]] = listener.take(1, client)
+    assert [listener.send(bytes(1 << 20), to=name) for _ in range(2)] == [0, errno.EAGAIN]
+    assert not listener.turn()
+    until(listener.turn, client)
+    assert not listener.turn()
+    assert listener.send(b"again", to=name) == 0
+
+
 def test_a_name_is_of_one_connection_for_ever(place: Place) -> None:
     listener = place.listener()
     names: list[bytes] = []
