@@ -103,6 +103,9 @@ def _options() -> Options:
     options.set_block_based_table_factory(table)
     options.set_write_buffer_size(MEMTABLE_BYTES)
     options.set_max_write_buffer_number(MEMTABLES_MAX)
+    # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
+    options.set_memtable_prefix_bloom_ratio(0.01)
+    options.set_memtable_whole_key_filtering(True)
     options.set_max_open_files(OPEN_FILES_MAX)
     options.set_max_background_jobs(2)
     options.set_level_compaction_dynamic_level_bytes(True)
