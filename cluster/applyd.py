@@ -28,6 +28,7 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -639,7 +640,7 @@ def main(argv: Sequence[str]) -> int:
         lease_seconds_min=-(-3 * config.election_ms // 2000),
         auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
         corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
-        disk_free_bytes=lambda: _free_bytes(config.store_dir),
+        disk_free_bytes=partial(_free_bytes, config.store_dir),
         bcrypt_cost=config.bcrypt_cost,
         hasher=Thread(link.wake_on),
         secret=config.node_token.encode(),

@@ -251,6 +251,11 @@ class Watchd:
                     self._request_part(revision)
         return delivered
 
+    @property
+    def unused(self) -> bool:
+        """Whether there are no watchers, and nothing is left of earlier ones."""
+        return self._idle_ticks > 0 and not (self._session or self._clients.streams or self._groups.exist)
+
     # ---- the session with apply
 
     def _attach(self) -> None:
@@ -593,7 +598,7 @@ def main(argv: Sequence[str]) -> int:
     process.wake_without_preempting()
     used, busy_until = time.process_time(), 0.0
     while not process.stopping:
-        link.wait()
+        link.wait(unused=watchd.unused)
         busy = time.monotonic() < busy_until
         delivered = watchd.turn()
         board.last_turn.set_to_current_time()

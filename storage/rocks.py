@@ -327,10 +327,9 @@ class _Flusher:
             self._wake.notify()
 
     def flushed(self) -> int:
-        with self._wake:
-            if self._failure is not None:
-                raise _os_error(self._failure) from self._failure
-            return self._flushed
+        if self._failure is not None:
+            raise _os_error(self._failure) from self._failure
+        return self._flushed
 
     def close(self) -> None:
         with self._wake:

@@ -33,8 +33,10 @@ TURN_BYTES: Final = 512 << 10
 """About how much input from clients one turn reads: up to 49,000 empty records. One large frame may exceed it."""
 PIPE_BYTES = 128 << 10
 """Less than the buffer of a socket between two processes (on Linux 208 KiB, including overhead)."""
+UNUSED_TICK_MS: Final = 300
+"""Not longer, because a process without a turn in a third of WatchdogSec counts as hanging."""
 RETRY_MS: Final = 2
-"""The longest wait while something must be retried that no event announces, such as a send to a full queue."""
+"""The longest wait while something must be retried that no event may announce, such as a send to a full queue."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -132,8 +134,8 @@ class Sockets:
 
     def explain(self, socket: int, what: str, refusals: sockets.Refusals) -> None:
         """Count refused connections, and log why there was none, if that is new since the last call."""
-        refusals.count(self.poller.refusals(socket))
         if reason := self.poller.refusal(socket):
+            refusals.count(self.poller.refusals(socket))
             refusals.tell(f"{what}: {reason}")
 
     def guard(self, socket: int, keys: ClientKeys) -> GuardedPort:
@@ -150,6 +152,10 @@ class Sockets:
         wait: used in place of the poller's function.
         """
         self._readable = (wait or self._wait)(self._polled, min(self._ticker.wait_ms(), ms_max) if idle else 0)
+
+    def wait_beyond_ticks(self, ms: int) -> None:
+        """Like `wait`, but no tick ends it before this time."""
+        self._readable = self._wait(self._polled, max(ms, self._ticker.wait_ms()))
 
     def wait_for(self, sockets: Sequence[int], ms: int) -> None:
         """Wait for these sockets only."""
@@ -307,9 +313,12 @@ class WatchLink:
         self._received_bytes = 0  # from apply, in this turn
         self._refusals = sockets.Refusals(board.refused_connections)
 
-    def wait(self) -> None:
-        """Wait until a message arrives or the next tick is due."""
-        self._sockets.wait(idle=True)
+    def wait(self, *, unused: bool) -> None:
+        """Wait until a message arrives or the next tick is due. While the process is `unused`, ticks are rare."""
+        if unused:
+            self._sockets.wait_beyond_ticks(UNUSED_TICK_MS)
+        else:
+            self._sockets.wait(idle=True)
 
     def rest(self, seconds: float) -> None:
         """Pause for this time. A message from a client ends the pause. There is no pause if apply has filled its

@@ -42,7 +42,7 @@ class Feeding:
     def largest_bytes(self) -> int:
         """The size of the largest slice that apply works on. Only a very large entry makes it much more than
         SLICE_BYTES."""
-        return max((size for _, size in self._slices), default=0)
+        return max([size for _, size in self._slices]) if self._slices else 0
 
     @property
     def store_lacks_log(self) -> bool:
