@@ -18,7 +18,7 @@ help:
 	@echo "make check   lint, types, and the tests that start no cluster"
 	@echo "make test    lint, types and all tests: a quarter of an hour"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
-	@echo "make bench   kvorum and etcd side by side, into ops/bench/"
+	@echo "make bench   kvorum and etcd side by side, into ops/bench/ (an hour)"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
 	@echo "make lint    only ruff and mypy"
@@ -60,6 +60,9 @@ soak:
 bench:
 	@ops/install.sh test
 	$(PYTHON) -m ops.bench
+	$(PYTHON) -m ops.bench.conditions
+	$(PYTHON) -m ops.bench.keyspace
+	$(PYTHON) -m ops.bench.kubernetes
 
 wheel deb:
 	@ops/package.sh $@

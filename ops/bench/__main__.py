@@ -1,4 +1,4 @@
-"""The command line and the rounds: `python -m ops.bench`, or `make bench`.
+"""The command line and the rounds: `python -m ops.bench`, the first part of `make bench`.
 
     round 0:  three nodes: etcd, kvorum   one node: etcd, kvorum
     round 1:  three nodes: kvorum, etcd   one node: kvorum, etcd       and so on

@@ -216,6 +216,9 @@ def measure(system: System, keys: int, under: Path, *, lists: bool) -> dict[str,
             get = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, bytes)
             get(pb.RangeRequest(key=key(7)), timeout=120, wait_for_ready=True)
             note("restart, until a get is answered", Found(clock() - began))
+            began = clock()
+            get(pb.RangeRequest(key=key(0), range_end=whole(keys).range_end, count_only=True), timeout=120)
+            note("count of all keys, right after it", Found(clock() - began))
         time.sleep(SETTLE_SECONDS)
         note("memory after it (PSS)", f"{memory(cluster):.0f} MB")
     return found

@@ -26,7 +26,7 @@ from ops.bench.systems import ROOT, Etcd, Gateway, System, cpu_seconds, running
 from tests.system.realclients.kubernetes import ApiServer, Json, program, send
 
 HERE = Path(__file__).parent
-TURNS = 7
+TURNS = 15
 MAPS = "/api/v1/namespaces/default/configmaps"
 PATCH = "application/merge-patch+json"
 VALUE = "v" * 500
