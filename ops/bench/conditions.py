@@ -44,8 +44,8 @@ HERE = Path(__file__).parent
 NODES = 3
 FEW, TURNS = (1, 4, 16), 6
 SIZES = {"1 KB": 1_000, "10 KB": 10_000, "100 KB": 100_000}
-FEW_KEYS = 100
-"""So few that the puts of a measurement write them all, and the gets after them find them."""
+SIZED_KEYS = 1000
+"""With fewer, many puts would only replace others in kvorum's write buffer."""
 COMPACTION_SECONDS = 60.0
 LEADERS = 5
 ANSWER_SECONDS_MAX, RETRY_SECONDS = 60.0, 0.01
@@ -97,7 +97,8 @@ def values(system: System, plan: Plan, under: Path) -> Rows:
     found: Rows = {}
     with running(system, NODES, under) as cluster:
         for size, value_bytes in SIZES.items():
-            sized = replace(plan, value_bytes=value_bytes, keys=FEW_KEYS)
+            sized = replace(plan, value_bytes=value_bytes, keys=SIZED_KEYS)
+            loads.fill(sized, system, cluster)
             for name in ("put", "get"):
                 m = loads.measure(sized, Workload(name, 64, name), system, cluster, plan.seed)
                 _check(m)

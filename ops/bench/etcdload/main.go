@@ -160,6 +160,7 @@ func (w *worker) value(key string) []byte {
 func (l *load) fill() {
 	started := time.Now()
 	starts := make(chan int)
+	step := max(1, min(putsPerFill, (1<<20)/l.spec.ValueBytes)) // within the limit of a request
 	var group sync.WaitGroup
 	for n := range l.spec.Clients {
 		group.Add(1)
@@ -168,7 +169,7 @@ func (l *load) fill() {
 			w := l.worker(n)
 			for start := range starts {
 				var puts []clientv3.Op
-				for i := start; i < min(start+putsPerFill, l.spec.Keys); i++ {
+				for i := start; i < min(start+step, l.spec.Keys); i++ {
 					puts = append(puts, clientv3.OpPut(key(i), string(w.value(key(i)))))
 				}
 				if _, err := l.clients[n%len(l.clients)].Txn(context.Background()).Then(puts...).Commit(); err != nil {
@@ -177,7 +178,7 @@ func (l *load) fill() {
 			}
 		}()
 	}
-	for start := 0; start < l.spec.Keys; start += putsPerFill {
+	for start := 0; start < l.spec.Keys; start += step {
 		starts <- start
 	}
 	close(starts)
