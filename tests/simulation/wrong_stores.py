@@ -51,9 +51,7 @@ class WritesTheIndexApart(Keyspace):
 
     def _back_date(self, state: bytes) -> None:
         """Make the batch just written carry the old index."""
-        batch = self.engine._tail[-1]  # type: ignore[attr-defined]
-        at = next(i for i, (key, _) in enumerate(batch) if key == codec.STATE)
-        batch[at] = (codec.STATE, state)
+        self.engine._tail[-1].put(codec.STATE, state)  # type: ignore[attr-defined]
 
 
 class _OwnMindedTurn(Turn):
