@@ -34,7 +34,7 @@ LARGE_LEAVES: Final = 4
 STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
 REPLAY_MAX = 500_000
-"""The most changes that are read at a start, in about half a second."""
+"""The most changes that are read at a start."""
 _HEAD = struct.Struct("<QI")
 """A checkpoint: its revision and number of leaves. Then their sizes, the lengths of their bounds, and the bounds."""
 

@@ -317,7 +317,7 @@ class Keyspace:
         return revision_changes(self.engine, self.spans, revision, self.compacted, prev=prev)
 
     def save_counts(self) -> None:
-        """Write a checkpoint of the counts of keys, for the next start. Call it between turns."""
+        """Write a checkpoint of the counts of keys, for the next start. Call it while no Turn is open."""
         row = self.key_counts.checkpoint(self.revision)
         if row is not None:
             batch = Batch()

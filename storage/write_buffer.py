@@ -3,7 +3,7 @@
     write ──▶ pending ──(it is full; a scan, a flush, or a deletion of a range)──▶ engine
     get   ◀── pending, else the engine
 
-A write of RocksDB takes about 60 us with cold caches, and a further row in it 1. So a lone caller would wait for that
+A write of RocksDB for each call was a fifth of the time of the apply process. A lone caller would wait for it
 in every call, although the log has made its write durable already.
 
 Why a crash is harmless: an engine may lose the newest batches that no flush covers (storage/engine.py). The pending
@@ -19,7 +19,6 @@ from typing import Final
 from storage.engine import Batch, Engine, Values
 
 ROWS_MAX: Final = 1024
-"""To write so many takes about a millisecond."""
 BYTES_MAX: Final = 512 << 10
 
 
