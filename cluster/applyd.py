@@ -57,7 +57,7 @@ from cluster.apply.range_streams import RangeStreams
 from cluster.apply.read_index import PendingReads
 from cluster.apply.reader import Reader
 from cluster.apply.replies import Audit, Replies
-from cluster.apply.reporter import Reporter
+from cluster.apply.reporter import Reporter, StoreWrites
 from cluster.apply.secret_file import SecretFile
 from cluster.apply.snapshots import Export, Order, Snapshots
 from cluster.apply.space import Defragmenter
@@ -164,7 +164,6 @@ class Applyd:
         strict_reconfig: bool = True,
         learners_max: int = 1,
         flush_entries: int = 0,
-        slow_seconds: float = 0.1,
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
         disk_free_bytes: Callable[[], int] = lambda: 1 << 62,
@@ -275,7 +274,7 @@ class Applyd:
             local,
             audited=audit is not None,
         )
-        self._reporter = Reporter(board, keyspace, raft, self._flushes, members, self._ranges, slow_seconds)
+        self._reporter = Reporter(board, keyspace, raft, self._flushes, members, self._ranges)
         self._sweeper = Sweeper(keyspace, replies, clock)
         self._identifying: list[tuple[Identify, float]] = []  # and until when they may wait
         self._unreported = 0  # bytes applied since the last report to raft
@@ -417,11 +416,9 @@ class Applyd:
                     own.append((number, outcome.results))
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
-        began = time.perf_counter()
         changes = turn.commit()
-        took = time.perf_counter() - began
         self._lessor.applied(turn.leases, own[-1][0] if own else 0, self._clock() - began_turn)
-        puts = self._reporter.applied(len(committed), changes, took)
+        puts = self._reporter.applied(len(committed), changes)
         self._quota.applied(0 if self._reads.recovering else puts)  # old entries raised their alarms long ago
         if turn.checks and not self._reads.recovering:  # old entries raised their alarms long ago
             self._corruption.applied(turn.checks)
@@ -607,6 +604,7 @@ def main(argv: Sequence[str]) -> int:
         engine = RocksEngine(store)
     except OSError as error:
         return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
+    engine.on_write = StoreWrites(board, config.warning_apply_ms / 1000).written
     try:
         keyspace = Keyspace(WriteBuffer(engine), first_members(config))
     except UnknownFormat as unknown:
@@ -636,7 +634,6 @@ def main(argv: Sequence[str]) -> int:
         strict_reconfig=config.strict_reconfig_check,
         learners_max=config.max_learners,
         flush_entries=config.snapshot_count,
-        slow_seconds=config.warning_apply_ms / 1000,
         lease_seconds_min=-(-3 * config.election_ms // 2000),
         auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
         corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),

@@ -182,6 +182,8 @@ class RocksEngine:
         self._defragmenter = ThreadPoolExecutor(1, "rocks-defragment")
         self._defragment: Future[None] | None = None
         self._closed = False
+        self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
+        """Called after each write, with its number of rows and the seconds that it took."""
 
     def get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._db.get(key)
@@ -222,12 +224,13 @@ class RocksEngine:
         return next(self.scan(start, end), None)
 
     def write(self, batch: Batch) -> None:
-        rows = WriteBatch(raw_mode=True)
+        began, rows = time.perf_counter(), WriteBatch(raw_mode=True)
         batch.replay(rows.put, rows.delete, rows.delete_range)
         try:
             self._db.write(rows, self._unlogged)
         except Exception as error:
             raise _os_error(error) from error
+        self.on_write(len(batch.rows), time.perf_counter() - began)
 
     def begin_flush(self, mark: int) -> None:
         self._flusher.begin(mark)

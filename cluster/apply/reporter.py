@@ -18,8 +18,24 @@ _DELETION: Final = 0x08
 """The first byte of a delete event: protobuf omits the type of a put, which is 0."""
 
 
+class StoreWrites:
+    """Reports the writes of RocksDB. A commit, a scan or a flush may cause one (storage/write_buffer.py).
+
+    slow_seconds: a write that takes longer is counted and logged.
+    """
+
+    def __init__(self, board: ApplyBoard, slow_seconds: float) -> None:
+        self._board, self._slow_seconds, self._slow = board, slow_seconds, log.RateLimited()
+
+    def written(self, rows: int, seconds: float) -> None:
+        self._board.backend_commit_seconds.observe(seconds)
+        if seconds > self._slow_seconds:
+            self._board.slow_applies.add()
+            self._slow.warn(f"writing {rows} rows into the store took {seconds:.2f} s")
+
+
 class Reporter:
-    """`slow_seconds`: a write of the store that takes longer is logged."""
+    """Counts what is applied, and sets the gauges."""
 
     def __init__(
         self,
@@ -29,26 +45,19 @@ class Reporter:
         flushes: Flushes,
         maintenance: Maintenance,
         ranges: RangeStreams,
-        slow_seconds: float,
     ) -> None:
         self._board, self._keyspace, self._raft, self._flushes = board, keyspace, raft, flushes
         self._maintenance, self._ranges = maintenance, ranges
         self._alarms = keyspace.alarms.shown
-        self._slow_seconds, self._slow = slow_seconds, log.RateLimited()
 
-    def applied(self, entries: int, changes: list[Change], seconds: float) -> int:
-        """The store has applied so many messages of raft, and took so long to write the changes. Returns the number of
-        puts."""
+    def applied(self, entries: int, changes: list[Change]) -> int:
+        """The store has applied so many messages of raft, with these changes. Returns the number of puts."""
         board = self._board
         deleted = sum(change.event[0] == _DELETION for change in changes)
         board.puts.add(len(changes) - deleted)
         if deleted:
             board.deletes.add(deleted)
         board.batch_entries.observe(entries)
-        board.backend_commit_seconds.observe(seconds)
-        if seconds > self._slow_seconds:
-            board.slow_applies.add()
-            self._slow.warn(f"writing {len(changes)} changes into the store took {seconds:.2f} s")
         return len(changes) - deleted
 
     def tick(self) -> None:
