@@ -23,7 +23,7 @@ import struct
 import time
 from array import array
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.config import certificates, listeners
 from cluster.config.node import NodeConfig
@@ -57,6 +57,8 @@ if TYPE_CHECKING:
     from cluster.http.json_gateway import JsonGateway
 
 COUNT_TICKS = 10
+DEFERRED_TICKS_MAX: Final = 4
+"""Far less than the time limits of unsent frames and of snapshots."""
 STATUS_SECONDS = 0.5
 """How often apply is asked whether there is a leader. While there is none, it is asked at each tick."""
 HANG_SECONDS = 30.0
@@ -126,6 +128,14 @@ class Gateway:
     def wait_ms(self) -> int:
         """How long the gateway needs no turn if nothing arrives."""
         return self._outgoing.wait_ms
+
+    @property
+    def deferred_ticks(self) -> int:
+        """How many of the next ticks may come late, because nothing is to be done at them. To wake up for each takes
+        most of an idle gateway's CPU time."""
+        if not (self._ticks and self.dispatcher.leader.known) or not (self._json is None or self._json.unused):
+            return 0
+        return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
 
     @property
     def has_sent_all(self) -> bool:
@@ -349,7 +359,8 @@ def main(argv: Sequence[str]) -> int:
     )
     process.freeze_heap()
     while not process.stopping:
-        gateway.passed(link.wait(ms_max=gateway.wait_ms, relayed=gateway.has_sent_all))
+        calls = link.wait(ms_max=gateway.wait_ms, relayed=gateway.has_sent_all, deferred_ticks=gateway.deferred_ticks)
+        gateway.passed(calls)
         gateway.turn()
         board.last_turn.set_to_current_time()
     gateway.drain()

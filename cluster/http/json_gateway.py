@@ -387,6 +387,11 @@ class JsonGateway:
         return len(self._connections)
 
     @property
+    def unused(self) -> bool:
+        """Whether no client is there that a tick could concern."""
+        return not (self._connections or self._http2)
+
+    @property
     def held(self) -> int:
         """Bytes of unanswered requests."""
         return self._connections.held

@@ -45,9 +45,13 @@ class GatewayLink:
         self._watch = own.add(sockets.gateway_caller(node.ipc("streams")))
         self._relay = Relay(front, own.poller, edge_source, self._apply, self._watch, few)
 
-    def wait(self, *, ms_max: int, relayed: bool) -> int:
+    def wait(self, *, ms_max: int, relayed: bool, deferred_ticks: int = 0) -> int:
         """Wait until a message arrives, the edge has events, the next tick is due, or `ms_max` have passed. With
-        `relayed`, plain calls and their answers end no wait (native/relay.h). Returns how many calls went to apply."""
+        `relayed`, plain calls and their answers end no wait (native/relay.h). Returns how many calls went to apply.
+
+        deferred_ticks: so many ticks end no wait. They are received after it, so none is lost.
+        """
+        self._ticker.deferred = deferred_ticks
         if not relayed:
             self._sockets.wait(idle=True, ms_max=ms_max)
             return 0
@@ -55,6 +59,8 @@ class GatewayLink:
         return self._relay.passed()
 
     def receive(self) -> Iterator[Tick | Answers | Streamed | Lost]:
+        for _ in range(self._ticker.overdue()):
+            yield Tick()
         for frame in self._relay.taken(self._apply):
             yield Answers(frame)
         for frame in self._relay.taken(self._watch):

@@ -63,6 +63,14 @@ class Ticker:
         self._next = self._last + seconds
         self.late = False
         """The last tick came more than an interval late."""
+        self.deferred = 0
+        """So many of the next ticks wake nobody. Whoever sets this takes them by `overdue`, before it calls `due`."""
+
+    def overdue(self) -> int:
+        """The number of deferred ticks that have passed, without the last one, which is left for `due`."""
+        count = min(self.deferred, max(0, int((_now() - self._next) / self._seconds)))
+        self._next += count * self._seconds
+        return count
 
     def due(self) -> bool:
         now = _now()
@@ -83,7 +91,7 @@ class Ticker:
         return True
 
     def wait_ms(self) -> int:
-        return max(0, int((self._next - _now()) * 1000) + 1)
+        return max(0, int((self._next + self.deferred * self._seconds - _now()) * 1000) + 1)
 
 
 class Sockets:

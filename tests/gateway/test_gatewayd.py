@@ -356,3 +356,22 @@ def test_malformed_requests_and_unknown_paths_are_refused(world: World) -> None:
 def test_the_table_has_every_path_once() -> None:
     table = methods()
     assert len({one.path for one in table}) == len({one.number for one in table}) == len(table)
+
+
+def test_ticks_are_deferred_until_apply_is_to_be_asked_for_the_leader(world: World) -> None:
+    deferred = []
+    while not world.link.apply:
+        deferred.append(world.gateway.deferred_ticks)
+        world.arrives(Tick())
+    assert deferred == [0, 3, 2, 1, 0]
+    assert world.gateway.deferred_ticks == 4
+    world.applied(world.link.apply[0], pb.StatusResponse(leader=0).SerializeToString())
+    assert world.gateway.deferred_ticks == 0
+
+
+def test_no_tick_is_deferred_while_a_client_of_http_may_have_a_deadline(world: World) -> None:
+    world.arrives(Tick())
+    world.event(edge.BYTES, CALL, payload=b"GET /health HT")
+    assert world.gateway.deferred_ticks == 0
+    world.event(edge.CLOSED, CALL)
+    assert world.gateway.deferred_ticks == 3

@@ -62,3 +62,15 @@ def test_a_process_ticks_with_another_one_and_alone_when_that_is_silent(monkeypa
     assert 0.05 <= min(gaps) <= max(gaps) < 0.16, ticked
     assert 28 <= len(ticked) <= 31
     assert woken <= len(ticked) + 2
+
+
+@pytest.mark.parametrize(("slept", "ticks"), [(0.05, 0), (0.11, 1), (0.31, 3), (0.501, 5), (60.0, 5)])
+def test_deferred_ticks_wake_nobody_and_are_not_lost(monkeypatch: pytest.MonkeyPatch, slept: float, ticks: int) -> None:
+    """A process that was stopped for a minute does not find all its time limits over."""
+    now = 0.0
+    monkeypatch.setattr("cluster.ipc.transport._now", lambda: now)
+    ticker = Ticker(0.1)
+    ticker.deferred = 4
+    assert 500 <= ticker.wait_ms() <= 501
+    now = slept
+    assert ticker.overdue() + ticker.due() == ticks
