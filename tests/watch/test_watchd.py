@@ -404,6 +404,18 @@ def test_without_watchers_apply_sends_nothing_and_the_next_watcher_misses_nothin
     assert [e.kv.value for r in world.responses(b"d") for e in r.events] == [b"unseen", b"seen"]
 
 
+def test_ticks_are_rare_only_when_nothing_is_left_of_any_watcher(world: World) -> None:
+    world.watch(b"c", key=b"k")
+    world.settle(60)
+    unused = [world.watchd.unused]
+    world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_CLOSE, 0, 1, b""))
+    for rounds in (5, 60):  # at first, apply still sends its changes
+        world.settle(rounds)
+        unused.append(world.watchd.unused)
+    world.watch(b"d", key=b"k")
+    assert [*unused, world.watchd.unused] == [False, False, True, False]
+
+
 def test_a_watch_without_a_start_revision_waits_until_apply_has_recovered() -> None:
     """A store that was just opened is as old as its last flush; it replays what clients have seen already."""
     world = World(caught_up=False)
