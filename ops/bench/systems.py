@@ -254,12 +254,12 @@ def descendants(pid: int) -> list[int]:
 
 def cpu_seconds(pids: list[int]) -> float:
     """User and system time that the processes have used so far. Processes that have ended are not counted."""
-    total = 0
+    total = 0.0
     for pid in pids:
         with contextlib.suppress(OSError):
-            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            total += int(fields[11]) + int(fields[12])
-    return total / _TICK
+            # The clock of clock_getcpuclockid(3), which Python lacks. /proc/PID/stat counts in steps of 10 ms.
+            total += time.clock_gettime(~pid << 3 | 2)
+    return total
 
 
 def machine_cpu_seconds() -> float:
