@@ -3,15 +3,17 @@
     python -m ops.bench.keyspace [--keys 1000000] [--most 10000000] [--out DIR]
 
 Both get the same requests over gRPC from the same client, which reads the answers without parsing them. kvorum gets
-them natively, too. The systems run one after the other, each on an empty directory. A time is the median of several.
+them natively, too. Each begins on an empty directory. They run at the same time and are asked in turn, so that a slow
+moment of the machine affects both. A time is the median of several.
 
 The keys are like those of Kubernetes: groups of 10,000 with a common prefix. One answer may have a whole group, or ten.
-With `--most` keys, only memory and a restart are measured.
+With `--most` keys, only memory and a restart are measured, and one system runs after the other.
 """
 
 from __future__ import annotations
 
 import argparse
+import itertools
 import os
 import random
 import statistics
@@ -21,7 +23,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -32,16 +34,16 @@ from kvorum import Client
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from ops.bench.nativeload import rank
-from ops.bench.systems import ROOT, Cluster, Etcd, Gateway, System, cpu_seconds, memory_mb
+from ops.bench.systems import ROOT, Etcd, Gateway, System, cpu_seconds, memory_mb
 
 HERE = Path(__file__).parent
 GROUP, PAGE, VALUE_BYTES = 10_000, 500, 256
 PUTS_IN_TXN, IN_FLIGHT = 100, 16
-TIMES, SECONDS, SECONDS_MAX = 9, 1.0, 10.0
-"""A request is repeated so often, and for so long, but not beyond the last."""
+TURNS, TURN_SECONDS, SECONDS_MAX = 5, 0.3, 10.0
+"""In each turn a request is repeated for so long. Whoever has taken the last time in all gets no more turns."""
 QUOTA_BYTES = 16 << 30
 SETTLE_SECONDS, IDLE_SECONDS = 5.0, 20.0
-"""The first for what a system still does in the background after a flood of puts, or a start."""
+"""The first for what a system still does in the background after a flood of puts or lists, or a start."""
 clock = time.perf_counter
 
 Ask = Callable[[pb.RangeRequest], int]
@@ -53,6 +55,10 @@ class Found(NamedTuple):
 
     seconds: float
     cpu: float | None = None
+
+
+Rows = dict[str, str | Found]
+"""By title."""
 
 
 def key(number: int) -> bytes:
@@ -115,16 +121,64 @@ def by_native_stream(client: Client) -> Ask:
     return lambda request: sum(len(part.kvs) for part in client.stream(request))
 
 
-def timed(cluster: Cluster, act: Callable[[], object]) -> Found:
-    """The median time of several runs, and the mean CPU time."""
-    pids = [pid for node in cluster.processes() for pid in node]
-    took: list[float] = []
-    cpu, first = cpu_seconds(pids), clock()
-    while (len(took) < TIMES or clock() < first + SECONDS) and clock() < first + SECONDS_MAX:
+class Node:
+    """The node of a system, and its rows."""
+
+    def __init__(self, system: System, data: Path, prefix: str) -> None:
+        self.system, self._data, self._prefix = system, data, prefix
+        self.cluster = system.start(1, data)
+        self.rows: Rows = {}
+
+    @property
+    def endpoint(self) -> str:
+        return self.cluster.endpoints[0]
+
+    def cpu_seconds(self) -> float:
+        return cpu_seconds(self.cluster.processes()[0])
+
+    def note(self, title: str, value: str | Found) -> None:
+        self.rows[self._prefix + title] = value
+        print(f"{self.system.name}: {self._prefix}{title}: {_text(value)}", flush=True)
+
+    def note_memory(self, title: str) -> None:
+        self.note(f"{title} (PSS)", f"{memory_mb(self.cluster.processes()[0])['pss']:.0f} MB")
+
+    def restart(self, keys: int) -> None:
+        self.close()
+        os.sync()
         began = clock()
-        act()
-        took.append(clock() - began)
-    return Found(statistics.median(took), (cpu_seconds(pids) - cpu) / len(took))
+        self.cluster = self.system.start(1, self._data)
+        with connected(self.endpoint) as channel:
+            get = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, bytes)
+            get(pb.RangeRequest(key=key(7)), timeout=120, wait_for_ready=True)
+            self.note("restart, until a get is answered", Found(clock() - began))
+            began = clock()
+            get(pb.RangeRequest(key=key(0), range_end=whole(keys).range_end, count_only=True), timeout=120)
+            self.note("count of all keys, right after it", Found(clock() - began))
+
+    def close(self) -> None:
+        self.cluster.stop()
+
+
+class Read:
+    """A row of a node: a request, and the times that it has taken."""
+
+    def __init__(self, node: Node, title: str, act: Callable[[], object]) -> None:
+        self._node, self._title, self._act = node, title, act
+        self._took, self._cpu = list[float](), 0.0
+
+    def turn(self) -> None:
+        if sum(self._took) > SECONDS_MAX:
+            return
+        cpu, until = self._node.cpu_seconds(), clock() + TURN_SECONDS
+        while (began := clock()) < until:
+            self._act()
+            self._took.append(clock() - began)
+        self._cpu += self._node.cpu_seconds() - cpu
+
+    def note(self) -> None:
+        """The median time, and the mean CPU time."""
+        self._node.note(self._title, Found(statistics.median(self._took), self._cpu / len(self._took)))
 
 
 def paged(ask: Ask, count: int, revision: int) -> None:
@@ -173,72 +227,68 @@ def others(channel: grpc.Channel, act: Callable[[], object]) -> float:
     return rank(sorted(took), 0.99) / 1e3
 
 
-def memory(cluster: Cluster) -> float:
-    return statistics.mean(memory_mb(node)["pss"] for node in cluster.processes())
-
-
-def idle(cluster: Cluster) -> str:
-    """The share of a CPU that the node takes without any client."""
-    pids = [pid for node in cluster.processes() for pid in node]
-    before = cpu_seconds(pids)
+def idle(nodes: list[Node], title: str) -> None:
+    """The share of a CPU that each node takes without any client."""
+    time.sleep(SETTLE_SECONDS)
+    before = [node.cpu_seconds() for node in nodes]
     time.sleep(IDLE_SECONDS)
-    return f"{(cpu_seconds(pids) - before) / IDLE_SECONDS:.1%}"
+    for node, used in zip(nodes, before, strict=True):
+        node.note(f"{title}: share of a CPU", f"{(node.cpu_seconds() - used) / IDLE_SECONDS:.2%}")
 
 
-def measure(system: System, keys: int, under: Path, *, lists: bool) -> dict[str, str | Found]:
-    """The rows of one system. Without `lists`, only memory and a restart."""
-    found: dict[str, str | Found] = {}
-    of_most = "" if lists else f"{keys:,} keys: "
-
-    def note(title: str, value: str | Found) -> None:
-        found[of_most + title] = value
-        print(f"{system.name}: {of_most}{title}: {_text(value)}", flush=True)
-
-    with tempfile.TemporaryDirectory(prefix=f"bench-{system.name}-", dir=under) as data, ExitStack() as stack:
-        cluster = system.start(1, Path(data))
-        stack.callback(lambda: cluster.stop())
-        cluster.wait_ready()
+def measure(systems: list[System], keys: int, under: Path, *, lists: bool) -> dict[str, Rows]:
+    """The rows of each system. Without `lists`, only memory and a restart."""
+    with ExitStack() as stack:
+        nodes = []
+        for system in systems:
+            data = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"bench-{system.name}-", dir=under))
+            nodes.append(stack.enter_context(closing(Node(system, Path(data), "" if lists else f"{keys:,} keys: "))))
+            nodes[-1].cluster.wait_ready()
         if lists:
-            note("empty and idle: share of a CPU", idle(cluster))
-            note("empty and idle: memory (PSS)", f"{memory(cluster):.0f} MB")
-        with connected(cluster.endpoints[0]) as channel:
-            note(f"{keys:,} keys put" if lists else "put", Found(fill(channel, keys)))
+            idle(nodes, "empty and idle")
+            for node in nodes:
+                node.note_memory("empty and idle: memory")
+        for node in nodes:
+            with connected(node.endpoint) as channel:
+                node.note(f"{keys:,} keys put" if lists else "put", Found(fill(channel, keys)))
             time.sleep(SETTLE_SECONDS)
         if lists:
-            _lists(system, cluster, keys, note)
-            note("idle: share of a CPU", idle(cluster))
-        note("memory (PSS)", f"{memory(cluster):.0f} MB")
-        cluster.stop()
-        os.sync()
-        began = clock()
-        cluster = system.start(1, Path(data))
-        with connected(cluster.endpoints[0]) as channel:
-            get = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, bytes)
-            get(pb.RangeRequest(key=key(7)), timeout=120, wait_for_ready=True)
-            note("restart, until a get is answered", Found(clock() - began))
-            began = clock()
-            get(pb.RangeRequest(key=key(0), range_end=whole(keys).range_end, count_only=True), timeout=120)
-            note("count of all keys, right after it", Found(clock() - began))
-        time.sleep(SETTLE_SECONDS)
-        note("memory after it (PSS)", f"{memory(cluster):.0f} MB")
-    return found
+            _lists(nodes, keys)
+            idle(nodes, "idle")
+        for node in nodes:
+            node.note_memory("memory")
+            node.restart(keys)
+            time.sleep(SETTLE_SECONDS)
+            node.note_memory("memory after it")
+        return {node.system.name: node.rows for node in nodes}
 
 
-def _lists(system: System, cluster: Cluster, keys: int, note: Callable[[str, str | Found], None]) -> None:
-    with connected(cluster.endpoints[0]) as channel, connected(cluster.endpoints[0]) as second:
-        ask = by_grpc(channel)
-        for title, read in reads(ask, by_stream(channel), keys):
-            note(title, timed(cluster, read))
-        count = min(keys, 10 * GROUP)
-        note(f"p99 of gets during lists of {count:,}", Found(others(second, partial(ask, whole(count)))))
-    if isinstance(system, Gateway):
-        host, _, port = cluster.endpoints[0].rpartition(":")
-        with Client(f"{host}:{int(port) + 2}", discover=False, timeout=120) as client:
-            for title, read in reads(natively(client), by_native_stream(client), keys):
-                note(f"natively: {title}", timed(cluster, read))
+def _lists(nodes: list[Node], keys: int) -> None:
+    with ExitStack() as stack:
+        ways: list[list[Read]] = []
+        for node in nodes:
+            channel = stack.enter_context(connected(node.endpoint))
+            ways.append([Read(node, title, act) for title, act in reads(by_grpc(channel), by_stream(channel), keys)])
+            if isinstance(node.system, Gateway):
+                host, _, port = node.endpoint.rpartition(":")
+                client = stack.enter_context(Client(f"{host}:{int(port) + 2}", discover=False, timeout=120))
+                native = reads(natively(client), by_native_stream(client), keys)
+                ways.append([Read(node, f"natively: {title}", act) for title, act in native])
+        for number, row in enumerate(zip(*ways, strict=True), 1):
+            print(f"ranges: {number} of {len(ways[0])}", flush=True)
+            for turn in range(TURNS):
+                for read in row[:: 1 if turn % 2 else -1]:
+                    read.turn()
+        for read in itertools.chain(*ways):
+            read.note()
+    count = min(keys, 10 * GROUP)
+    for node in nodes:
+        with connected(node.endpoint) as lister, connected(node.endpoint) as getter:
+            p99 = others(getter, partial(by_grpc(lister), whole(count)))
+        node.note(f"p99 of gets during lists of {count:,}", Found(p99))
 
 
-def page(keys: int, results: dict[str, dict[str, str | Found]], versions: dict[str, str]) -> str:
+def page(keys: int, results: dict[str, Rows], versions: dict[str, str]) -> str:
     """KEYSPACE.md."""
     etcd, kvorum = results["etcd"], results["gateway"]
     lines = [
@@ -282,10 +332,10 @@ def main() -> int:
     arguments.dir.mkdir(parents=True, exist_ok=True)
     os.environ["ETCD_QUOTA_BACKEND_BYTES"] = os.environ["KVORUM_QUOTA_BACKEND_BYTES"] = str(QUOTA_BYTES)
     systems: list[System] = [Etcd(), Gateway()]
-    results = {system.name: measure(system, arguments.keys, arguments.dir, lists=True) for system in systems}
+    results = measure(systems, arguments.keys, arguments.dir, lists=True)
     if arguments.most:
         for system in systems:
-            results[system.name] |= measure(system, arguments.most, arguments.dir, lists=False)
+            results[system.name] |= measure([system], arguments.most, arguments.dir, lists=False)[system.name]
     text = page(arguments.keys, results, {system.name: system.version() for system in systems})
     (arguments.out / "KEYSPACE.md").write_text(text)
     print(text)
