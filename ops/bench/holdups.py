@@ -1,7 +1,7 @@
 """How long others wait while a million keys are deleted at one revision.
 
     python -m ops.bench.holdups [range] [txn] [watched] [revoke] [expiry] [compaction] [defragment]
-                                [--nodes 3] [--keys 1000000]
+                                [--nodes 3] [--keys 1000000] [--busy 0]
 
 Each experiment starts a new cluster and fills it with keys of 256 bytes. At each member a client goes round: it puts a
 key, waits for the event of this put on a watch of its own, and gets the key. The longest of each, before and during the
@@ -250,6 +250,17 @@ with Client({endpoint!r}, discover=False) as client:
     return process
 
 
+@contextlib.contextmanager
+def _busy(processes: int) -> Iterator[None]:
+    """Meanwhile, so many processes compute without a pause. Like the cluster, each has a session of its own, because
+    Linux may share out the CPUs by session. They end with this process."""
+    spin = [sys.executable, "-c", f"import os\nwhile os.getppid() == {os.getpid()}: sum(range(1000))"]
+    with contextlib.ExitStack() as stack:
+        for _ in range(processes):
+            stack.callback(stack.enter_context(subprocess.Popen(spin, start_new_session=True)).kill)
+        yield
+
+
 def main() -> int:
     p = argparse.ArgumentParser(
         prog="python -m ops.bench.holdups", description="how long others wait for a mass deletion"
@@ -257,11 +268,13 @@ def main() -> int:
     p.add_argument("deletions", nargs="*", choices=[*DELETIONS, []], help="default: all")
     p.add_argument("--nodes", type=int, default=3)
     p.add_argument("--keys", type=int, default=1_000_000)
+    p.add_argument("--busy", type=int, default=0, metavar="N", help="so many other processes compute meanwhile")
     p.add_argument("--dir", type=Path, default=ROOT / "build" / "bench")
     arguments = p.parse_args()
     arguments.dir.mkdir(parents=True, exist_ok=True)
-    for name in arguments.deletions or DELETIONS:
-        print(json.dumps(measure(name, arguments.nodes, arguments.keys, arguments.dir)), flush=True)
+    with _busy(arguments.busy):
+        for name in arguments.deletions or DELETIONS:
+            print(json.dumps(measure(name, arguments.nodes, arguments.keys, arguments.dir)), flush=True)
     return 0
 
 
