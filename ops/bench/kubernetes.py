@@ -1,6 +1,6 @@
 """Kubernetes' API server over kvorum and over etcd, in KUBERNETES.md.
 
-    python -m ops.bench.kubernetes [--objects 200] [--out DIR]
+    python -m ops.bench.kubernetes [--objects 50] [--out DIR]
 
 The API server makes one small transaction after the other, so this shows how long a lone caller waits. Both systems run
 at the same time, each with an API server of its own. They are measured in turn: a client creates, reads, patches and
@@ -26,7 +26,9 @@ from ops.bench.systems import ROOT, Etcd, Gateway, System, cpu_seconds, running
 from tests.system.realclients.kubernetes import ApiServer, Json, program, send
 
 HERE = Path(__file__).parent
-TURNS = 15
+TURNS = 60
+"""Many short ones, because the speed of a shared machine changes within seconds."""
+WARMUP_OBJECTS = 200
 MAPS = "/api/v1/namespaces/default/configmaps"
 PATCH = "application/merge-patch+json"
 VALUE = "v" * 500
@@ -78,8 +80,8 @@ def turn(connection: HTTPConnection, pids: list[int], objects: int) -> Took:
     return took
 
 
-def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, Took]:
-    """The median rates and the mean CPU times of each system."""
+def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, list[Took]]:
+    """The turns of each system."""
     with contextlib.ExitStack() as stack:
         connections: dict[str, tuple[HTTPConnection, list[int]]] = {}
         for system in systems:
@@ -88,49 +90,46 @@ def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dic
             server = stack.enter_context(ApiServer(home, [f"http://{endpoint}" for endpoint in cluster.endpoints]))
             connections[system.name] = server.connect(60.0), [pid for node in cluster.processes() for pid in node]
         for connection in connections.values():
-            turn(*connection, objects)
+            turn(*connection, WARMUP_OBJECTS)
         found: dict[str, list[Took]] = {system.name: [] for system in systems}
         for number in range(TURNS):
             for name in list(found)[:: 1 if number % 2 else -1]:
                 found[name].append(turn(*connections[name], objects))
-                print(f"{nodes} nodes, {name}: {found[name][-1]}", flush=True)
-    return {
-        name: {
-            title: (
-                statistics.median(took[title][0] for took in turns),
-                statistics.mean(took[title][1] for took in turns),
-            )
-            for title in turns[0]
-        }
-        for name, turns in found.items()
-    }
+            print(f"nodes: {nodes}, turn {number + 1} of {TURNS}", flush=True)
+    return found
 
 
-def page(results: dict[int, dict[str, Took]], versions: dict[str, str]) -> str:
+def row(title: str, etcd: list[Took], kvorum: list[Took]) -> str:
+    """The cells for one step, from turns of the two systems that followed each other."""
+    theirs, ours = (statistics.median(took[title][0] for took in turns) for turns in (etcd, kvorum))
+    their_cpu, cpu = (statistics.mean(took[title][1] for took in turns) for turns in (etcd, kvorum))
+    low, ratio, high = statistics.quantiles(k[title][0] / e[title][0] for e, k in zip(etcd, kvorum, strict=True))
+    cpus = f"{cpu:.0f} / {their_cpu:.0f} µs = {cpu / their_cpu:.2f}"
+    return f"{theirs:,.0f} | {ours:,.0f} | **{ratio:.2f}** ({low:.2f} – {high:.2f}) | {cpus}"
+
+
+def page(results: dict[int, dict[str, list[Took]]], versions: dict[str, str]) -> str:
     """KUBERNETES.md."""
     lines = [
         "# Kubernetes' API server",
         "",
         f"{versions['api']} "
         f"over kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by `python -m "
-        "ops.bench.kubernetes`. One client, one request after the other. A second, in the median:",
+        "ops.bench.kubernetes`. One client, one request after the other. Objects in a second, in the median. The "
+        f"ratio is the median of {TURNS} pairs of turns, with its quartiles.",
         "",
         "| | etcd | kvorum | ratio | CPU time of the store for an object: kvorum / etcd |",
         "| --- | ---: | ---: | ---: | ---: |",
     ]
     for nodes, found in results.items():
-        for title, (theirs, their_cpu) in found["etcd"].items():
-            ours, cpu = found["gateway"][title]
-            cpus = f"{cpu:.0f} / {their_cpu:.0f} µs = {cpu / their_cpu:.2f}"
-            lines.append(
-                f"| {title}, nodes: {nodes} | {theirs:,.0f} | {ours:,.0f} | **{ours / theirs:.2f}** | {cpus} |"
-            )
+        for title in found["etcd"][0]:
+            lines.append(f"| {title}, nodes: {nodes} | {row(title, found['etcd'], found['gateway'])} |")
     return "\n".join([*lines, ""])
 
 
 def main() -> int:
     p = argparse.ArgumentParser(prog="python -m ops.bench.kubernetes", description="Kubernetes' API server")
-    p.add_argument("--objects", type=int, default=200, help="in each turn")
+    p.add_argument("--objects", type=int, default=50, help="in each turn")
     p.add_argument("--dir", type=Path, default=ROOT / "build" / "bench", help="where the data is kept until the end")
     p.add_argument("--out", type=Path, default=HERE, help="where KUBERNETES.md goes")
     arguments = p.parse_args()
