@@ -106,7 +106,7 @@ from kvorum.wire import Method
 from storage import replacement
 from storage.codec import UnknownFormat, origin_of
 from storage.failpoint import hit
-from storage.keyspace import Keyspace, Result
+from storage.keyspace import Change, Keyspace, Result
 from storage.requests import Limits
 from storage.rocks import RocksEngine
 from storage.write_buffer import WriteBuffer
@@ -129,6 +129,10 @@ class Link(Protocol):
 
     def to_raft(self, message: Message) -> None: ...
     def to_watch(self, message: Message) -> None: ...
+
+    def show(self, revision: int) -> None:
+        """Clients may hear of this revision from now on (cluster/ipc/shown_revision.py)."""
+        ...
 
     def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
         """Send records to a client. Returns those for which its queue has no room, or None if the client is gone."""
@@ -184,6 +188,7 @@ class Applyd:
         self.keyspace, self.link, self.node, self.board = keyspace, link, node, board
         self._timeout_ticks, self._clock = timeout_ticks, clock
         rng = rng or random.Random()
+        link.show(keyspace.revision)
         self.feed = Feed(keyspace, link.to_watch, first_session=epoch << 32)
         self.raft = raft = RaftClient(keyspace, node.member_id, epoch, link.to_raft, election_ticks)
         self._outbox = outbox = Outbox(link.reply, board.replies_dropped.add, self._gone)
@@ -297,7 +302,10 @@ class Applyd:
             else:
                 self._handle(item)
         if committed:
-            self._apply(committed)
+            changes = self._apply(committed)
+            if not frames:
+                self._outbox.flush()  # no other answers will join these
+            self.feed.changed(changes)
         for client in frames:
             self._admission.take(client)
         if frames:
@@ -396,9 +404,8 @@ class Applyd:
 
     # ---- committed entries
 
-    def _apply(self, committed: list[Committed]) -> None:
-        """Apply the entries in one store batch. Then answer this member's own callers, and send the changes to
-        watch."""
+    def _apply(self, committed: list[Committed]) -> list[Change]:
+        """Apply the entries in one store batch, and answer this member's own callers. Returns the changes."""
         raft, began_turn = self.raft, self._clock()
         turn = self.keyspace.begin(prev=self.feed.wants_prev)
         own: list[tuple[int, list[Result]]] = []
@@ -417,6 +424,7 @@ class Applyd:
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
         changes = turn.commit()
+        self.link.show(self.keyspace.revision)
         self._lessor.applied(turn.leases, own[-1][0] if own else 0, self._clock() - began_turn)
         puts = self._reporter.applied(len(committed), changes)
         self._quota.applied(0 if self._reads.recovering else puts)  # old entries raised their alarms long ago
@@ -438,12 +446,12 @@ class Applyd:
             self._answer_writes(number, results)
         if self.keyspace.auth is not users:
             self.feed.rules_changed()
-        self.feed.changed(changes)
         size = sum(len(entry.data) for message in committed for entry in message.entries)
         self._flushes.applied(size)
         self._unreported += size
         if self._unreported > REPORT_BYTES and raft.session:
             self._report()
+        return changes
 
     def _answer_writes(self, number: int, results: list[Result]) -> None:
         """Batch `number` of this process was applied, with these results."""

@@ -38,9 +38,8 @@ They hold across
                        compaction to this process before it answers the client that asked for it
 
 While changes come often this process rests, and delivers together what has arrived meanwhile. A request of a
-client ends the rest. Apply sends a change to this process before it answers the client that made the change, and this
-process reads apply's messages before those of clients. A watch that starts "now" therefore starts after everything that
-its client knows.
+client ends the rest. It is served when this process has all changes that apply had shown to clients when the request
+came (cluster/ipc/shown_revision.py). A watch that starts "now" therefore starts after everything that its client knows.
 
 The previous state of changed keys is looked up by apply only after a watcher has asked for prev_kv. That needs a new
 session with apply, and the first such request waits for it. Without watch streams there is no session with apply at
@@ -134,6 +133,10 @@ class Link(Protocol):
 
     def to_apply(self, message: Message) -> None: ...
 
+    def shown(self) -> int:
+        """The newest revision that clients may have heard of from this node."""
+        ...
+
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         """False: not now, the client's queue is full. None: the client is gone."""
         ...
@@ -189,14 +192,17 @@ class Watchd:
         self._recovering = True  # apply may still be behind what this node has shown: the current revision is unknown
         self._undelivered: list[Change] = []
         self._undelivered_bytes = self._undelivered_revision = 0
-        self._waiting_requests: list[tuple[Stream, bytes]] = []  # until a session can serve them
+        self._waiting_requests: list[tuple[Stream, bytes, int]] = []  # each with the revision that it needs
+        self._shown = 0  # when the requests of this turn had come
+        self.lags = False
+        """A request waits for changes that are on their way."""
         self._identified = False  # apply has told the users of some tokens
         self._idle_ticks = 0
         self._ticks = 0
 
     def turn(self) -> int:
         """Returns how many changes were delivered."""
-        delivered = 0
+        delivered, self._shown = 0, self.link.shown()
         for item in self.link.receive(self._groups.topics):
             if isinstance(item, Changes):
                 if item.session == self._session:
@@ -334,6 +340,8 @@ class Watchd:
             self._acknowledge()
         changes, self._undelivered, self._undelivered_bytes = self._undelivered, [], 0
         self._delivery.deliver(changes, self._undelivered_revision, self._ticks)
+        if self.lags:
+            self._retry_waiting_requests()
         return len(changes)
 
     def _acknowledge(self) -> None:
@@ -422,7 +430,7 @@ class Watchd:
             case Kind.STREAM_MESSAGE:
                 if stream is None:
                     raise errors.Refused(f"kvorum: stream {record.id} is not open", errors.Code.NOT_FOUND)
-                self._on_request(stream, record.payload)
+                self._on_request(stream, record.payload, self._shown)
             case Kind.STREAM_CLOSE:
                 if stream is not None:
                     self._clients.close(stream)
@@ -432,8 +440,8 @@ class Watchd:
             case _:
                 raise errors.Unimplemented(f"kvorum: a record of kind {record.kind} is not of a stream")
 
-    def _on_request(self, stream: Stream, payload: bytes) -> None:
-        """Serve a WatchRequest, or let it wait until the session with apply can serve it."""
+    def _on_request(self, stream: Stream, payload: bytes, shown: int) -> None:
+        """Serve a WatchRequest, or let it wait until the session with apply can serve it and has reached `shown`."""
         try:
             request = pb.WatchRequest.FromString(payload)
         except DecodeError as error:
@@ -443,10 +451,12 @@ class Watchd:
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             self._prev_wanted = True  # it makes writes dearer, so not for clients that may not watch
         lacks_prev = self._prev_wanted and not self._prev
-        if early or lacks_prev:
+        lags = self._delivery.head < shown
+        if early or lacks_prev or lags:
             if len(self._waiting_requests) >= WAITING_REQUESTS_MAX:
                 raise errors.TooManyRequests
-            self._waiting_requests.append((stream, payload))
+            self._waiting_requests.append((stream, payload, shown))
+            self.lags |= lags
             if not self._attaching and (not self._session or lacks_prev):
                 self._attach()
             return
@@ -460,14 +470,14 @@ class Watchd:
                     self._clients.answer(stream, pb.WatchResponse(header=self._delivery.header(), watch_id=-1))
 
     def _retry_waiting_requests(self) -> None:
-        self._identified = False
+        self._identified = self.lags = False
         if self._recovering:
             return
         waiting, self._waiting_requests = self._waiting_requests, []  # those that must still wait are added again
-        for stream, payload in waiting:
+        for stream, payload, shown in waiting:
             if self._clients.streams.get(stream.key) is stream:
                 try:
-                    self._on_request(stream, payload)
+                    self._on_request(stream, payload, shown)
                 except errors.KvorumError as error:
                     self._clients.refuse(stream.key, Method.WATCH, error)
 
@@ -603,7 +613,7 @@ def main(argv: Sequence[str]) -> int:
         delivered = watchd.turn()
         board.last_turn.set_to_current_time()
         before, used = used, time.process_time()  # over the whole loop: ZeroMQ's thread works between the turns, too
-        if delivered:
+        if delivered and not watchd.lags:
             seconds = min(REST_SECONDS_MAX, max(REST_SECONDS_MIN, REST_SHARE * (used - before)))
             if busy:  # else the next changes will probably come after the rest, whose end would cost a wake-up
                 link.rest(seconds)

@@ -19,6 +19,7 @@ from cluster.config.node import NodeConfig
 from cluster.ipc import messages, sockets
 from cluster.ipc.client_keys import ClientKeys, GuardedPort, SubscriberKeys
 from cluster.ipc.messages import Message, Progress, Status, Tick
+from cluster.ipc.shown_revision import ShownRevision
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.runtime.metrics import ApplyBoard, WatchBoard
@@ -242,6 +243,7 @@ class ApplyLink:
         self._raft = own.add(sockets.local_caller(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
         self._watch_identity = b""
+        self._shown = ShownRevision(node.run_dir)
         self._refusals = sockets.Refusals(board.refused_connections)
         self.wake_on = own.wake_on
 
@@ -284,6 +286,9 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self._sockets.send_local(self._watch, message, self._watch_identity)
 
+    def show(self, revision: int) -> None:
+        self._shown.advance(revision)
+
     def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
         sent = 0
         for frame, count in frames_of(records):
@@ -318,6 +323,7 @@ class WatchLink:
         own.wake_on(self._limit.fd, True)
         self._subscribers = Subscribers(broadcaster, board.refused_subscriptions, self._limit.granted)
         self._apply = own.add(sockets.local_caller(node.ipc("watch")))
+        self._shown = ShownRevision(node.run_dir)
         self._received_bytes = 0  # from apply, in this turn
         self._refusals = sockets.Refusals(board.refused_connections)
 
@@ -365,6 +371,9 @@ class WatchLink:
 
     def to_apply(self, message: Message) -> None:
         self._sockets.send_local(self._apply, message)
+
+    def shown(self) -> int:
+        return self._shown.get()
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         """Returns False if the client's queue is full, None if the client is gone."""

@@ -84,6 +84,9 @@ class ApplydHarness:
     def to_watch(self, message: Message) -> None:
         raise AssertionError("there is no watch process")
 
+    def show(self, revision: int) -> None:
+        self.shown = revision
+
     def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
         self.inbox.setdefault(identity, []).extend(wire.decode(b"".join(records)))
         return []

@@ -435,3 +435,14 @@ def test_status_has_metrics_and_the_busiest_prefixes_only_if_asked() -> None:
     harness.turn(ClientFrame(b"c", wire.encode(Method.COMPACT, Kind.CALL, 0, 3, compaction)))
     harness.commit(*proposals(harness))
     assert [(one.prefix, one.count) for one in status(changes=5).changes] == [(b"/pods/a/", 1)]
+
+
+def test_a_revision_is_shown_to_the_watch_process_before_it_is_answered(
+    harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shown_at_answer: list[int] = []
+    monkeypatch.setattr(harness.apply._outbox, "_reply", lambda *_: shown_at_answer.append(harness.shown) or [])  # type: ignore[func-returns-value]
+    harness.turn(ClientFrame(b"c", put(1, b"a", b"v")))
+    assert harness.shown == 1
+    harness.commit(*proposals(harness))
+    assert shown_at_answer == [2]

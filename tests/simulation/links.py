@@ -172,6 +172,9 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self.node.with_watch.tell(self._watcher, joined(*messages.encode(message)))
 
+    def show(self, revision: int) -> None:
+        self.node.shown = max(self.node.shown, revision)
+
     def reply(self, identity: bytes, records: Sequence[bytes]) -> None:
         for frame, _ in frames_of(records):
             self.node.reply(identity, frame)
@@ -199,6 +202,9 @@ class WatchLink:
 
     def to_apply(self, message: Message) -> None:
         self.node.with_watch.ask(joined(*messages.encode(message)))
+
+    def shown(self) -> int:
+        return self.node.shown
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self.node.publish(identity, frame)

@@ -163,6 +163,8 @@ class Node:
         self.raftd: Raftd | None = None
         self.applyd: Applyd | None = None
         self.watchd: Watchd | None = None
+        self.shown = 0
+        """cluster/ipc/shown_revision.py"""
         self.strike: dict[str, int] = {}
         """Armed failpoints, with the number of hits that are still allowed before the process is killed."""
         self.refused = False
@@ -339,7 +341,7 @@ class Node:
         for actor in self.actors:
             self.kill(actor, power=True)
         self.disk.replace()
-        self.engine, self.snapshot = Store(), None
+        self.engine, self.snapshot, self.shown = Store(), None, 0
 
     def _refuse(self, why: LogLost) -> None:
         assert self.disk.lost is not None, f"member {self.id} has lost nothing: {why}"

@@ -26,14 +26,15 @@ from cluster.watch.streams import Response, Stream, Watcher, encode_response
 from cluster.watchd import Watchd
 from kvorum import wire
 from storage import codec
+from storage.history import Change
 from storage.turn import Result
 
 
 class FeedsAnySession(Applyd):
     """Applies committed entries of an earlier session with raft."""
 
-    def _apply(self, committed: list[Committed]) -> None:
-        super()._apply([replace(message, session=self.raft.session) for message in committed])
+    def _apply(self, committed: list[Committed]) -> list[Change]:
+        return super()._apply([replace(message, session=self.raft.session) for message in committed])
 
 
 class TakesEveryAnswerToItsAttach(Applyd):

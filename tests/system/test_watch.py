@@ -12,6 +12,7 @@ import contextlib
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -156,6 +157,21 @@ def test_a_watch_from_now_on_sees_what_follows_its_creation(tmp_path: Path) -> N
             retry(lambda number=number: client.put("now", f"{number} after"))
             assert next(responses).events[0].value == f"{number} after".encode()
             cancel()
+
+
+def test_a_watch_from_now_on_begins_after_a_put_that_has_not_reached_the_watch_process(tmp_path: Path) -> None:
+    """Large values don't fit into the socket to the watch process, so the answer and the request overtake them."""
+    with Cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoints) as client:
+        client.watch_response("keeps the session with apply")
+        cluster.pause(0, "watch")
+        for _ in range(8):
+            client.put("now", bytes(1 << 20))
+        resumption = threading.Timer(0.3, cluster.resume)  # after the request has arrived
+        resumption.start()
+        responses, _ = client.watch_response("now")
+        resumption.join()
+        client.put("now", "after")
+        assert next(responses).events[0].version == 9
 
 
 def test_a_watch_of_what_has_been_compacted_ends_and_says_so(tmp_path: Path) -> None:

@@ -53,6 +53,9 @@ class Link:
     def to_apply(self, message: Message) -> None:
         self._world.to_apply.append(message)
 
+    def shown(self) -> int:
+        return self._world.keyspace.revision
+
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self._world.send(identity, frame)
 

@@ -6,6 +6,7 @@ import struct
 
 import pytest
 
+from cluster.apply.feed import Feed
 from cluster.ipc.messages import Changes, Tick, WatchAck
 from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD
 from cluster.watchd import ACKNOWLEDGE_BYTES
@@ -472,3 +473,35 @@ def test_changes_are_acknowledged_by_their_size_and_at_a_tick(world: World) -> N
     world.to_watch.append(Tick())
     world.watchd.turn()
     assert list(world.to_apply) == [WatchAck(1, 3), WatchAck(1, 4)]
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_requests_wait_in_order_for_changes_that_their_client_may_know(world: World, lost: bool) -> None:
+    """`lost`: apply has died between the answer and sending the changes."""
+    world.watch(b"other", key=b"b")
+    world.put(b"a", b"known")
+    late = world.to_watch.pop()
+    world.watch(b"c", key=b"a")
+    cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0))
+    world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, cancel.SerializeToString()))
+    assert (world.responses(b"c"), world.watchd.lags) == ([], True)
+    if lost:
+        world.feed = Feed(world.keyspace, world.to_watch.append, first_session=1 << 32)
+        world.feed.recovered(1)
+        world.settle(3)
+    else:
+        world.to_watch.append(late)
+        world.watchd.turn()
+    told = [(r.created, r.canceled, r.header.revision, len(r.events)) for r in world.responses(b"c")]
+    assert (told, world.watchd.lags) == ([(True, False, 2, 0), (False, True, 2, 0)], False)
+
+
+def test_a_request_does_not_wait_for_changes_that_came_after_it(world: World) -> None:
+    world.watch(b"other", key=b"b")
+    world.put(b"a", b"known")
+    late = world.to_watch.pop()
+    world.watch(b"c", key=b"a")
+    world.put(b"a", b"still on its way")
+    world.to_watch[0] = late
+    world.watchd.turn()
+    assert [response.created for response in world.responses(b"c")] == [True]

@@ -1,0 +1,15 @@
+"""The revision that apply and watch share."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cluster.ipc.shown_revision import ShownRevision
+
+
+def test_a_process_that_restarts_takes_no_revision_back(tmp_path: Path) -> None:
+    reader = ShownRevision(str(tmp_path))
+    assert reader.get() == 0
+    ShownRevision(str(tmp_path)).advance(2**62 + 1)
+    ShownRevision(str(tmp_path)).advance(7)
+    assert reader.get() == 2**62 + 1
