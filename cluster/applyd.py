@@ -495,6 +495,8 @@ class Applyd:
         """Propose all writes of this wake-up."""
         for batches, callers in self._admission.take_entries():
             self.raft.proposals.add(batches, callers, self.raft.ticks)
+            if len(callers) == len(self.raft.proposals) == 1:  # a lone write: use the time in which it is replicated
+                self.keyspace.look_ahead(batches[0], prev=self.feed.wants_prev)
 
     def _request_read_index(self) -> None:
         """Request one read index for all linearizable reads that have arrived. Without a leader they wait."""

@@ -50,7 +50,7 @@ class Changes:
     ) -> None:
         self._engine, self._stored = engine, stored
         self._cache, self._encoder = cache, encoder
-        self._tells_prev = tells_prev
+        self.tells_prev = tells_prev
         self._base = applied.revision
         self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
         self.compacted, self.size = applied.compacted, applied.size
@@ -162,7 +162,7 @@ class Changes:
             if lease:
                 self.leases.detach(lease, gone)
         first, prevs = self._first, None
-        if self._tells_prev:
+        if self.tells_prev:
             prevs = [first.setdefault(gone, kv) for gone, (_, kv) in zip(keys, found, strict=True)]
         self._remove_all(keys, prevs, [codec.mod_revision_of(kv) for _, kv in found])
         body = b"\x10" + codec.varint(len(found))
@@ -193,7 +193,7 @@ class Changes:
         if self._answers:
             overlay = self._overlay
             answer = _listed(overlay.entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
-        if self._tells_prev:
+        if self.tells_prev:
             for gone, kv in self._overlay.changed(key, end):
                 self._first.setdefault(gone, kv or b"")
             if self._cleared is None:
@@ -225,12 +225,12 @@ class Changes:
             self._add(Span(self.revision + 1, self._sub, keys[0], last + b"\0", id))
         elif keys:
             self.leases.detach_all(id, keys)
-            kvs = self._values(keys) if self._tells_prev or self._unclean else None
+            kvs = self._values(keys) if self.tells_prev or self._unclean else None
             if kvs is not None and self._unclean:
                 held = [at for at, kv in enumerate(kvs) if codec.lease_of(kv) == id]
                 keys, kvs = [keys[at] for at in held], [kvs[at] for at in held]
             if keys:
-                self._remove_all(keys, kvs if self._tells_prev else None, None)
+                self._remove_all(keys, kvs if self.tells_prev else None, None)
         self.leases.end(id)
 
     @property

@@ -128,6 +128,7 @@ class Keyspace:
         self._encoder = RowEncoder()
         self._fast = FastPath(self._cache)
         self._committed = True  # the last turn was committed, so the cache is right
+        self._ahead: Turn | None = None  # the next turn, with keys that were looked up for it
         row = engine.get(membership.ROW)
         self.membership = first_members if row is None else membership.unpack(row)
         """Who belongs to the cluster: `first_members`, until an entry has changed that."""
@@ -181,6 +182,17 @@ class Keyspace:
         if not self._committed:
             self._cache.clear()
         self._committed = False
+        ahead, self._ahead = self._ahead, None
+        return ahead if ahead is not None and ahead.tells_prev == prev else self._new_turn(prev)
+
+    def look_ahead(self, batch: bytes, *, prev: bool) -> None:
+        """Look up the keys of a batch that the next turn will probably apply, which then takes less time. Whatever that
+        turn applies, the result is the same as without this."""
+        if self._committed:
+            self._ahead = self._new_turn(prev)
+            self._ahead.look_ahead(batch)
+
+    def _new_turn(self, prev: bool) -> Turn:
         return Turn(
             self.engine,
             self.state,
@@ -328,7 +340,7 @@ class Keyspace:
     def sweep(self) -> bool:
         """Tidy up behind large deletions, free compacted space, or count keys: one bounded step. False: nothing is left
         to do."""
-        batch = Batch()
+        batch, self._ahead = Batch(), None
         if self.spans.unclean:
             span = self.spans.unclean[0]
             self._cleaning = cleaning.step(self.engine, batch, span, self.spans.ending, self._cleaning)

@@ -32,11 +32,10 @@ class Overlay:
     def fetch(self, keys: list[bytes]) -> None:
         """Look up many keys at once."""
         kvs = self.kvs
-        missing = [key for key in keys if key not in kvs]
+        missing = list({key: None for key in keys if key not in kvs})
         if len(missing) == 1:
             self.get(missing[0])
         elif missing:
-            missing = list(dict.fromkeys(missing))
             for key, kv in zip(missing, self._below.get_many(missing), strict=True):
                 self.set(key, None if self._cleared and self._is_cleared(key, len(self._cleared)) else kv)
 

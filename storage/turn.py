@@ -174,6 +174,11 @@ class Turn(Changes):
             self._record_visits()
         return Outcome(False, results)
 
+    def look_ahead(self, batch: bytes) -> None:
+        """Fetch what the store has of the keys of a batch that will probably be applied. Changes nothing."""
+        if self._fast.scanner.take(batch):
+            self._look_up(batch)
+
     def _apply_batch(self, batch: bytes, answers: bool) -> list[Result]:
         if self._fast.scanner.take(batch):
             return self._apply_scanned(batch, answers)
@@ -301,7 +306,7 @@ class Turn(Changes):
         """Fetch together what the store has of the keys that the batch needs, and cache their metadata. Returns the
         requests that aren't usual, by their places in the numbers."""
         others: dict[int, Any] = {}
-        wanted = self._fast.keys(batch, changed=self._tells_prev)
+        wanted = self._fast.keys(batch, changed=self.tells_prev)
         scanner = self._fast.scanner
         for at in scanner.places_of_others():
             others[at] = _request(batch, *scanner.payload(at))
@@ -354,7 +359,7 @@ class Turn(Changes):
             history, event, after = ends[i], ends[i + 1], ends[i + 3]
             latest, entry, kv = rows[begin:history], rows[history:event], rows[ends[i + 2] : after]
             key = latest[1:]
-            if self._tells_prev:
+            if self.tells_prev:
                 prev = overlay.get(key) or b""
             if kv:
                 batch.put(latest, kv)

@@ -9,12 +9,13 @@ import pytest
 from kvorum import wire
 from kvorum.wire import Kind
 from native.fast_path import Done, FastPath
-from storage.codec import pack_proposal
+from storage import spans
+from storage.codec import pack_proposal, unpack_proposal
 from storage.keyspace import Keyspace
 from storage.memory import MemoryEngine
 from tests.native.batches import request
 from tests.storage.requests_at_random import Dice
-from tests.storage.support import contents
+from tests.storage.support import complete, contents
 
 
 class NoFastPath(FastPath):
@@ -69,3 +70,24 @@ def test_both_ways_lead_to_the_same(seed: int, prev: bool) -> None:
         at = until
     assert contents(fast.engine) == contents(general.engine) == contents(silent.engine)
     assert seed % 2 or counted.done > 100, "an alarm keeps requests from the fast path"
+
+
+@pytest.mark.parametrize("spans_from", [2, spans.KEYS_MAX])
+@pytest.mark.parametrize("seed", range(8))
+def test_to_look_ahead_changes_nothing(seed: int, spans_from: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also if another batch comes, if a sweep comes first, or if the previous values are wanted only then."""
+    monkeypatch.setattr(spans, "KEYS_MAX", spans_from)
+    plain, ahead = Keyspace(MemoryEngine()), Keyspace(MemoryEngine())
+    dice, entries = random.Random(seed), log(seed)
+    for index, entry in enumerate(entries, 1):
+        expected = dice.choice([entry, dice.choice(entries)])
+        ahead.look_ahead(unpack_proposal(expected).batch, prev=dice.random() < 0.7)
+        for _ in range(dice.choice([0, 0, 5])):
+            assert plain.sweep() == ahead.sweep()
+        done = []
+        for keyspace in plain, ahead:
+            turn = keyspace.begin()
+            results = turn.apply(index, 1, entry).results
+            done.append((turn.commit(), [complete(keyspace, result) for result in results]))
+        assert done[0] == done[1]
+    assert contents(plain.engine) == contents(ahead.engine)
