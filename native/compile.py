@@ -80,7 +80,7 @@ MODULES = {
     ],
     "node": [
         *_in("cluster", "applyd gatewayd watchd config.identity"),
-        *_in("cluster.ipc", "gateway_link raft_link transport"),
+        *_in("cluster.ipc", "gateway_link raft_link shown_revision transport"),
         *_in("cluster.apply", "admission corruption departure feed flushes keepalives lease_timer lessor logins"),
         *_in("cluster.apply", "callers long_answers maintenance outbox passwords proposals quota raft_client"),
         *_in("cluster.apply", "range_streams read_index reader replies reporter requests snapshots sweeper"),
@@ -99,10 +99,20 @@ paths = [path for _, paths in groups for path in paths]
 named = [(paths, name) for name, paths in groups]
 options = ["--config-file=", "--ignore-missing-imports", f"--cache-dir={kept}/cache"]
 modules = mypycify([*options, *paths], opt_level="2", debug_level="0", separate=named, target_dir=f"{kept}/c")
+cold = "CPy_AddTraceback CPy_AttributeError CPy_TypeError CPy_TypeErrorTraceback PyErr_SetString".split()
+with open(f"{kept}/cold.h", "w") as header:
+    print("#include <CPy.h>", *(f"__attribute__((cold)) __typeof__({f}) {f};" for f in cold), sep="\\n", file=header)
+for module in modules:
+    if module.name.endswith("__mypyc"):
+        flags = ["-include", f"{kept}/cold.h", "-fvisibility=hidden", "-fno-plt"]
+        module.extra_compile_args = [*module.extra_compile_args, *flags]
 setup(name="compiled", packages=[], ext_modules=modules)
 """
 """The options ask for no strict types: strictness is for development, and a newer mypy with new checks must not make an
-installation fail."""
+installation fail.
+
+Most of the generated C handles errors. With cold.h the compiler moves that away from the rest, and the other flags make
+calls direct. So a turn touches fewer pages of code."""
 
 
 def source(module: str) -> str:
