@@ -12,6 +12,7 @@
     keyspace     one node with many keys: KEYSPACE.md
     conditions   few calls at a time, an equal load, large values, a load that lasts, a dead leader: CONDITIONS.md
     kubernetes   Kubernetes' API server over both: KUBERNETES.md
+    steps        the time of a lone put in each process, also beside another version
     hops         the way of a lone put through the processes and the disk, without any work
     security     the cost of users, the audit log and encryption
     programs     builds etcd/, the newest release, and etcdload/

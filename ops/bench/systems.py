@@ -147,12 +147,15 @@ class Etcd:
 
 
 class Kvorum:
-    """`kvorum local` from this source tree, with default settings."""
+    """`kvorum local` from the clone `root`, with default settings."""
 
     name = "kvorum"
 
+    def __init__(self, root: Path = ROOT) -> None:
+        self._root = root.resolve()
+
     def version(self) -> str:
-        git = ["git", "-C", str(ROOT)]
+        git = ["git", "-C", str(self._root)]
         commit = subprocess.check_output([*git, "rev-parse", "--short=12", "HEAD"], text=True).strip()
         product = ["--", ".", ":!*.md", ":!ops/bench/results.json", ":!ops/bench/results.svg"]
         changed = subprocess.check_output([*git, "status", "--porcelain", *product], text=True).strip()
@@ -162,7 +165,7 @@ class Kvorum:
         base = free_block(20 * nodes)
         log = data / "log"
         command = [sys.executable, "-m", "cluster.cli.main", "local", "--nodes", str(nodes)]
-        root = spawn([*command, "--data-dir", str(data / "nodes"), "--base-port", str(base)], log)
+        root = spawn([*command, "--data-dir", str(data / "nodes"), "--base-port", str(base)], log, self._root)
         endpoints = [f"tcp://127.0.0.1:{base + 20 * i + 2}" for i in range(nodes)]
         health = [f"http://127.0.0.1:{base + 20 * i + 5}/health" for i in range(nodes)]
         return Cluster(endpoints, health, [root], log, per_node=False)
@@ -180,10 +183,12 @@ class Gateway(Kvorum):
         return cluster
 
 
-def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+def spawn(command: list[str], log: Path, root: Path = ROOT) -> subprocess.Popen[bytes]:
+    """Start a process that imports from the clone `root`."""
+    environment = {**os.environ, "PYTHONPATH": str(root)}
     with log.open("ab") as out:
         return subprocess.Popen(
-            command, cwd=ROOT, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
+            command, cwd=root, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
         )
 
 
