@@ -130,7 +130,7 @@ class Link(Protocol):
     def to_raft(self, message: Message) -> None: ...
     def to_watch(self, message: Message) -> None: ...
 
-    def show(self, revision: int) -> None:
+    def show(self, revision: int, *, may_fall: bool = False) -> None:
         """Clients may hear of this revision from now on (cluster/ipc/shown_revision.py)."""
         ...
 
@@ -539,6 +539,7 @@ class Applyd:
         raft.proposals.resend(raft.ticks, all=False)
         if raft.ticks > RECOVERY_ELECTIONS * raft.election_ticks:
             self._reads.end_recovery()
+            self.link.show(self.keyspace.revision, may_fall=True)
         self._members.tick()
         self._changes.tick(raft.ticks - self._timeout_ticks)
         self._auto_compaction.tick()

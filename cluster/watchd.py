@@ -113,6 +113,8 @@ in a window that is far larger (cluster/apply/feed.py)."""
 DETACH_TICKS = 50
 """After so many ticks without watch streams and subscribers the session with apply ends."""
 WAITING_REQUESTS_MAX = 10_000
+LAGGING_REQUESTS_MAX = 200_000
+"""The limit for those that wait only for changes. That happens on a healthy node, to all requests of a turn."""
 PARTS_AHEAD = 2
 """Parts of a revision that are requested before they are needed."""
 
@@ -196,7 +198,7 @@ class Watchd:
         self._shown = 0  # when the requests of this turn had come
         self.lags = False
         """A request waits for changes that are on their way."""
-        self._identified = False  # apply has told the users of some tokens
+        self._retry_due = False  # users of tokens, or changes, have come that requests may wait for
         self._idle_ticks = 0
         self._ticks = 0
 
@@ -211,7 +213,7 @@ class Watchd:
             delivered += self._deliver()
             match item:
                 case ClientFrame(identity, frame):
-                    if self._identified:
+                    if self._retry_due:
                         self._retry_waiting_requests()
                     self._on_frame(identity, frame)
                 case Subscription(topic, wanted):
@@ -235,7 +237,7 @@ class Watchd:
                 case Identified():
                     if item.session == self._session:
                         self._guard.identified(item.number, item.user.decode(), self._ticks)
-                        self._identified = True
+                        self._retry_due = True
                 case WatchLost(session):
                     if session == self._session:
                         self._restart_session()
@@ -244,7 +246,7 @@ class Watchd:
                 case _:
                     raise AssertionError(f"not for watch: {item!r}")
         delivered += self._deliver()
-        if self._identified:
+        if self._retry_due:
             self._retry_waiting_requests()
         if self._session and self._guard.ready and self._clients.behind:
             self._catch_up()
@@ -340,8 +342,7 @@ class Watchd:
             self._acknowledge()
         changes, self._undelivered, self._undelivered_bytes = self._undelivered, [], 0
         self._delivery.deliver(changes, self._undelivered_revision, self._ticks)
-        if self.lags:
-            self._retry_waiting_requests()
+        self._retry_due |= self.lags  # not at once: apply's next message may have new rules
         return len(changes)
 
     def _acknowledge(self) -> None:
@@ -451,9 +452,9 @@ class Watchd:
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             self._prev_wanted = True  # it makes writes dearer, so not for clients that may not watch
         lacks_prev = self._prev_wanted and not self._prev
-        lags = self._delivery.head < shown
+        lags = self._delivery.head < min(shown, self._shown)  # apply may have taken it back
         if early or lacks_prev or lags:
-            if len(self._waiting_requests) >= WAITING_REQUESTS_MAX:
+            if len(self._waiting_requests) >= (WAITING_REQUESTS_MAX if early or lacks_prev else LAGGING_REQUESTS_MAX):
                 raise errors.TooManyRequests
             self._waiting_requests.append((stream, payload, shown))
             self.lags |= lags
@@ -470,7 +471,7 @@ class Watchd:
                     self._clients.answer(stream, pb.WatchResponse(header=self._delivery.header(), watch_id=-1))
 
     def _retry_waiting_requests(self) -> None:
-        self._identified = self.lags = False
+        self._retry_due = self.lags = False
         if self._recovering:
             return
         waiting, self._waiting_requests = self._waiting_requests, []  # those that must still wait are added again

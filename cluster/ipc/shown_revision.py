@@ -4,8 +4,9 @@ A watch "from now on" must begin after all that its client knows. But an answer 
 their way to the watch process. So apply writes the revision here before it answers, and the watch process serves a
 request only when it has the changes up to there.
 
-The number never falls while the node runs. An apply process that restarts is behind it until it has replayed the log.
-The file is in the run directory, so each start of the node begins at 0.
+An apply process that restarts is behind the number until it has replayed the log. Without a majority it may never get
+there. It takes the number back when it begins to serve its older state. The file is in the run directory, so each start
+of the node begins at 0.
 """
 
 from __future__ import annotations
@@ -30,6 +31,6 @@ class ShownRevision:
     def get(self) -> int:
         return self._cell[0]
 
-    def advance(self, revision: int) -> None:
-        if revision > self._cell[0]:
+    def set(self, revision: int, *, may_fall: bool = False) -> None:
+        if may_fall or revision > self._cell[0]:
             self._cell[0] = revision

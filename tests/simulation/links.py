@@ -172,8 +172,8 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self.node.with_watch.tell(self._watcher, joined(*messages.encode(message)))
 
-    def show(self, revision: int) -> None:
-        self.node.shown = max(self.node.shown, revision)
+    def show(self, revision: int, *, may_fall: bool = False) -> None:
+        self.node.shown = revision if may_fall else max(self.node.shown, revision)
 
     def reply(self, identity: bytes, records: Sequence[bytes]) -> None:
         for frame, _ in frames_of(records):

@@ -9,7 +9,7 @@ import pytest
 from cluster.apply.feed import Feed
 from cluster.ipc.messages import Changes, Tick, WatchAck
 from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD
-from cluster.watchd import ACKNOWLEDGE_BYTES
+from cluster.watchd import ACKNOWLEDGE_BYTES, WAITING_REQUESTS_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -505,3 +505,38 @@ def test_a_request_does_not_wait_for_changes_that_came_after_it(world: World) ->
     world.to_watch[0] = late
     world.watchd.turn()
     assert [response.created for response in world.responses(b"c")] == [True]
+
+
+def test_a_request_does_not_wait_for_a_revision_that_apply_has_taken_back(world: World) -> None:
+    world.lost_revisions = 1
+    world.watch(b"c", key=b"a")
+    world.settle(3)
+    assert world.responses(b"c") == []
+    world.lost_revisions = 0
+    world.feed.tick(1)
+    world.watchd.turn()
+    assert [response.created for response in world.responses(b"c")] == [True]
+
+
+def test_a_burst_of_requests_that_wait_for_a_change_is_not_refused(world: World) -> None:
+    world.watch(b"c", key=b"b")
+    world.put(b"a", b"known")
+    late = world.to_watch.pop()
+    create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()
+    world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, create) * (WAITING_REQUESTS_MAX + 1))
+    world.to_watch.append(late)
+    world.watchd.turn()
+    assert sum(response.created for response in world.responses(b"c")) == WAITING_REQUESTS_MAX + 2
+
+
+def test_a_request_that_has_waited_for_a_change_knows_of_the_compaction_behind_it(world: World) -> None:
+    world.watch(b"other", key=b"b")
+    world.put(b"a", b"1")
+    world.put(b"a", b"2")
+    world.compact(3)
+    late = list(world.to_watch)
+    world.to_watch.clear()
+    world.watch(b"c", key=b"a", start_revision=2)
+    world.to_watch += late
+    world.watchd.turn()
+    assert [response.compact_revision for response in world.responses(b"c")] == [0, 3]
