@@ -26,8 +26,9 @@ from ops.bench.systems import ROOT, Etcd, Gateway, System, cpu_seconds, running
 from tests.system.realclients.kubernetes import ApiServer, Json, program, send
 
 HERE = Path(__file__).parent
-TURNS = 60
-"""Many short ones, because the speed of a shared machine changes within seconds."""
+STARTS, TURNS = 3, 30
+"""Turns are short, because the speed of a shared machine changes within seconds. They are spread over several starts,
+because two starts of the same system differ by a few percent."""
 WARMUP_OBJECTS = 200
 MAPS = "/api/v1/namespaces/default/configmaps"
 PATCH = "application/merge-patch+json"
@@ -82,6 +83,11 @@ def turn(connection: HTTPConnection, pids: list[int], objects: int) -> Took:
 
 def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, list[Took]]:
     """The turns of each system."""
+    starts = [_start(systems[:: -1 if number % 2 else 1], nodes, objects, under) for number in range(STARTS)]
+    return {system.name: [took for start in starts for took in start[system.name]] for system in systems}
+
+
+def _start(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, list[Took]]:
     with contextlib.ExitStack() as stack:
         connections: dict[str, tuple[HTTPConnection, list[int]]] = {}
         for system in systems:
@@ -116,7 +122,7 @@ def page(results: dict[int, dict[str, list[Took]]], versions: dict[str, str]) ->
         f"{versions['api']} "
         f"over kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by `python -m "
         "ops.bench.kubernetes`. One client, one request after the other. Objects in a second, in the median. The "
-        f"ratio is the median of {TURNS} pairs of turns, with its quartiles.",
+        f"ratio is the median of {STARTS * TURNS} pairs of turns, with its quartiles.",
         "",
         "| | etcd | kvorum | ratio | CPU time of the store for an object: kvorum / etcd |",
         "| --- | ---: | ---: | ---: | ---: |",
