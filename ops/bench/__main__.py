@@ -1,17 +1,21 @@
 """The command line and the rounds: `python -m ops.bench`, the first part of `make bench`.
 
-    round 0:  three nodes: etcd, kvorum   one node: etcd, kvorum
-    round 1:  three nodes: kvorum, etcd   one node: kvorum, etcd       and so on
+    round 0:  three nodes: (etcd, gateway), kvorum   one node: (etcd, gateway), kvorum
+    round 1:  three nodes: kvorum, (gateway, etcd)   one node: kvorum, (gateway, etcd)       and so on
 
-A session runs all workloads on one system, on a new cluster. If a session fails, it is recorded as failed and the next
-one begins. The exit status is 1 if a session or a single call failed. An interrupt stops every process and removes the
-data. During the rounds it also shows the results of the finished ones, and after them they are under build/bench/.
+A session runs all workloads on one system, on a new cluster. The two in brackets take turns at each workload, because
+the speed of a shared machine changes within a minute. The third runs alone: two clusters of kvorum would share the
+pages of their libraries, and seem smaller. If a session fails, it is recorded as failed and the others go on.
+
+The exit status is 1 if a session or a single call failed. An interrupt stops every process and removes the data. During
+the rounds it also shows the results of the finished ones, and after them they are under build/bench/.
 """
 
 from __future__ import annotations
 
 import argparse
 import datetime
+import itertools
 import json
 import os
 import platform
@@ -20,7 +24,8 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import ExitStack, closing
 from dataclasses import asdict, replace
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
@@ -77,12 +82,12 @@ def main() -> int:
     return 0 if report.clean(results) else 1
 
 
-_SETTINGS = ("rounds", "nodes", "warmup_seconds", "window_seconds", "keys", "workloads")
+_SETTINGS = ("rounds", "nodes", "warmup_seconds", "window_seconds", "long_window_seconds", "keys", "workloads")
 
 
 def parse() -> argparse.Namespace:
     p = argparse.ArgumentParser(prog="python -m ops.bench", description="kvorum and etcd side by side")
-    p.add_argument("--quick", action="store_true", help="two short rounds, in under three minutes")
+    p.add_argument("--quick", action="store_true", help="two short rounds, in a few minutes")
     p.add_argument("--rounds", type=int)
     p.add_argument("--nodes", type=lambda s: tuple(int(n) for n in s.split(",")), help="sizes of cluster, e.g. 3,1")
     p.add_argument("--warmup", type=float, dest="warmup_seconds", metavar="SECONDS")
@@ -105,6 +110,7 @@ def parse() -> argparse.Namespace:
     arguments = p.parse_args()
     if unknown := set(arguments.systems) - set(SYSTEMS):
         p.error(f"no such system: {', '.join(sorted(unknown))}")
+    arguments.long_window_seconds = arguments.window_seconds
     arguments.workloads = None
     if arguments.only:
         wanted = arguments.only.split(",")
@@ -127,12 +133,14 @@ def run(plan: Plan, systems: list[System], under: Path) -> dict[str, Any]:
         "versions": versions(),
         "sessions": [],
     }
+    groups = [[system for system in systems if (system.name == "kvorum") == native] for native in (False, True)]
     for round_ in range(plan.rounds):
+        order = -1 if round_ % 2 else 1
         sessions = []
         try:
             for nodes in plan.nodes:
-                for system in systems if round_ % 2 == 0 else systems[::-1]:
-                    sessions.append(session(plan, system, nodes, round_, under))
+                for group in groups[::order]:
+                    sessions += in_turn(plan, group[::order], nodes, round_, under)
         except KeyboardInterrupt:
             if not round_:
                 raise
@@ -142,39 +150,48 @@ def run(plan: Plan, systems: list[System], under: Path) -> dict[str, Any]:
     return results
 
 
-def session(plan: Plan, system: System, nodes: int, round_: int, under: Path) -> dict[str, Any]:
-    """Run all workloads on one system, on a new cluster."""
-    print(
-        f"round {round_ + 1} of {plan.rounds}, {system.name}, nodes: {nodes}, load {os.getloadavg()[0]:.2f}", flush=True
-    )
-    found: dict[str, Any] = {
-        "round": round_, "system": system.name, "nodes": nodes, "load_before": os.getloadavg()[0],
-        "measured": {}, "failure": None,
-    }  # fmt: skip
-    try:
-        with running(system, nodes, under) as cluster:
-            with progress.clock("  writing the keys"):
-                loads.fill(plan, system, cluster)
-            for i, workload in enumerate(plan.workloads):
-                with progress.clock(f"  {i + 1} of {len(plan.workloads)}: {workload.title}"):
-                    measured = loads.measure(plan, workload, system, cluster, plan.seed + 1000 * round_ + i)
-                found["measured"][workload.id] = measured.as_dict()
-                show(workload, measured)
-            by_node = [memory_mb(node) for node in cluster.processes()]
-            memory = {kind: statistics.mean(m[kind] for m in by_node) for kind in by_node[0]}
-            found["measured"]["memory"] = memory
-            print("  memory of a node: " + ", ".join(f"{k} {v:.0f} MB" for k, v in memory.items()), flush=True)
-    except (RuntimeError, OSError) as e:
-        found["failure"] = f"{type(e).__name__}: {e}"
-        print(f"  FAILED: {e}", flush=True)
+def in_turn(plan: Plan, systems: list[System], nodes: int, round_: int, under: Path) -> list[dict[str, Any]]:
+    """Run a session for each system, one step of each after the other."""
+    load = os.getloadavg()[0]
+    print(f"round {round_ + 1} of {plan.rounds}, nodes: {nodes}, load {load:.2f}", flush=True)
+    head = {"round": round_, "nodes": nodes, "load_before": load, "failure": None}
+    found: list[dict[str, Any]] = [{"system": system.name, **head, "measured": {}} for system in systems]
+    with ExitStack() as stack:
+        sessions = [session(plan, system, under, one) for system, one in zip(systems, found, strict=True)]
+        for _ in itertools.zip_longest(*(stack.enter_context(closing(steps)) for steps in sessions)):
+            pass
     return found
 
 
-def show(workload: Workload, m: loads.Measured) -> None:
+def session(plan: Plan, system: System, under: Path, found: dict[str, Any]) -> Generator[None, None, None]:
+    """Run all workloads on a new cluster, and fill in `found`. Yields whenever the cluster has come to rest."""
+    try:
+        with running(system, found["nodes"], under) as cluster:
+            with progress.clock(f"  {system.name}: writing the keys"):
+                loads.fill(plan, system, cluster)
+            for i, workload in enumerate(plan.workloads):
+                cluster.wait_quiet()
+                yield
+                with progress.clock(f"  {system.name}: {i + 1} of {len(plan.workloads)}: {workload.title}"):
+                    measured = loads.measure(plan, workload, system, cluster, plan.seed + 1000 * found["round"] + i)
+                found["measured"][workload.id] = measured.as_dict()
+                show(system, workload, measured)
+            by_node = [memory_mb(node) for node in cluster.processes()]
+            memory = {kind: statistics.mean(m[kind] for m in by_node) for kind in by_node[0]}
+            found["measured"]["memory"] = memory
+            sizes = ", ".join(f"{kind} {mb:.0f} MB" for kind, mb in memory.items())
+            print(f"  {system.name:<8} memory of a node: {sizes}", flush=True)
+    except (RuntimeError, OSError) as e:
+        found["failure"] = f"{type(e).__name__}: {e}"
+        print(f"  {system.name} FAILED: {e}", flush=True)
+
+
+def show(system: System, workload: Workload, m: loads.Measured) -> None:
     failures = f"  ERRORS {m.errors} {m.first_errors[:1]}" if m.errors else ""
     failures += f"  LOST {m.lost} of {m.read_back}" if m.lost else ""
     print(
-        f"  {workload.title:<36} {m.operations_per_second:>9,.0f}/s   p50 {m.p50_ms:7.2f}   p99 {m.p99_ms:7.2f} ms",
+        f"  {system.name:<8} {workload.title:<36} {m.operations_per_second:>9,.0f}/s",
+        f"  p50 {m.p50_ms:7.2f}   p99 {m.p99_ms:7.2f} ms",
         f"  cpu µs/op {m.server_cpu_us:6.1f} + {m.client_cpu_us:5.1f}   cpus {m.cpus_used:.2f} + {m.cpus_foreign:.2f}",
         failures,
         flush=True,
@@ -184,6 +201,7 @@ def show(workload: Workload, m: loads.Measured) -> None:
 def find_connections(plan: Plan, under: Path) -> None:
     """Show etcd's throughput with 256 calls in flight for each number of connections per node, twice, up and down."""
     system, numbers = Etcd(), [1, 2, 4, 8, 16]
+    plan = replace(plan, long_window_seconds=plan.window_seconds)
     for nodes in plan.nodes:
         with running(system, nodes, under) as cluster:
             loads.fill(plan, system, cluster)

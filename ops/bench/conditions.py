@@ -9,9 +9,10 @@ turn, so that a slow moment of the machine affects both. The others run one afte
 
 `equal`: both get the same load on three nodes: half as many calls a second as etcd can answer.
 
-`values`: puts and gets of 1, 10 and 100 KB. `lasting`: puts for minutes, and a compaction every 60 s, so that all work
-that a put causes later is paid for within the measurement. The first minute doesn't count. `leader`: all processes of
-the leader are killed at once and not started again. How long does it take until another member answers a put?
+`values`: puts and gets of 1, 10 and 100 KB, each after the cluster has come to rest. `lasting`: puts for minutes, and a
+compaction every 60 s, so that all work that a put causes later is paid for within the measurement. The first minute
+doesn't count. `leader`: all processes of the leader are killed at once and not started again. How long does it take
+until another member answers a put?
 """
 
 from __future__ import annotations
@@ -100,6 +101,7 @@ def values(system: System, plan: Plan, under: Path) -> Rows:
             sized = replace(plan, value_bytes=value_bytes, keys=SIZED_KEYS)
             loads.fill(sized, system, cluster)
             for name in ("put", "get"):
+                cluster.wait_quiet()
                 m = loads.measure(sized, Workload(name, 64, name), system, cluster, plan.seed)
                 _check(m)
                 found[f"{name}, values of {size}"] = _per_second(m)
@@ -150,6 +152,7 @@ def _in_turn(plan: Plan, workload: Workload, clusters: list[tuple[System, Cluste
             m = loads.measure(plan, workload, system, cluster, plan.seed + turn)
             _check(m)
             took[system.name].append(m)
+            cluster.wait_quiet()
     return took
 
 

@@ -65,7 +65,7 @@ def specification(
         "keys": plan.keys,
         "value_bytes": plan.value_bytes,
         "warmup_seconds": plan.warmup_seconds,
-        "window_seconds": plan.window_seconds,
+        "window_seconds": plan.long_window_seconds if workload.long else plan.window_seconds,
         "timeout_seconds": plan.timeout_seconds,
         "seed": seed,
         "watchers": workload.watchers,

@@ -149,12 +149,14 @@ def markdown(results: dict[str, Any], picture: str) -> str:
     out = ["# kvorum and etcd side by side", ""]
     out += [
         f"kvorum {versions['kvorum']} and etcd {versions['etcd']}, measured on {results['date']} in "
-        f"{plan['rounds']} rounds. Each round runs the systems one after the other, in an order that changes from "
-        "round to round. Each system starts on an empty directory of the same disk and is filled with "
+        f"{plan['rounds']} rounds. etcd and kvorum's gateway take turns at each workload, each after the other has "
+        "come to rest. kvorum with its native client runs before or after them. The order changes from round to round. "
+        "Each system starts on an empty directory of the same disk and is filled with "
         f"{plan['keys']:,} keys with values of {plan['value_bytes']} bytes. A measurement takes "
-        f"{plan['window_seconds']:g} s after a warm-up of {plan['warmup_seconds']:g} s. A ratio is kvorum's number "
-        "divided by etcd's in the same round. The tables show medians, with the lowest and the highest round in "
-        "brackets.",
+        f"{plan['window_seconds']:g} s after a warm-up of {plan['warmup_seconds']:g} s. Puts and transactions take "
+        f"{plan['long_window_seconds']:g} s, so that they pay for the stores' work in the background. A ratio is "
+        "kvorum's number divided by etcd's in the same round. The tables show medians, with the lowest and the highest "
+        "round in brackets.",
         "",
         f"![ratios]({picture})",
         "",
@@ -176,7 +178,8 @@ def markdown(results: dict[str, Any], picture: str) -> str:
     out += ["## Machine and versions", ""]
     out += [f"- {name}: {value}" for name, value in machine.items()]
     out += [f"- {name}: {value}" for name, value in versions.items()]
-    out += ["", "## To measure again", "", "```", "make bench                        # this page, about half an hour"]
+    out += ["", "## To measure again", "", "```"]
+    out += [".venv/bin/python -m ops.bench           # this page, about half an hour"]
     out += [".venv/bin/python -m ops.bench --quick   # two short rounds, under build/bench/", "```", ""]
     return "\n".join(out)
 

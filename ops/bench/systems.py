@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -30,6 +31,7 @@ from ops.bench.programs import program
 
 ROOT = Path(__file__).resolve().parents[2]
 READY_SECONDS_MAX = 60.0
+QUIET_CPUS, QUIET_SECONDS, QUIET_SECONDS_MAX = 0.15, 0.25, 120.0
 STOP_SECONDS_MAX = 15.0
 _TICK = os.sysconf("SC_CLK_TCK")
 
@@ -70,6 +72,18 @@ class Cluster:
                 raise RuntimeError(f"not healthy after {READY_SECONDS_MAX} s: {waiting}")
             waiting = [url for url in waiting if not _healthy(url)]
             time.sleep(0.05)
+
+    def wait_quiet(self) -> None:
+        """Wait until the work that a load has left is done: the nodes take less than QUIET_CPUS together. Raises
+        RuntimeError if they never do."""
+        pids = [pid for node in self.processes() for pid in node]
+        deadline = time.monotonic() + QUIET_SECONDS_MAX
+        while time.monotonic() < deadline:
+            before = cpu_seconds(pids)
+            time.sleep(QUIET_SECONDS)
+            if cpu_seconds(pids) - before < QUIET_CPUS * QUIET_SECONDS:
+                return
+        raise RuntimeError(f"still busy {QUIET_SECONDS_MAX:.0f} s after the load")
 
     def log_end(self) -> str:
         return self.log.read_text(errors="replace")[-3000:] if self.log.exists() else ""
@@ -204,7 +218,8 @@ def free_block(count: int) -> int:
     """The first of `count` consecutive free ports, below the range that the kernel gives to outgoing connections."""
     ephemeral = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     top = min(ephemeral, 32768)
-    for base in range(top - count - os.getpid() % 97 * 100, 1024, -count):
+    # At random: the members' ids follow from the ports, and their first election timeouts from the ids.
+    for base in range(top - count - random.randrange(10_000), 1024, -count):
         with contextlib.ExitStack() as stack:
             try:
                 for port in range(base, base + count):

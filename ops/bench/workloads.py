@@ -33,6 +33,9 @@ class Workload:
     """How many revisions the slowest watcher may be behind when a call begins; 0: any. A limit makes the workload
     measure how much can be delivered, not how much can be written."""
 
+    long: bool = False
+    """It is measured for Plan.long_window_seconds."""
+
     @property
     def id(self) -> str:
         many = f"{self.name}*{self.puts}" if self.puts > 1 else self.name
@@ -52,8 +55,8 @@ class Workload:
 IN_FLIGHT = 256
 
 WORKLOADS = [
-    Workload("put", IN_FLIGHT, "put"),
-    Workload("txn", IN_FLIGHT, "txn: compare, put, get"),
+    Workload("put", IN_FLIGHT, "put", long=True),
+    Workload("txn", IN_FLIGHT, "txn: compare, put, get", long=True),
     Workload("get", IN_FLIGHT, "get, linearizable"),
     Workload("get-serializable", IN_FLIGHT, "get, serializable"),
     Workload("mixed", IN_FLIGHT, "90 % get (linearizable), 10 % put"),
@@ -75,6 +78,8 @@ class Plan:
     nodes: tuple[int, ...] = (3, 1)
     warmup_seconds: float = 1.0
     window_seconds: float = 3.0
+    long_window_seconds: float = 15.0
+    """RocksDB compacts about every 150,000 writes. A shorter window pays for none of that, or for far too much."""
     keys: int = 100_000
     value_bytes: int = 256
     timeout_seconds: float = 10.0
@@ -82,4 +87,4 @@ class Plan:
     seed: int = 1
 
 
-QUICK = Plan(rounds=2, warmup_seconds=0.5, window_seconds=1.5, keys=20_000)
+QUICK = Plan(rounds=2, warmup_seconds=0.5, window_seconds=1.5, long_window_seconds=1.5, keys=20_000)
