@@ -58,10 +58,11 @@ AUTH = {b"auth": (b"as", b"at"), b"authRoles": (b"ar", b"as"), b"authUsers": (b"
 """For each of etcd's buckets about users: what its rows begin with here, and the end of the rows."""
 
 FENCED_BYTES: Final = 64 << 10
-FENCES, FENCE = (b"i", b"n"), bytes(4096)
-"""RocksDB reads whole blocks. It ends one after 4 KB, behind the row that reaches them. So when a file has few `h`
-rows, they share a block with the first value behind them, perhaps a megabyte, and reading 250 of them took 0.4 s. With
-each entry of the log that has FENCED_BYTES, a row that fills a block is written behind `h`, and one behind `m`."""
+BLOCK_BYTES = 8 << 10
+FENCES, FENCE = (b"i", b"n"), bytes(BLOCK_BYTES)
+"""RocksDB reads whole blocks. It ends one behind the row that reaches BLOCK_BYTES. So when a file has few `h` rows,
+they share a block with the first value behind them, perhaps a megabyte, and reading 250 of them took 0.4 s. With each
+entry of the log that has FENCED_BYTES, a row that fills a block is written behind `h`, and one behind `m`."""
 
 SUB_MAX: Final = 0xFFFFFFFF
 _MAIN_MAX: Final = 0xFFFFFFFFFFFFFFFF
@@ -222,6 +223,11 @@ def field(tag: bytes, body: bytes) -> bytes:
     """One length-delimited field; `tag` is the encoded field number and wire type."""
     n = len(body)
     return tag + (_SHORT[n] if n < 2048 else varint(n)) + body
+
+
+def one_key(kv: bytes) -> bytes:
+    """The RangeResponse for this KeyValue, without its header."""
+    return b"".join([b"\x12", varint(len(kv)), kv, b"\x20\x01"])
 
 
 def int_field(tag: bytes, n: int) -> bytes:

@@ -251,7 +251,7 @@ class Keyspace:
             key = requests.lone_key(payload)
             if key is not None and not self.spans.ending:
                 kv = self.engine.get(b"k" + key)
-                return Result(0, self.state.revision, b"" if kv is None else codec.field(b"\x12", kv) + b"\x20\x01")
+                return Result(0, self.state.revision, b"" if kv is None else codec.one_key(kv))
         elif method == Method.ALARM:
             return Result(0, self.state.revision, self.alarms.answer(pb.AlarmRequest.FromString(payload)))
         elif method in _AUTH:

@@ -336,7 +336,7 @@ def _one(kv: bytes | None, request: pb.RangeRequest) -> bytes:
     passes = _filter(request)
     if request.count_only or (passes is not None and not passes(pb.KeyValue.FromString(kv))):
         return b"\x20\x01"
-    return codec.field(b"\x12", codec.without_value(kv) if request.keys_only else kv) + b"\x20\x01"
+    return codec.one_key(codec.without_value(kv) if request.keys_only else kv)
 
 
 def _counted(entries: Entries, meter: Meter) -> Steps[bytes]:

@@ -63,6 +63,7 @@ from rocksdict import (
     WriteOptions,
 )
 
+from storage.codec import BLOCK_BYTES
 from storage.cursors import Keys, Pairs, RowValues
 from storage.engine import Batch
 
@@ -90,6 +91,10 @@ class NotOurStore(ValueError):
 def _options() -> Options:
     table = BlockBasedOptions()
     table.set_block_cache(Cache(BLOCK_CACHE_BYTES))
+    # A list steps through blocks of 8 KB a seventh faster than through those of 4. A get that misses the cache reads
+    # more, so it should decode few rows of its block.
+    table.set_block_size(BLOCK_BYTES)
+    table.set_block_restart_interval(4)
     table.set_cache_index_and_filter_blocks(True)
     # Partitioned: to load a whole index or filter into the cache again would cost one get 30 us.
     table.set_index_type(BlockBasedIndexType.two_level_index_search())

@@ -402,7 +402,7 @@ class Turn(Changes):
                     kv = self._overlay.get(batch[numbers[op + 1] : numbers[op + 2]])
                     if kv is not None:
                         changes = kind != scanner.GET
-                        answer = b"\x10\x01" if changes else codec.field(b"\x12", kv) + b"\x20\x01"
+                        answer = b"\x10\x01" if changes else codec.one_key(kv)
                 if changes:
                     self._take_changes(done, row, row + fast_path.ENDS)
                     row += fast_path.ENDS
