@@ -105,6 +105,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import replacement
 from storage.codec import UnknownFormat, origin_of
+from storage.entry import Entry
 from storage.failpoint import hit
 from storage.keyspace import Change, Keyspace, Result
 from storage.requests import Limits
@@ -407,20 +408,18 @@ class Applyd:
     def _apply(self, committed: list[Committed]) -> list[Change]:
         """Apply the entries in one store batch, and answer this member's own callers. Returns the changes."""
         raft, began_turn = self.raft, self._clock()
-        turn = self.keyspace.begin(prev=self.feed.wants_prev)
+        entries = [entry for message in committed if message.session == raft.session for entry in message.entries]
+        turn = self.keyspace.begin(prev=self.feed.wants_prev, first=entries[0] if entries else None)
         own: list[tuple[int, list[Result]]] = []
-        for message in committed:
-            if message.session != raft.session:
+        for entry in entries:
+            if entry.kind:  # CONFIG is the only kind beside NORMAL, which is 0
+                turn.configure(entry.index, entry.term, entry.data)
                 continue
-            for entry in message.entries:
-                if entry.kind:  # CONFIG is the only kind beside NORMAL, which is 0
-                    turn.configure(entry.index, entry.term, entry.data)
-                    continue
-                origin, incarnation, number = origin_of(entry.data)
-                is_own = raft.proposals.is_own(origin, incarnation)
-                outcome = turn.apply(entry.index, entry.term, entry.data, answers=is_own)
-                if is_own and not outcome.skipped:
-                    own.append((number, outcome.results))
+            origin, incarnation, number = origin_of(entry.data)
+            is_own = raft.proposals.is_own(origin, incarnation)
+            outcome = turn.apply(entry.index, entry.term, entry.data, answers=is_own)
+            if is_own and not outcome.skipped:
+                own.append((number, outcome.results))
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
         changes = turn.commit()
@@ -493,10 +492,17 @@ class Applyd:
 
     def _propose(self) -> None:
         """Propose all writes of this wake-up."""
+        raft, keyspace = self.raft, self.keyspace
         for batches, callers in self._admission.take_entries():
-            self.raft.proposals.add(batches, callers, self.raft.ticks)
-            if len(callers) == len(self.raft.proposals) == 1:  # a lone write: use the time in which it is replicated
-                self.keyspace.look_ahead(batches[0], prev=self.feed.wants_prev)
+            number = raft.proposals.add(batches, callers, raft.ticks)
+            if not len(callers) == len(raft.proposals) == 1:
+                continue
+            # A lone write: use the time in which it becomes durable. The only member knows its place in the log.
+            if raft.alone and not self._sweeper.sweeping:
+                entry = Entry(raft.status.term, keyspace.state.applied + 1, 0, raft.proposals.data(number))
+                keyspace.apply_ahead(entry, prev=self.feed.wants_prev)
+            else:
+                keyspace.look_ahead(batches[0], prev=self.feed.wants_prev)
 
     def _request_read_index(self) -> None:
         """Request one read index for all linearizable reads that have arrived. Without a leader they wait."""

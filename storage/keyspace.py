@@ -32,6 +32,7 @@ from native.row_encoder import RowEncoder
 from storage import auth, cleaning, codec, compaction, hashes, membership, requests, txn
 from storage.alarms import Alarms
 from storage.engine import Batch, Engine
+from storage.entry import Entry
 from storage.history import Change, Past, events, revision_changes
 from storage.key_counts import KeyCounts
 from storage.leases import Leases
@@ -128,7 +129,7 @@ class Keyspace:
         self._encoder = RowEncoder()
         self._fast = FastPath(self._cache)
         self._committed = True  # the last turn was committed, so the cache is right
-        self._ahead: Turn | None = None  # the next turn, with keys that were looked up for it
+        self._ahead: Turn | None = None  # the next turn, with work that was done for it
         row = engine.get(membership.ROW)
         self.membership = first_members if row is None else membership.unpack(row)
         """Who belongs to the cluster: `first_members`, until an entry has changed that."""
@@ -174,16 +175,19 @@ class Keyspace:
         removed = self.membership.removed
         return [self._published[member] for member in sorted(self._published) if member not in removed]
 
-    def begin(self, *, prev: bool = True) -> Turn:
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
         """Begin a turn. There is one at a time: commit or drop it before you begin another or sweep.
 
         Without `prev`, Change.prev may be empty, which saves a look-up for most puts. The same bytes are written.
+        `first`: the entry that the turn will apply first, for `apply_ahead`.
         """
-        if not self._committed:
-            self._cache.clear()
+        turn, self._ahead = self._ahead, None
+        if turn is None or turn.tells_prev != prev or not turn.can_begin_with(first):
+            if not self._committed:
+                self._cache.clear()
+            turn = self._new_turn(prev)
         self._committed = False
-        ahead, self._ahead = self._ahead, None
-        return ahead if ahead is not None and ahead.tells_prev == prev else self._new_turn(prev)
+        return turn
 
     def look_ahead(self, batch: bytes, *, prev: bool) -> None:
         """Look up the keys of a batch that the next turn will probably apply, which then takes less time. Whatever that
@@ -191,6 +195,17 @@ class Keyspace:
         if self._committed:
             self._ahead = self._new_turn(prev)
             self._ahead.look_ahead(batch)
+
+    def apply_ahead(self, entry: Entry, *, prev: bool) -> None:
+        """Apply the entry that will probably follow the last applied one, in a turn that nobody sees.
+
+        The entry need not be committed: a turn changes only itself and the cache, which no read uses. `begin` takes
+        the turn if its first entry is this one. Otherwise, and after a sweep, the turn is dropped and the cache
+        emptied.
+        """
+        if self._committed:
+            turn = self._ahead = self.begin(prev=prev)
+            turn.apply_ahead(entry)
 
     def _new_turn(self, prev: bool) -> Turn:
         return Turn(

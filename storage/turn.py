@@ -40,6 +40,7 @@ from storage.alarms import Alarms
 from storage.changes import Changes
 from storage.codec import State as Applied
 from storage.engine import Engine
+from storage.entry import Entry
 from storage.history import Change
 from storage.leases import Leases, LessorId
 from storage.permissions import Permissions, Rights, check
@@ -147,6 +148,8 @@ class Turn(Changes):
         self._origins_before = origins
         self._proposer = (0, 0)  # member and incarnation that the entry being applied came from
         self._large = False  # an entry is large, so there may be large values
+        self._ahead: Entry | None = None  # it was applied ahead, and `apply` was not called for it yet
+        self._outcome: Outcome | None = None  # of that entry
 
     def apply(self, index: int, term: int, data: bytes, *, answers: bool = True) -> Outcome:
         """Apply one log entry; `data` empty is a leader's opening entry. Without `answers`, for entries whose callers
@@ -155,6 +158,11 @@ class Turn(Changes):
         Raises RuntimeError if `index` is not the one after the last applied: then entries were lost or repeated on
         their way here, and going on would make this member differ from the others.
         """
+        outcome = self._outcome
+        if outcome is not None:
+            assert index == self.index, "the turn was begun for another entry"
+            self._ahead = self._outcome = None
+            return outcome
         self._advance(index, term)
         try:
             proposal = codec.unpack_proposal(data)
@@ -178,6 +186,20 @@ class Turn(Changes):
         """Fetch what the store has of the keys of a batch that will probably be applied. Changes nothing."""
         if self._fast.scanner.take(batch):
             self._look_up(batch)
+
+    def apply_ahead(self, entry: Entry) -> None:
+        """Do the work for the entry that will probably be the first of this turn. `apply` then returns its outcome."""
+        self._outcome = self.apply(entry.index, entry.term, entry.data)
+        self._ahead = entry
+
+    def can_begin_with(self, entry: Entry | None) -> bool:
+        """False: another entry was applied ahead, so this turn must be dropped."""
+        own = self._ahead
+        if own is None:
+            return True
+        if entry is None or entry.kind != own.kind:
+            return False
+        return entry.index == own.index and entry.term == own.term and entry.data == own.data
 
     def _apply_batch(self, batch: bytes, answers: bool) -> list[Result]:
         if self._fast.scanner.take(batch):

@@ -29,7 +29,7 @@ CHANGES_MAX = STEP_CHANGES // 2
 class Sweeper:
     def __init__(self, keyspace: Keyspace, replies: Replies, clock: Callable[[], float]) -> None:
         self._keyspace, self._replies, self._clock = keyspace, replies, clock
-        self._sweeping = True  # what the previous process has begun may be unfinished
+        self.sweeping = True  # what the previous process has begun may be unfinished
         self._served = False  # others were served since the last step
         self._next = 0.0
         self._changes = 0  # applied since the last step
@@ -38,16 +38,16 @@ class Sweeper:
     @property
     def busy(self) -> bool:
         """Whether the next step can be done now."""
-        return self._sweeping and (self._changes >= CHANGES_MAX or self._clock() >= self._next)
+        return self.sweeping and (self._changes >= CHANGES_MAX or self._clock() >= self._next)
 
     @property
     def pauses(self) -> bool:
         """Whether the next step may be done after a short pause."""
-        return self._sweeping and not self.busy
+        return self.sweeping and not self.busy
 
     def begin(self) -> None:
         """There is something to delete."""
-        self._sweeping = True
+        self.sweeping = True
 
     def applied(self, changes: int) -> None:
         """So many changes were applied, each of which a later compaction may have to visit."""
@@ -65,11 +65,11 @@ class Sweeper:
             return False
         hit("applyBeforeSweep")
         began = self._clock()
-        self._sweeping = self._keyspace.sweep()
+        self.sweeping = self._keyspace.sweep()
         now = self._clock()
         self._next = now + PAUSE * (now - began) if self._served else now
         self._served, self._changes = False, 0
-        if self._sweeping or not self._physical:
+        if self.sweeping or not self._physical:
             return False
         for caller, revision in self._physical:
             self._replies.reply(caller, Result(0, revision, b""))

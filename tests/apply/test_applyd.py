@@ -32,6 +32,7 @@ from kvorum.wire import Kind, Method
 from storage.codec import origin_of, pack_proposal
 from storage.entry import Entry
 from storage.leases import LessorId
+from storage.turn import Result, Turn
 from tests.apply.harness import ELECTION, TIMEOUT, ApplydHarness, attached, get, proposals, put
 
 
@@ -259,6 +260,37 @@ def test_the_only_member_answers_reads_at_once_until_it_asks_for_another_one(har
     harness.apply.raft.change_members(1, b"")
     harness.turn(alone, ClientFrame(b"c", get(4, b"a")))
     assert harness.answers() == {}
+
+
+def test_the_only_member_applies_a_lone_write_ahead_and_shows_it_only_if_it_is_committed(
+    harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    applied: list[int] = []
+    apply_batch = Turn._apply_batch
+
+    def counted(turn: Turn, batch: bytes, answers: bool) -> list[Result]:
+        applied.append(turn.index)
+        return apply_batch(turn, batch, answers)
+
+    monkeypatch.setattr(Turn, "_apply_batch", counted)
+    harness.turn(Status(harness.session, 1, 1, harness.index, alone=1))
+    harness.turn(ClientFrame(b"c", put(1, b"a", b"1")))
+    assert applied == [harness.index + 1]
+    harness.turn(ClientFrame(b"c", get(2, b"a")))
+    ((_, body),) = harness.answers().values()
+    assert not pb.RangeResponse.FromString(body).kvs
+    harness.commit(*proposals(harness))
+    assert (set(harness.answers()), len(applied)) == ({1}, 1)
+
+    harness.turn(ClientFrame(b"c", put(3, b"a", b"refused")))
+    (refused,) = proposals(harness)
+    harness.turn(Rejected(harness.session, refused.number, "too many requests"))
+    assert harness.answers()[3][0] == Code.RESOURCE_EXHAUSTED
+    harness.turn(ClientFrame(b"c", put(4, b"a", b"2")))
+    harness.commit(*proposals(harness))
+    harness.turn(ClientFrame(b"c", get(5, b"a")))
+    (kv,) = pb.RangeResponse.FromString(harness.answers()[5][1]).kvs
+    assert (kv.value, kv.version, kv.mod_revision) == (b"2", 2, 3)
 
 
 def test_a_member_is_no_longer_alone_when_raft_says_so_or_nothing(harness: ApplydHarness) -> None:

@@ -11,6 +11,7 @@ from cluster.watch.broadcast import HEAD, Groups, ParsedChange
 from cluster.watchd import Watchd
 from kvorum.core.watch import Connection, Watch, WatchChannel
 from kvorum.results import WatchResponse
+from storage.entry import Entry
 from storage.keyspace import Keyspace, Turn
 from storage.spans import Span
 
@@ -131,8 +132,8 @@ class LosesTheEndOfASlice(Watchd):
 class ForgetsWhatWasBefore(Keyspace):
     """Reports changes without previous values although a watcher wants them (W8)."""
 
-    def begin(self, *, prev: bool = True) -> Turn:
-        return super().begin(prev=False)
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        return super().begin(prev=False, first=first)
 
 
 # ---- the client

@@ -15,6 +15,7 @@ from cluster.applyd import Applyd
 from kvorum import etcd_pb2 as pb
 from storage import codec
 from storage.engine import Engine
+from storage.entry import Entry
 from storage.keyspace import Keyspace, Turn
 from storage.leases import Changes as LeaseChanges
 from storage.membership import Membership
@@ -261,8 +262,8 @@ class _GrantsOver(Turn):
 class _OtherTurns(Keyspace):
     kind: type[Turn]
 
-    def begin(self, *, prev: bool = True) -> Turn:
-        turn = super().begin(prev=prev)
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        turn = super().begin(prev=prev, first=first)
         turn.__class__ = self.kind
         return turn
 

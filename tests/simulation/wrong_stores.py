@@ -6,6 +6,7 @@ from typing import TypeVar
 
 from storage import codec
 from storage.engine import Batch, Engine
+from storage.entry import Entry
 from storage.history import Change
 from storage.keyspace import Keyspace, Turn
 from storage.membership import Membership
@@ -31,8 +32,8 @@ class _ForgetfulTurn(Turn):
 class AppliesCopies(Keyspace):
     """Does not know which batches it has applied, so it applies copies again."""
 
-    def begin(self, *, prev: bool = True) -> Turn:
-        return _as(_ForgetfulTurn, super().begin(prev=prev))
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        return _as(_ForgetfulTurn, super().begin(prev=prev, first=first))
 
 
 class WritesTheIndexApart(Keyspace):
@@ -71,8 +72,8 @@ class DependsOnTheMember(Keyspace):
         super().__init__(engine, first_members)
         self._restarted = self.revision > 1
 
-    def begin(self, *, prev: bool = True) -> Turn:
-        turn = _as(_OwnMindedTurn, super().begin(prev=prev))
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        turn = _as(_OwnMindedTurn, super().begin(prev=prev, first=first))
         turn._own = self._restarted
         return turn
 
@@ -106,5 +107,5 @@ class _HeedlessTurn(Turn):
 class DoesNotHeedAlarms(Keyspace):
     """Refuses no request because of an alarm."""
 
-    def begin(self, *, prev: bool = True) -> Turn:
-        return _as(_HeedlessTurn, super().begin(prev=prev))
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        return _as(_HeedlessTurn, super().begin(prev=prev, first=first))

@@ -11,6 +11,7 @@ from kvorum.wire import Kind
 from native.fast_path import Done, FastPath
 from storage import spans
 from storage.codec import pack_proposal, unpack_proposal
+from storage.entry import Entry
 from storage.keyspace import Keyspace
 from storage.memory import MemoryEngine
 from tests.native.batches import request
@@ -88,6 +89,34 @@ def test_to_look_ahead_changes_nothing(seed: int, spans_from: int, monkeypatch: 
         for keyspace in plain, ahead:
             turn = keyspace.begin()
             results = turn.apply(index, 1, entry).results
+            done.append((turn.commit(), [complete(keyspace, result) for result in results]))
+        assert done[0] == done[1]
+    assert contents(plain.engine) == contents(ahead.engine)
+
+
+@pytest.mark.parametrize("spans_from", [2, spans.KEYS_MAX])
+@pytest.mark.parametrize("seed", range(8))
+def test_to_apply_ahead_changes_nothing(seed: int, spans_from: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also if the entry comes in another term or not at all, with others, after a sweep, or with a wish for the
+    previous values."""
+    monkeypatch.setattr(spans, "KEYS_MAX", spans_from)
+    plain, ahead = Keyspace(MemoryEngine()), Keyspace(MemoryEngine())
+    dice, datas = random.Random(seed), log(seed)
+    left = [Entry(1, index, 0, data) for index, data in enumerate(datas, 1)]
+    while left:
+        count = dice.choice([1, 1, 2])
+        entries, left = left[:count], left[count:]
+        first = entries[0]
+        other = Entry(1, first.index, 0, dice.choice(datas[first.index - 1 :]))
+        expected = dice.choice([first, first, other, Entry(2, first.index, 0, first.data)])
+        ahead.apply_ahead(expected, prev=dice.random() < 0.8)
+        assert (plain.state, contents(plain.engine)) == (ahead.state, contents(ahead.engine))
+        for _ in range(dice.choice([0, 0, 0, 5])):
+            assert plain.sweep() == ahead.sweep()
+        done = []
+        for keyspace in plain, ahead:
+            turn = keyspace.begin(first=first)
+            results = [result for one in entries for result in turn.apply(one.index, one.term, one.data).results]
             done.append((turn.commit(), [complete(keyspace, result) for result in results]))
         assert done[0] == done[1]
     assert contents(plain.engine) == contents(ahead.engine)
