@@ -41,7 +41,7 @@ from storage.failpoint import hit
 
 CHILDREN = {
     "raft": "cluster.raftd",
-    "apply": "cluster.applyd",
+    "apply": "cluster.apply.main",
     "watch": "cluster.watchd",
     "gateway": "cluster.gatewayd",
 }

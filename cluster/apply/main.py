@@ -1,0 +1,153 @@
+"""Start and end of the apply process: opens the store and the sockets, runs cluster/applyd.py, picks the exit code."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cluster.apply.catch_up import Replaced
+from cluster.apply.exporter import Exporter
+from cluster.apply.fetcher import FetcherProcess
+from cluster.apply.jwt_tokens import JwtTokens
+from cluster.apply.measurements import Measurements
+from cluster.apply.passwords import Thread
+from cluster.apply.replies import Audit
+from cluster.apply.reporter import StoreWrites
+from cluster.apply.secret_file import SecretFile
+from cluster.apply.transfers import Transfers
+from cluster.applyd import Applyd, Superseded
+from cluster.config import tokens
+from cluster.config.identity import Node, first_members
+from cluster.config.node import NodeConfig
+from cluster.ipc.transport import ApplyLink
+from cluster.runtime import log, metrics
+from cluster.runtime.exits import Exit
+from cluster.runtime.heap import KEPT_SECONDS, Heap
+from cluster.runtime.metrics import ApplyBoard
+from cluster.runtime.process import Process, exit_for
+from storage import replacement
+from storage.codec import UnknownFormat
+from storage.keyspace import Keyspace
+from storage.requests import Limits
+from storage.rocks import RocksEngine
+from storage.write_buffer import WriteBuffer
+
+if TYPE_CHECKING:
+    from cluster.runtime.audit import AuditFile
+
+
+def _free_bytes(path: str) -> int:
+    found = os.statvfs(path)
+    return found.f_bavail * found.f_frsize
+
+
+def _replace(process: Process, engine: RocksEngine, store: Path) -> int:
+    """The supervisor starts the next apply process, which opens the new store. Returns the exit code."""
+    engine.close()
+    try:
+        replacement.install(store)
+    except OSError as error:
+        return process.fatal(exit_for(error), f"cannot replace the store in {store}: {error}")
+    return 0
+
+
+def _audit_log(config: NodeConfig, board: ApplyBoard) -> tuple[AuditFile | None, Audit | None]:
+    if not config.audit_log:
+        return None, None
+    from cluster.runtime import audit  # with its imports 3 MB, which most nodes can do without
+
+    file = audit.AuditFile(config.audit_log, board.audit_lines_dropped.add)
+    return file, audit.Audit(config.name, config.audit_log_reads, file.write)
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    process = Process("apply")
+    config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    log.inherit(f"{config.name}/apply")
+    board = ApplyBoard()
+    board.open(f"{metrics.directory(config.run_dir)}/apply")
+    store = Path(config.store_dir)
+    try:
+        replacement.recover(store)
+        engine = RocksEngine(store)
+    except OSError as error:
+        return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
+    engine.on_write = StoreWrites(board, config.warning_apply_ms / 1000).written
+    try:
+        keyspace = Keyspace(WriteBuffer(engine), first_members(config))
+    except UnknownFormat as unknown:
+        return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
+    try:
+        link = ApplyLink(config, board)
+    except OSError as error:
+        return process.fatal(Exit.USAGE, str(error))
+    options = tokens.parse(config.auth_token)
+    try:
+        jwt = None if options is None else JwtTokens(options)
+    except (OSError, ValueError) as unusable:
+        return process.fatal(Exit.USAGE, f"--auth-token: {unusable}")
+    audit_file, audit = _audit_log(config, board)
+    exporter = Exporter(config.store_dir, link.wake_on)
+    transfers = Transfers(board, time.monotonic, keyspace)
+    applyd = Applyd(
+        keyspace,
+        link,
+        Node(config),
+        board,
+        epoch=epoch,
+        limits=Limits(config.max_txn_ops, config.max_request_bytes),
+        quota_bytes=config.quota_backend_bytes,
+        election_ticks=config.election_ms // config.heartbeat_ms,
+        timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
+        strict_reconfig=config.strict_reconfig_check,
+        learners_max=config.max_learners,
+        flush_entries=config.snapshot_count,
+        lease_seconds_min=-(-3 * config.election_ms // 2000),
+        auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
+        corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
+        disk_free_bytes=partial(_free_bytes, config.store_dir),
+        bcrypt_cost=config.bcrypt_cost,
+        hasher=Thread(link.wake_on),
+        secret=config.node_token.encode(),
+        address=link.address,
+        audit=audit,
+        key_user=link.user,
+        token_seconds=config.auth_token_seconds,
+        jwt=jwt,
+        tell_secret=SecretFile(config.run_dir).write,
+        export=exporter.start,
+        transfers=transfers,
+        fetcher=FetcherProcess(config, transfers),
+        measure=Measurements(config, keyspace).read,
+    )
+    process.freeze_heap()
+    heap, release_at = Heap(), 0
+    try:
+        while not applyd.departure.over:
+            if process.stopping and not applyd.departure.begun:
+                applyd.departure.begin()
+            link.wait(idle=applyd.idle, retry=applyd.retry)
+            applyd.turn()
+            board.last_turn.set_to_current_time()
+            if exporter.children:
+                exporter.reap()
+            if applyd.raft.ticks > release_at:
+                release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
+                heap.release()
+        keyspace.save_counts()
+        keyspace.engine.close()
+    except Superseded as superseded:
+        return process.fatal(1, str(superseded))
+    except Replaced as replaced:
+        log.info(str(replaced))
+        return _replace(process, engine, store)
+    except OSError as error:
+        return process.fatal(exit_for(error), f"writing the store in {config.data_dir} failed: {error}")
+    if audit_file is not None:
+        audit_file.close()
+    return 0
