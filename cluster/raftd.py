@@ -69,6 +69,7 @@ from cluster.ipc.messages import (
     ReadReady,
     Rejected,
     Removed,
+    Replay,
     SnapshotNeeded,
     SnapshotOffer,
     SnapshotReady,
@@ -295,6 +296,9 @@ class Raftd:
                     self._use_members()
             case Attach():
                 self._attach(*item)
+            case Replay(session, index, term):
+                if self._known(session):
+                    self.core.learn_commit(index, term)
             case MembershipApplied(session, base, data):
                 if self._known(session):
                     self._peers.applied(base, data)

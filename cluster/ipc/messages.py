@@ -1,7 +1,7 @@
 """The messages between the processes of one node, and their encoding.
 
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, Ask, Answer, MembershipApplied, ChangeMembership,
-                      SnapshotOffer, SnapshotReady
+                      SnapshotOffer, SnapshotReady, Replay
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, Asked, Answered,
                       ChangeRefused, SnapshotWanted, Fetch, Install, Discard (cluster/raft/snapshots.py)
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, Identify
@@ -86,6 +86,15 @@ class Attach(NamedTuple):
     snapshot: int
     base: int
     data: bytes
+
+
+class Replay(NamedTuple):
+    """An earlier apply process has applied entry `upto` of this term, so it is committed. The log may not record that,
+    because its commit index is written only together with other data."""
+
+    session: int
+    upto: int
+    term: int
 
 
 class MembershipApplied(NamedTuple):
@@ -436,6 +445,7 @@ class WatchAttached(NamedTuple):
     term: int
     recovering: int
     guarded: int = 0  # 1: permissions are checked, and the first message of the session is Rules
+    prev: int = 0  # 1: the changes of the session have the previous states of their keys
 
 
 class WatchLost(NamedTuple):
@@ -512,7 +522,7 @@ class RevisionPart(NamedTuple):
 Message = (
     Attach | Propose | ReadIndex | Applied | MoveLeader | Ask | Answer | MembershipApplied | ChangeMembership
     | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected | Asked | Answered
-    | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
+    | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard | Replay
     | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest
     | WatchAttached | WatchLost | Changes | Progress | History | RevisionPart | Identify | Identified | Rules
     | AuditLines
@@ -522,6 +532,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (ReadIndex, struct.Struct("<QQ")),
     4: (Applied, struct.Struct("<QQQ")),
     5: (MoveLeader, struct.Struct("<QQB")),
+    27: (Replay, struct.Struct("<QQQ")),
     10: (Attached, struct.Struct("<Q")),
     11: (Fenced, struct.Struct("<Q")),
     13: (Status, struct.Struct("<QQQQBB")),
@@ -536,7 +547,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     23: (WatchDetach, struct.Struct("<Q")),
     22: (HistoryRequest, struct.Struct("<QQqQ")),
     24: (RevisionRequest, struct.Struct("<QQq")),
-    30: (WatchAttached, struct.Struct("<QqqQBB")),
+    30: (WatchAttached, struct.Struct("<QqqQBBB")),
     31: (WatchLost, struct.Struct("<Q")),
     33: (Progress, struct.Struct("<QQqqQB")),
 }

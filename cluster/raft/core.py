@@ -434,8 +434,12 @@ class Raft(Elections):
         self._commit_to(m.commit)
 
     def _on_committed(self, m: Message) -> None:
-        if self._leading is None and self.log.matches(m.index, m.log_term):
-            self._commit_to(m.index)
+        self.learn_commit(m.index, m.log_term)
+
+    def learn_commit(self, index: int, term: int) -> None:
+        """The entry with this index and term is known to be committed. Ignored if the log does not contain it."""
+        if self._leading is None and self.log.matches(index, term):
+            self._commit_to(index)
 
     def _commit_to(self, index: int) -> None:
         log = self.log
