@@ -5,7 +5,8 @@
     m  alarms     ──▶ bucket alarm    AlarmMember  ->  nothing
     a  users      ──▶ buckets auth, authRoles, authUsers, as they are
     m  state      ──▶ bucket meta     consistent_index, term, scheduledCompactRev, finishedCompactRev
-       etcd's other buckets exist and are empty: the members are named at the restore
+    m  cluster    ──▶ bucket members  id in hex  ->  JSON{id, peerURLs}; empty while the cluster has its first members
+       etcd's other buckets exist and are empty. A restore names new members, and only checks them against these
 
 The SHA-256 of the database follows the database, and the tools check it. Revisions, versions, leases and the history
 that isn't compacted are the same in both. The store is read twice, the first time to find the size, and must not change
@@ -15,6 +16,7 @@ meanwhile. Pure.
 from __future__ import annotations
 
 import hashlib
+import json
 import struct
 from collections.abc import Iterator
 from functools import partial
@@ -30,7 +32,7 @@ CHECKSUM_BYTES = 32
 _REVISION = struct.Struct(">QcQ")
 _U64 = struct.Struct(">Q")
 _MASK = (1 << 64) - 1
-_EMPTY = (b"cluster", b"members", b"members_removed")
+_EMPTY = (b"cluster", b"members_removed")
 _PUT = codec.put_event(b"")[0]
 
 
@@ -43,6 +45,7 @@ def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
     buckets[b"key"] = lambda: _changes(keyspace)
     buckets[b"lease"] = lambda: _leases(keyspace)
     buckets[b"alarm"] = lambda: sorted((alarm.SerializeToString(), b"") for alarm in keyspace.alarms.listed())
+    buckets[b"members"] = lambda: sorted(_members(keyspace))
     buckets[b"meta"] = lambda: sorted(_meta(keyspace))
     for name, rows in codec.AUTH.items():
         buckets[name] = partial(_auth, keyspace.engine, *rows)
@@ -89,6 +92,11 @@ def _leases(keyspace: Keyspace) -> Iterator[bolt.Entry]:
     for id in sorted(leases.granted, key=lambda id: id & _MASK):
         fields = ((b"\x08", id), (b"\x10", leases.granted[id]), (b"\x18", leases.remaining.get(id, 0)))
         yield _U64.pack(id & _MASK), b"".join([codec.int_field(tag, number) for tag, number in fields])
+
+
+def _members(keyspace: Keyspace) -> Iterator[bolt.Entry]:
+    for id, member in keyspace.membership.members.items():
+        yield b"%x" % id, json.dumps({"id": id, "peerURLs": list(member.peerURLs)}).encode()
 
 
 def _meta(keyspace: Keyspace) -> Iterator[bolt.Entry]:
