@@ -35,6 +35,8 @@ PAUSE_SECONDS_MIN = 0.05
 PAUSE_SECONDS_MAX = 5.0
 STEADY_SECONDS = 10.0
 """After a process has run that long, its next pause is the shortest again."""
+CRASH_LOOP_FAILURES = 5
+"""So many failed runs or starts without a steady run between them are a crash loop. A steady run ends it."""
 
 KILLED_SECONDS_MAX = 10.0
 """A killed process ends at once, unless the kernel waits for a disk on its behalf. Its locks keep a successor out."""
@@ -82,6 +84,16 @@ class ManagedProcess:
         self.started_at = 0.0
         self.restarts = 0
         self.backoff = Backoff()
+        self._failures = 0
+
+    def ended(self, ran_seconds: float, *, failed: bool) -> float:
+        """Record the end of a run, or a start that failed. Returns the pause before the next start."""
+        self._failures = (0 if ran_seconds >= STEADY_SECONDS else self._failures) + failed
+        return self.backoff.pause(ran_seconds)
+
+    def in_crash_loop(self, now: float) -> bool:
+        steady = self.process is not None and now - self.started_at >= STEADY_SECONDS
+        return self._failures >= CRASH_LOOP_FAILURES and not steady
 
     @property
     def pid(self) -> int:
@@ -111,7 +123,7 @@ class ProcessManager:
         self.stopping = False
         self._spawn, self._on_exit, self._on_change = spawn, on_exit, on_change
         self._selector = selectors.DefaultSelector()
-        self._timer: tuple[float, Callable[[], float | None]] | None = None
+        self._timers: dict[Callable[[], float | None], float] = {}
         self._interrupts = 0
 
     def add_reader(self, fd: int, act: Callable[[], None]) -> None:
@@ -123,7 +135,7 @@ class ProcessManager:
 
     def repeat(self, act: Callable[[], float | None]) -> None:
         """Call `act` now, and again after as many seconds as it returns, until it returns None."""
-        self._timer = (0.0, act)
+        self._timers[act] = 0.0
 
     def run(self) -> int:
         """Run until SIGTERM or SIGINT (0), until on_exit returns a code, or until no process is left (0).
@@ -143,7 +155,10 @@ class ProcessManager:
         return 0
 
     def stop(self, *stages: Iterable[str], grace_seconds: float) -> None:
-        """Stop the processes stage by stage: SIGTERM, and SIGKILL after the grace period or a second interrupt."""
+        """Stop the processes stage by stage: SIGTERM, and SIGKILL after the grace period or a second interrupt.
+
+        If a timer calls this, `run` starts them again.
+        """
         for stage in stages:
             running = [each for name in stage if (each := self.processes[name]).process]
             for each in running:
@@ -187,7 +202,7 @@ class ProcessManager:
             each.process = None
             verdict = self._on_exit(each.name, code)
             if verdict == RESTART:
-                pause = each.backoff.pause(now - each.started_at)
+                pause = each.ended(now - each.started_at, failed=code != 0)
                 each.start_at, each.restarts = now + pause, each.restarts + 1
                 log.warn(f"{each.name} {describe(code)}; restarting it in {pause:.2f} s")
             else:
@@ -204,7 +219,7 @@ class ProcessManager:
             try:
                 each.process = self._spawn(each.name)
             except CannotStart as reason:
-                pause = each.backoff.pause(0.0)
+                pause = each.ended(0.0, failed=True)
                 each.start_at = now + pause
                 log.warn(f"cannot start {each.name}: {reason}; trying again in {pause:.2f} s")
                 continue
@@ -212,16 +227,18 @@ class ProcessManager:
             self._on_change()
 
     def _wait(self, now: float) -> None:
+        for act in [act for act, when in self._timers.items() if now >= when]:
+            again = act()
+            if again is None:
+                del self._timers[act]
+            else:
+                self._timers[act] = now + again
         times = [
             each.start_at for each in self.processes.values() if each.process is None and each.start_at is not None
         ]
-        if self._timer is not None:
-            when, act = self._timer
-            if now >= when:
-                again = act()
-                self._timer = None if again is None else (now + again, act)
-            if self._timer is not None:
-                times.append(self._timer[0])
+        times += self._timers.values()
+        if self.stopping:
+            return  # a timer that called `stop` may have consumed the signal's wake-up
         if any(each.process is not None and each.process.returncode is not None for each in self.processes.values()):
             return  # its end was read while another process was started, so nothing would wake this one
         self._sleep(max(0.0, min(times) - time.monotonic()) if times else None)

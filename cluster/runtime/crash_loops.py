@@ -1,0 +1,29 @@
+"""The processes of a node that keep crashing, as a file in the run directory.
+
+The supervisor writes it (cluster/runtime/process_manager.py defines a crash loop). /livez reads it on the metrics port
+and in the gateways, and so does /metrics.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+_NAME = "crash-loops"
+
+
+def write(run_dir: str, processes: Iterable[str]) -> None:
+    """Replace the list atomically. Raises OSError."""
+    path = os.path.join(run_dir, _NAME)
+    with open(f"{path}.new", "w", encoding="ascii") as file:
+        file.write(" ".join(processes))
+    os.replace(f"{path}.new", path)
+
+
+def read(run_dir: str) -> list[str]:
+    """The names of the processes. The file exists only after the first crash loop."""
+    try:
+        with open(os.path.join(run_dir, _NAME), encoding="ascii") as file:
+            return file.read().split()
+    except FileNotFoundError:
+        return []
