@@ -52,6 +52,9 @@ class Fetcher:
         self._node.world.seen["snapshot discarded"] += 1
         self._node.snapshot = None
 
+    def abandon(self) -> None:
+        """A simulated transfer leaves no partial files."""
+
 
 def applied(engine: LossyEngine) -> Contents:
     stored = engine.get(codec.STATE)
