@@ -389,9 +389,23 @@ class Applyd:
     # ---- committed entries
 
     def _apply(self, committed: list[Committed]) -> list[Change]:
-        """Apply the entries in one store batch, and answer this member's own callers. Returns the changes."""
-        raft, began_turn = self.raft, self._clock()
+        """Apply the entries, and answer this member's own callers. Returns the changes."""
+        raft, before = self.raft, self.keyspace.state.applied
         entries = [entry for message in committed if message.session == raft.session for entry in message.entries]
+        changes = self._apply_batch(entries, len(committed))
+        while (done := self.keyspace.state.applied - before) < len(entries):
+            changes += self._apply_batch(entries[done:], 0)
+        size = sum(len(entry.data) for message in committed for entry in message.entries)
+        self._flushes.applied(size)
+        self._unreported += size
+        if self._unreported > REPORT_BYTES and raft.session:
+            self._report()
+        return changes
+
+    def _apply_batch(self, entries: list[Entry], messages: int) -> list[Change]:
+        """Apply entries in one store batch. It ends after a corruption check, which must see the store exactly as of
+        its entry. `messages`: how many brought the entries."""
+        raft, began_turn = self.raft, self._clock()
         turn = self.keyspace.begin(prev=self.feed.wants_prev, first=entries[0] if entries else None)
         own: list[tuple[int, list[Result]]] = []
         for entry in entries:
@@ -403,12 +417,14 @@ class Applyd:
             outcome = turn.apply(entry.index, entry.term, entry.data, answers=is_own)
             if is_own and not outcome.skipped:
                 own.append((number, outcome.results))
+            if turn.checks:
+                break
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
         changes = turn.commit()
         self.link.show(self.keyspace.revision)
         self._lessor.applied(turn.leases, own[-1][0] if own else 0, self._clock() - began_turn)
-        puts = self._reporter.applied(len(committed), changes)
+        puts = self._reporter.applied(messages, changes)
         self._quota.applied(0 if self._reads.recovering else puts)  # old entries raised their alarms long ago
         if turn.checks and not self._reads.recovering:  # old entries raised their alarms long ago
             self._corruption.applied(turn.checks)
@@ -428,11 +444,6 @@ class Applyd:
             self._answer_writes(number, results)
         if self.keyspace.auth is not users:
             self.feed.rules_changed()
-        size = sum(len(entry.data) for message in committed for entry in message.entries)
-        self._flushes.applied(size)
-        self._unreported += size
-        if self._unreported > REPORT_BYTES and raft.session:
-            self._report()
         return changes
 
     def _answer_writes(self, number: int, results: list[Result]) -> None:
