@@ -224,12 +224,12 @@ class Changes:
             self._overlay.end_lease(id, self.revision + 1)
             self._add(Span(self.revision + 1, self._sub, keys[0], last + b"\0", id))
         elif keys:
-            self.leases.detach_all(id, keys)
             kvs = self._values(keys) if self.tells_prev or self._unclean else None
             if kvs is not None and self._unclean:
                 held = [at for at, kv in enumerate(kvs) if codec.lease_of(kv) == id]
                 keys, kvs = [keys[at] for at in held], [kvs[at] for at in held]
             if keys:
+                self.leases.detach_all(id, keys)  # only these: storage.cleaning needs the other entries of the index
                 self._remove_all(keys, kvs if self.tells_prev else None, None)
         self.leases.end(id)
 
