@@ -79,20 +79,23 @@ def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
 
 
 def mistake(config: NodeConfig) -> str:
-    """Why this member can't begin as one of a new cluster: the others have a cluster, and don't know it. "" if they do,
-    or if none answers within PRESENCE_SECONDS."""
-    deadline = time.monotonic() + PRESENCE_SECONDS
+    """Why this member can't begin as one of a new cluster: the others have formed another one. "" if they have formed
+    this one. Waits until one of them responds, which a member does only after it has begun."""
     others = [member.address for member in config.members if member.id != config.member_id]
-    for answer in _answers(others, config.peer_tls):
-        if answer is not None and config.member_id not in {member.ID for member in answer.who.members}:
-            return (
-                "the others in --initial-cluster already form a cluster, which doesn't know this member. To join it, "
-                f"add this member with `kvorumctl member add`, remove {config.data_dir}, and start with "
-                "--initial-cluster-state existing"
-            )
-        if answer is not None or time.monotonic() > deadline:
-            break
-    return ""
+    answer = next(filter(None, _answers(others, config.peer_tls)))
+    if answer.cluster_id == config.cluster_id and config.member_id in {member.ID for member in answer.who.members}:
+        return ""
+    if config.snapshot_id and answer.cluster_id != config.cluster_id:
+        urls = ", ".join(url for member in answer.who.members for url in member.peerURLs)
+        return (
+            f"this member was restored into cluster {config.cluster_id:x}, but its peers form cluster "
+            f"{answer.cluster_id:x} ({urls}). Restore all members again, with the same --initial-cluster"
+        )
+    return (
+        "the others in --initial-cluster already form a cluster, which doesn't know this member. To join it, "
+        f"add this member with `kvorumctl member add`, remove {config.data_dir}, and start with "
+        "--initial-cluster-state existing"
+    )
 
 
 class Inquiry:
@@ -100,7 +103,7 @@ class Inquiry:
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self._begun = config.joined  # then it was no mistake
+        self._begun = config.joined or not config.peers  # then there is no mistake to find
         self.mistake = ""
 
     def begin(self) -> None:
