@@ -88,6 +88,7 @@ from cluster.raft.participation import LogLost, Participation, PeerNotes, check_
 from cluster.raft.peers import Peers
 from cluster.raft.plausible import objection
 from cluster.raft.release import Release
+from cluster.raft.request_ids import RequestIds
 from cluster.raft.snapshots import Snapshots
 from cluster.raft.succession import ROOM_BYTES, Succession
 from cluster.runtime import log as lines
@@ -182,6 +183,7 @@ class Raftd:
             core, link, self._peers, lines, strict=strict_reconfig, election_ticks=election_ticks
         )
         self._epoch = 0
+        self._ids = RequestIds(0)
         self._feeding = Feeding(core, link)
         self._proposer = 0  # the peer that has forwarded the newest proposal; 0: it came from this node
         self._silent_ticks = 0
@@ -233,13 +235,16 @@ class Raftd:
             self._snapshots.wanted(member, index)
         if self._attached:
             for context, index in ready.reads:
-                self.link.to_apply(ReadReady(self._session, context, index))
+                if number := self._ids.number_of(context):
+                    self.link.to_apply(ReadReady(self._session, number, index))
             for context in ready.failed_reads:
                 self.board.read_indexes_failed.add()
-                self.link.to_apply(ReadFailed(self._session, context))
-            for number, reason in ready.rejected:
+                if number := self._ids.number_of(context):
+                    self.link.to_apply(ReadFailed(self._session, number))
+            for context, reason in ready.rejected:
                 self.board.proposals_failed.add()
-                self.link.to_apply(Rejected(self._session, number, reason))
+                if number := self._ids.number_of(context):
+                    self.link.to_apply(Rejected(self._session, number, reason))
             self._send_status()
 
     def _step(self, m: peer.Message) -> None:
@@ -276,7 +281,7 @@ class Raftd:
                     self._propose(item.number, item.data)
             case ReadIndex(session, context):
                 if self._known(session):
-                    self.core.read_index(context)
+                    self.core.read_index(self._ids.id_of(context))
             case Applied(session, index, durable):
                 if self._known(session):
                     self._applied(index, durable)
@@ -305,13 +310,15 @@ class Raftd:
                     self._use_members()
             case ChangeMembership(session, number, request):
                 if self._known(session):
-                    self._changes.ask(session, number, unpack(request))
+                    refusal = self._changes.ask(self._ids.id_of(number), unpack(request))
+                    if refusal is not None:
+                        self.link.to_apply(ChangeRefused(session, number, refusal))
             case PeerChange(sender, number, request):
                 refusal = self._changes.take(unpack(request))
                 if refusal is not None:
                     self.link.send_refusal(sender, number, refusal)
-            case PeerRefusal(_, number, refused):
-                if self._attached:
+            case PeerRefusal(_, request_id, refused):
+                if number := self._ids.number_of(request_id):
                     self.link.to_apply(ChangeRefused(self._session, number, refused))
             case Removed(sender, base):
                 self._changes.heard_removed(sender, base)
@@ -366,6 +373,8 @@ class Raftd:
                 "the store has caught up with the log: restarting raft to read the members from the store"
             )
         self._session += 1
+        if epoch != self._epoch:
+            self._ids = RequestIds(epoch)
         self._epoch, self._attached, self._silent_ticks = epoch, True, 0
         self._feeding.begin(self._session, applied)
         self._changes.attached(applied)
@@ -399,7 +408,7 @@ class Raftd:
     def _propose(self, number: int, data: bytes) -> None:
         self._proposer = 0
         try:
-            self.core.propose(data, number)
+            self.core.propose(data, self._ids.id_of(number))
         except ProposalDropped as dropped:
             self.link.to_apply(Rejected(self._session, number, str(dropped)))
 

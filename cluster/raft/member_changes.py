@@ -15,7 +15,6 @@ has let it go on alone (--force-new-cluster) while it could not reach the others
 
 from __future__ import annotations
 
-from cluster.ipc.messages import ChangeRefused
 from cluster.raft.change_request import ChangeRequest, Refusal, take
 from cluster.raft.core import Raft
 from cluster.raft.links import Lines, Link
@@ -48,16 +47,14 @@ class MemberChanges:
         """The store has applied at least so much."""
         self._applied = applied
 
-    def ask(self, session: int, number: int, request: ChangeRequest) -> None:
-        """A client of this member has asked for a change."""
+    def ask(self, request_id: int, request: ChangeRequest) -> Refusal | None:
+        """A client of this member has asked for a change. Returns why not, if this member refuses it itself."""
         core = self._core
         refusal = self._peers.objection(request, self._ticks) if self._strict else None
         if refusal is None and core.leader not in (0, core.id):
-            self._link.send_change(core.leader, number, request.pack())
-            return
-        refusal = refusal or self.take(request)
-        if refusal is not None:
-            self._link.to_apply(ChangeRefused(session, number, refusal))
+            self._link.send_change(core.leader, request_id, request.pack())
+            return None
+        return refusal or self.take(request)
 
     def take(self, request: ChangeRequest) -> Refusal | None:
         """Make the change, if this member leads. Returns why not."""

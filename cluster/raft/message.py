@@ -52,7 +52,7 @@ class MessageType(IntEnum):
     TIMEOUT_NOW = 10
     """Campaign at once, to take over the leadership."""
     PROPOSE = 11
-    """Append `data` to the log. `context` is the proposer's number for it."""
+    """Append `data` to the log. `context` is the proposer's id for it (request_ids.py)."""
     PROPOSE_REPLY = 12
     """Proposal `context` was refused for `reason`. An accepted one is not answered."""
     READ_INDEX = 13

@@ -89,8 +89,9 @@ def test_a_follower_passes_a_change_on_and_the_refusal_back() -> None:
     assert harness.sent_to_apply(ChangeRefused) == [ChangeRefused(session, 4, Refusal.BUSY)], "there is no leader"
     harness.core.leader = 2
     harness.turn(ChangeMembership(session, 5, request))
-    assert harness.aside.pop() == ("change", 2, 5, request)
-    harness.turn(PeerRefusal(2, 5, Refusal.OUTDATED))
+    what, to, request_id, sent = harness.aside.pop()
+    assert (what, to, sent) == ("change", 2, request)
+    harness.turn(PeerRefusal(2, request_id, Refusal.OUTDATED))
     assert harness.sent_to_apply(ChangeRefused) == [ChangeRefused(session, 5, Refusal.OUTDATED)]
 
 

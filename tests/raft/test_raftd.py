@@ -212,11 +212,10 @@ def test_apply_gets_the_refusals_of_the_leader() -> None:
     session = harness.attach()
     harness.turn(append(1))
     harness.turn(Propose(session, 3, b"x"))
-    assert [(m.type, m.to, m.data) for m in harness.sent_to_peers(MessageType.PROPOSE)] == [
-        (MessageType.PROPOSE, 2, b"x")
-    ]
+    (forwarded,) = harness.sent_to_peers(MessageType.PROPOSE)
+    assert (forwarded.to, forwarded.data) == (2, b"x")
     reason = peer.DropReason.TOO_MANY_REQUESTS
-    harness.turn(peer.Message(MessageType.PROPOSE_REPLY, 1, 2, 1, context=3, reason=reason))
+    harness.turn(peer.Message(MessageType.PROPOSE_REPLY, 1, 2, 1, context=forwarded.context, reason=reason))
     assert harness.sent_to_apply(Rejected) == [Rejected(session, 3, "too many requests")]
 
 
