@@ -66,8 +66,10 @@ class MemberChanges:
 
     def changed(self) -> None:
         """A membership has become known, perhaps a new one."""
-        if self._peers.was_removed and not self._removed_at:
-            self._removed_at = self._ticks or 1
+        if self._peers.was_removed:
+            self._removed_at = self._removed_at or self._ticks or 1
+        elif not self._removal_known:  # an added or a forced member replays memberships without itself
+            self._removed_at = 0
 
     def heard_removed(self, sender: int, base: int) -> None:
         """A peer says that this member was removed. See the module. It must know a newer membership."""

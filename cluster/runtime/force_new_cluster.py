@@ -4,8 +4,9 @@ It removes all other members by an entry at the end of its own log, and marks th
 majority has agreed to that, so do it only when the others are lost for good. Entries that this member has and that were
 never committed count as committed, too: a client may have been told that they are.
 
-One append writes the entry and the hard state as one piece, so a crash leaves the log as it was or with both. If the
-other members are already removed, nothing is done.
+Nothing is done only if this member's disk proves that it is the only member. A change that is in the log and not known
+to be committed proves nothing, even if it removes the last other member: its commit needs that member. Such a change
+can't exclude this member either. So if a crash leaves the entry without its hard state, the next start appends another.
 
 While another member runs, this one refuses to start: the cluster may work, and there must not be two. So no harm is
 done if the flag was forgotten in the settings, and the cluster has new members meanwhile.
@@ -18,6 +19,8 @@ The supervisor runs this before the processes of the node start, in a process of
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 from cluster.config.identity import first_members
@@ -39,30 +42,30 @@ from storage.rocks import RocksEngine
 SLICE_BYTES = 1 << 20
 
 
-def alone(own: int, before: Membership, found: Recovered) -> tuple[HardState, Entry] | None:
-    """What to append to the log so that member `own` is the only one. None: it is already. Pure."""
-    others = [member for member in before.who.members if own != member.ID]
-    if not others:
-        return None
-    members = [pb.Member(ID=own, peerURLs=member.peerURLs) for member in before.who.members if own == member.ID]
-    removed = {member.ID: member for member in [*before.who.removed, *others]}
-    who = pb.Membership(members=members, removed=[removed[id] for id in sorted(removed)])
-    last_term = found.terms[-1][1] if found.terms else found.prev[1]
-    term, index = max(found.hard_state.term, last_term) + 1, found.last_index + 1
-    data = encode(Configuration((own,)), who.SerializeToString())
-    return HardState(term, own, index), Entry(term, index, EntryKind.CONFIG, data)
+def open_memberships(journal: Journal, found: Recovered, keyspace: Keyspace) -> list[Membership]:
+    """The newest membership that is known to be committed, and the one after it in the log, if there is one.
 
-
-def newest(journal: Journal, found: Recovered, keyspace: Keyspace) -> Membership:
-    """The membership at the end of the log."""
-    membership, at = keyspace.membership, max(keyspace.applied[0], found.prev[0]) + 1
+    A leader appends a change only when the previous one is committed, so only the last change can be in doubt.
+    """
+    memberships, at = [keyspace.membership], keyspace.applied[0] + 1
     while at <= found.last_index:
         entries = journal.read(at, found.last_index, SLICE_BYTES)
         for entry in entries:
             if entry.kind == EntryKind.CONFIG:
-                membership = after(membership, entry.index, entry.data)
+                memberships = [memberships[-1], after(memberships[-1], entry.index, entry.data)]
         at = entries[-1].index + 1
-    return membership
+    return memberships[-1:] if memberships[-1].index <= found.hard_state.commit else memberships
+
+
+def forced_entry(own: pb.Member, memberships: Sequence[Membership], found: Recovered) -> tuple[HardState, Entry]:
+    """What to append to the log so that `own` is the only member, and all others are removed. Pure."""
+    known = {member.ID: member for each in memberships for member in [*each.who.removed, *each.who.members]}
+    members = [pb.Member(ID=own.ID, peerURLs=known.pop(own.ID, own).peerURLs)]
+    who = pb.Membership(members=members, removed=[known[id] for id in sorted(known)])
+    last_term = found.terms[-1][1] if found.terms else found.prev[1]
+    term, index = max(found.hard_state.term, last_term) + 1, found.last_index + 1
+    data = encode(Configuration((own.ID,)), who.SerializeToString())
+    return HardState(term, own.ID, index), Entry(term, index, EntryKind.CONFIG, data)
 
 
 def open_store(store: Path, begin: int) -> RocksEngine:
@@ -74,41 +77,49 @@ def open_store(store: Path, begin: int) -> RocksEngine:
     return RocksEngine(store)
 
 
+def force(config: NodeConfig, journal: Journal, found: Recovered, keyspace: Keyspace) -> int:
+    """Make this member the only one, or log why it can't be. Returns the exit code."""
+    own, applied = config.member_id, keyspace.applied[0]
+    if not found.prev[0] <= applied <= found.last_index:
+        log.error(
+            f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} to "
+            f"{found.last_index}: one of the two is incomplete, so this member can't continue alone"
+        )
+        return Exit.DAMAGED
+    memberships = open_memberships(journal, found, keyspace)
+    if own in memberships[0].removed:
+        log.error("--force-new-cluster: this member was removed from the cluster")
+        return Exit.REMOVED
+    if [each.configuration for each in memberships] == [Configuration((own,))]:
+        return 0
+    if not found.last_index:
+        log.warn("--force-new-cluster has no effect: the log of this member is empty")
+        return 0
+    others = {peer_address(one.peerURLs[0]) for each in memberships for one in each.who.members if own != one.ID}
+    if others and is_running(config.cluster_id, sorted(others), config.peer_tls):
+        log.error(
+            "--force-new-cluster: another member of this cluster is running. Remove this flag, or stop the others"
+        )
+        return Exit.USAGE
+    log.warn("--force-new-cluster: all other members are removed. Never start them again with their old data")
+    hard_state, entry = forced_entry(first_members(config).members[own], memberships, found)
+    journal.append(hard_state, [entry])
+    return 0
+
+
 def main(argv: list[str]) -> int:
     """Of (NODE_JSON). Returns the exit code."""
     config = NodeConfig.load(argv[0])
     try:
         journal, found = Journal.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
-        keyspace = Keyspace(open_store(Path(config.store_dir), found.prev[0]), first_members(config))
-        if keyspace.applied[0] < found.prev[0]:
-            log.error(
-                f"--force-new-cluster: the store has applied up to entry {keyspace.applied[0]}, and the log begins at "
-                f"{found.prev[0] + 1}: this member needs a snapshot of another one, and can't go on alone"
-            )
-            return Exit.DAMAGED
-        membership = newest(journal, found, keyspace)
-        if config.member_id not in membership.members:
-            log.error("--force-new-cluster: this member was removed from the cluster")
-            return Exit.REMOVED
-        change = alone(config.member_id, membership, found) if found.last_index else None
-        others = [peer_address(one.peerURLs[0]) for one in membership.who.members if config.member_id != one.ID]
-        if change is not None and is_running(config.cluster_id, others, config.peer_tls):
-            log.error(
-                "--force-new-cluster: another member of this cluster is running. Remove this flag, or stop the others"
-            )
-            return Exit.USAGE
-        if change is not None:
-            log.warn("--force-new-cluster: all other members are removed. Never start them again with their old data")
-            journal.append(change[0], [change[1]])
-        journal.close()
-        keyspace.engine.close()
+        with closing(journal), closing(open_store(Path(config.store_dir), found.prev[0])) as engine:
+            return force(config, journal, found, Keyspace(engine, first_members(config)))
     except (Damaged, UnknownFormat) as damage:
         log.error(str(damage))
         return Exit.DAMAGED
     except OSError as error:
         log.error(f"--force-new-cluster: {error}")
         return exit_for(error)
-    return 0
 
 
 if __name__ == "__main__":

@@ -128,6 +128,16 @@ def test_a_member_that_was_removed_while_it_was_down_learns_it_from_a_peer() -> 
         harness.turn(Tick(), Tick())
 
 
+def test_replayed_membership_without_this_member_is_no_removal() -> None:
+    """--force-new-cluster has reverted the removal with the next entry."""
+    harness = RaftdHarness(terms=[1])
+    session = harness.attach(1)
+    harness.turn(MembershipApplied(session, 7, membership((2, 3), (1,))))
+    harness.turn(MembershipApplied(session, 8, membership((1,), (2, 3))), Removed(2, 7))
+    harness.tick(3 * ELECTION)
+    assert harness.connected == set()
+
+
 def test_a_peer_with_an_older_store_removes_nobody() -> None:
     """A member whose store is from before this member was added, or that repeats old news."""
     harness = RaftdHarness(terms=[1])
