@@ -60,7 +60,8 @@ uint64_t poller_refusals(struct poller *p, int source);
 const char *poller_refusal(struct poller *p, int source);
 const char *poller_address(struct poller *p, int source, const char *name, size_t name_size);
 
-/* Close a socket of zmtp.h. A source that is added later may get its number. */
+/* Close a socket of zmtp.h, or forget a file descriptor, which stays open. A source that is added later may get its
+ * number. */
 void poller_remove(struct poller *p, int source);
 
 /* Wait until one of the sources in `which` has something, or `timeout_ms` have passed (0: only check). EINTR: a signal

@@ -13,6 +13,7 @@ import zmq.backend.cython._zmq as pyzmq
 from native._poller import ffi, functions, lib
 
 MESSAGES_MAX: int = lib.POLLER_MESSAGES
+SOURCES_MAX: int = lib.POLLER_MAX
 _OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect")
 
 
@@ -168,7 +169,7 @@ class Poller:
         return None if found == ffi.NULL else ffi.string(found).decode()
 
     def remove(self, source: int) -> None:
-        """Close a Router or a Dealer. Its number may be given to another source."""
+        """Close a Router or a Dealer, or forget a file descriptor. Its number may be given to another source."""
         lib.poller_remove(self._poller, source)
 
     def disconnected(self, source: int) -> bool:

@@ -17,13 +17,14 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from cluster.apply.snapshots import NO_SIZE, SIZE_BYTES, Order
+from cluster.apply.snapshots import HAVE_MAX, NO_SIZE, SIZE_BYTES, Order
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.process_manager import spawn
@@ -38,6 +39,8 @@ PIPE_BYTES = 1 << 20
 """How far the export is ahead of its reader. Linux allows this size to every user."""
 
 WRITE_BYTES = 64 << 10
+_LABEL = re.compile(r"[0-9]{1,20}\.sst\.[0-9a-f]{16}")
+"""storage.checkpoint.File.label of a table."""
 
 Wake = Callable[[int, bool], None]
 """(descriptor, wanted): wake this process when the descriptor is readable, or no longer."""
@@ -59,7 +62,7 @@ class Exporter:
                 fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
             os.set_blocking(writer, True)  # only the writer's end; reads must not block
             words = ["cluster.apply.exporter", self._store_dir, str(order.mark), str(writer), str(order.member)]
-            process = spawn([*words, *order.have], inherit=writer, environment=dict(os.environ))
+            process = spawn([*words, *_labels(order)], inherit=writer, environment=dict(os.environ))
         except BaseException:
             os.close(reader)
             raise
@@ -74,6 +77,15 @@ class Exporter:
             if process.poll() is not None:
                 remove_copies(Path(self._store_dir), str(process.pid))
         self.children = [process for process in self.children if process.returncode is None]
+
+
+def _labels(order: Order) -> list[str]:
+    """The member's tables, as arguments of a process: HAVE_MAX of them take at most half of the 2 MiB that Linux
+    allows. A name that is not a label matches no table."""
+    labels = [label for label in order.have if _LABEL.fullmatch(label)]
+    if len(labels) > HAVE_MAX:
+        log.warn(f"member {order.member:x} has named {len(labels)} tables; only the first {HAVE_MAX} are reused")
+    return labels[:HAVE_MAX]
 
 
 class Running:

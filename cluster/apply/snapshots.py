@@ -39,6 +39,8 @@ from storage.export import CHECKSUM_BYTES
 PIECE_BYTES = 256 << 10
 SNAPSHOTS_MAX = 2
 """Snapshots at the same time. More are refused."""
+HAVE_MAX = 20_000
+"""Tables that a member can name as present, about 1 TB. Further ones are sent although the member has them."""
 WAIT_ELECTIONS = 1
 """Election timeouts after which a request without data gets an empty piece, so that it does not time out."""
 SILENCE_ELECTIONS = 30

@@ -28,10 +28,12 @@ class Transfers:
 
     def sent(self, member: int, *, complete: bool) -> None:
         log.info(f"the snapshot for member {member:x} {'was sent' if complete else 'was interrupted'}")
-        board, began = self._board, self._begun[member].pop(0)
+        board, (began, *others) = self._board, self._begun.pop(member)
+        if others:
+            self._begun[member] = others
         if not self._is_member(member):
             return
-        board.snapshots_sending[member].set(len(self._begun[member]))
+        board.snapshots_sending[member].set(len(others))
         if complete:
             board.snapshots_sent[member].add()
             board.snapshot_send_seconds[member].observe(self._clock() - began)

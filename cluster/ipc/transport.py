@@ -113,21 +113,22 @@ class Sockets:
         return socket
 
     def remove(self, socket: int) -> None:
-        """Close a Dealer."""
+        """Close a Dealer, or forget a file descriptor. Its number becomes free."""
         self.poll(socket, False)
         self._readable &= ~(1 << socket)
         self.poller.remove(socket)
 
     def wake_on(self, fd: int, wanted: bool) -> None:
-        """Wake the process when this file descriptor is readable, or no longer."""
-        socket = self._fds.get(fd)
-        if socket is None:
-            socket = self._fds[fd] = self.poller.add(fd)
-        self.poll(socket, wanted)
+        """Wake the process when this file descriptor is readable, or no longer. The descriptor takes one of the
+        poller's slots only while it is wanted."""
+        if wanted and fd not in self._fds:
+            self._fds[fd] = self.add(fd)
+        elif not wanted and fd in self._fds:
+            self.remove(self._fds.pop(fd))
 
     def woken_by(self, fd: int) -> bool:
         """Whether the last wait found this file descriptor readable."""
-        return self.readable(self._fds[fd])
+        return fd in self._fds and self.readable(self._fds[fd])
 
     def poll(self, socket: int, wanted: bool) -> None:
         """Choose whether this socket wakes the process."""
