@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.apply.catch_up import Progress, Source
+from cluster.apply.snapshots import HAVE_MAX
 from cluster.apply.transfers import Transfers
 from cluster.config.join import FETCH, HEAD, VERSION
 from cluster.config.node import NodeConfig
@@ -41,9 +42,13 @@ from storage.replacement import Incoming, Rejected
 
 NICE = 10
 SILENCE_SECONDS = 10.0
-"""The source answers each request within an election timeout, if only to say that there is nothing yet."""
+"""Added to an election timeout, within which the source answers each request, if only with an empty piece."""
 READY_SECONDS = 120.0
 """Within this time the source has flushed its store and linked the files."""
+FIRST_CALL_BYTES_MAX = 4096
+"""A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
+_NO_SNAPSHOT = (1 << 64) - 1
+"""An id that no snapshot has."""
 
 
 class FetcherProcess:
@@ -118,7 +123,10 @@ class Reader:
         head = HEAD.pack(VERSION, FETCH, config.history_id, config.member_id, source.member)
         self._head = head + make_pass(config.node_token)
         self._rate = config.snapshot_transfer_rate_bytes
+        self._silence_seconds = SILENCE_SECONDS + config.election_ms / 1000
         self._call = 0
+        if wire.HEADER.size + request.ByteSize() > FIRST_CALL_BYTES_MAX:
+            self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
         self._id = self._ask(request).snapshot
         self._held = b""
         self._bytes, self._began = 0, time.monotonic()
@@ -144,9 +152,16 @@ class Reader:
 
     def _ask(self, request: pb.SnapshotRequest) -> pb.SnapshotResponse:
         """Raises Broken."""
+        record = self._exchange(request)
+        if record.status:
+            raise Broken(record.payload.decode(errors="replace"))
+        return pb.SnapshotResponse.FromString(record.payload)
+
+    def _exchange(self, request: pb.SnapshotRequest) -> wire.Record:
+        """Send a request, and return its response or error. Raises Broken if there is neither."""
         self._call += 1
         call = wire.encode(Method.SNAPSHOT, Kind.CALL, 0, self._call, request.SerializeToString())
-        deadline = time.monotonic() + SILENCE_SECONDS
+        deadline = time.monotonic() + self._silence_seconds
         while self._poller.send(self._socket, self._head, call):
             self._wait(deadline, "no connection", ms_max=20)
         while True:
@@ -156,9 +171,7 @@ class Reader:
                     raise Broken("it has another version")
                 for record in wire.decode(body[0]):
                     if record.id == self._call:
-                        if record.status:
-                            raise Broken(record.payload.decode(errors="replace"))
-                        return pb.SnapshotResponse.FromString(record.payload)
+                        return record
 
     def _wait(self, deadline: float, problem: str, ms_max: int = 1 << 30) -> None:
         """Raises Broken when the time is up."""
@@ -188,10 +201,17 @@ class Report:
             log.info(f"snapshot from {self._source}: {10 * tenth} % of {total} bytes")
 
 
+def request_for(config: NodeConfig, index: int, have: Sequence[str]) -> pb.SnapshotRequest:
+    """The request for a snapshot that contains entry `index`, without the tables in `have`."""
+    if len(have) > HAVE_MAX:
+        log.warn(f"a request names at most {HAVE_MAX} tables, so {len(have) - HAVE_MAX} are fetched again")
+    return pb.SnapshotRequest(member=config.member_id, applied=index, have=have[:HAVE_MAX])
+
+
 def fetch(config: NodeConfig, source: Source, index: int, report: Report) -> Contents:
     """Raises Broken, Rejected, or OSError."""
     incoming = Incoming(Path(config.store_dir))
-    request = pb.SnapshotRequest(member=config.member_id, applied=index, have=incoming.have)
+    request = request_for(config, index, incoming.have)
     return incoming.receive(Reader(config, source, request).read, report)
 
 

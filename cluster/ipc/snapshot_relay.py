@@ -17,10 +17,11 @@ from __future__ import annotations
 
 import hmac
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple, Protocol
 
 from cluster.ipc import sockets
+from cluster.runtime import log
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Dealer
@@ -31,8 +32,9 @@ FETCHERS_MAX = 4
 that has been silent for the longest time."""
 WAITING_MAX = 16
 """How many fetchers may wait until their members have vouched for them."""
-CALL_BYTES_MAX = 4096
-"""Of the first call."""
+CALL_BYTES_MAX = 1 << 20
+"""Of the first call, which is held until the member has vouched for it. It may name the member's tables
+(cluster/apply/snapshots.py: HAVE_MAX)."""
 _SALT_BYTES = 16
 PASS_BYTES = _SALT_BYTES + 32
 
@@ -84,6 +86,7 @@ class SnapshotRelay:
         self._sockets, self._path = own, path
         self._login = wire.encode(0, Kind.TOKEN, 0, _SLOT, token)
         self._waiting: dict[bytes, _Waiting] = {}
+        self._dropped = log.RateLimited()
         self.fetchers: dict[bytes, int] = {}
         """The socket to apply, for each connection at the peer port. The last one was active most recently."""
 
@@ -92,13 +95,28 @@ class SnapshotRelay:
         if identity in self.fetchers:
             self._pass_on(identity, frame)
             return None
-        if len(shown) != PASS_BYTES or len(frame) > CALL_BYTES_MAX:
+        if len(shown) != PASS_BYTES:
+            self._log_dropped(member, "it has no valid pass")
+            return None
+        if len(frame) > CALL_BYTES_MAX:
+            self._log_dropped(member, f"it has {len(frame)} bytes, and the limit is {CALL_BYTES_MAX}")
             return None
         if len(self._waiting) == WAITING_MAX:
-            del self._waiting[next(iter(self._waiting))]
+            oldest = self._waiting.pop(next(iter(self._waiting)))
+            self._log_dropped(oldest.question.member, f"{WAITING_MAX} newer requests wait for their confirmation")
         question = Question(member, int.from_bytes(os.urandom(8), "little"), shown)
         self._waiting[identity] = _Waiting(question, frame)
         return question
+
+    def _log_dropped(self, member: int, reason: str) -> None:
+        self._dropped.warn(f"dropped a request for a snapshot for member {member:x}: {reason}")
+
+    def forget_closed(self, is_closed: Callable[[bytes], bool]) -> None:
+        """Free the sockets and the held calls of fetchers whose connections at the peer port have ended."""
+        for identity in [*filter(is_closed, self.fetchers)]:
+            self.end(identity)
+        for identity in [*filter(is_closed, self._waiting)]:
+            del self._waiting[identity]
 
     def questions(self) -> Iterator[Question]:
         """Those without an answer. Ask them again now and then: a message to a member may be lost."""

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import os
 
+import pytest
+
+from cluster.apply.snapshots import HAVE_MAX
 from cluster.ipc.snapshot_relay import (
     CALL_BYTES_MAX,
     FETCHERS_MAX,
@@ -13,6 +16,7 @@ from cluster.ipc.snapshot_relay import (
     is_snapshot_call,
     make_pass,
 )
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Dealer
@@ -92,6 +96,37 @@ def test_strangers_cost_little_and_disturb_no_fetcher() -> None:
     assert relay.ask(b"large", 7, PASS, snapshot_call(bytes(CALL_BYTES_MAX))) is None
     assert relay.ask(b"without", 7, b"", snapshot_call(b"begin")) is None
     assert [*relay.fetchers] == [b"fetcher"]
+
+
+def test_the_first_call_may_name_as_many_tables_as_an_export_reuses() -> None:
+    """Fetchers of commit 89e0005 name them there."""
+    sockets = Sockets()
+    relay = SnapshotRelay(sockets, "/run/calls", b"secret")
+    request = pb.SnapshotRequest(member=7, have=[f"{number:012d}.sst.{number:016x}" for number in range(HAVE_MAX)])
+    question = relay.ask(b"fetcher", 7, PASS, snapshot_call(request.SerializeToString()))
+    assert question is not None
+    relay.vouched(7, question.number)
+    [[frame]] = sockets.open.values()
+    assert wire.decode(frame)[1].payload == request.SerializeToString()
+
+
+def test_a_call_that_is_dropped_is_logged(capfd: pytest.CaptureFixture[str]) -> None:
+    relay = SnapshotRelay(Sockets(), "/run/calls", b"secret")
+    assert relay.ask(b"large", 7, PASS, snapshot_call(bytes(CALL_BYTES_MAX))) is None
+    assert f"the limit is {CALL_BYTES_MAX}" in capfd.readouterr().err
+
+
+def test_nothing_is_kept_for_closed_connections() -> None:
+    """Otherwise a member that has restarted since its request is asked about its old pass for ever."""
+    sockets = Sockets()
+    relay = SnapshotRelay(sockets, "/run/calls", b"secret")
+    begin(relay, b"gone")
+    begin(relay, b"fetcher")
+    relay.ask(b"gone before the answer", 7, PASS, snapshot_call(b"begin"))
+    question = relay.ask(b"waits", 7, PASS, snapshot_call(b"begin"))
+    relay.forget_closed(lambda identity: identity.startswith(b"gone"))
+    assert [*relay.questions()] == [question]
+    assert [*relay.fetchers.items()] == [(b"fetcher", *sockets.open)]
 
 
 def test_each_fetcher_has_a_connection_and_the_most_silent_one_gives_way() -> None:
