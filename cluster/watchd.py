@@ -29,9 +29,8 @@ They hold across
                        that revision sends nothing until it has
   a restart of watch   this process knows only positions, which the clients know as well; they connect again
   a restart of apply   the session ends, and the next one begins at the revision of that moment; what came before is
-                       history. Only committed entries are applied, so apply comes back with the same revisions. Until
-                       it has all revisions that this node has ever shown (`_recovering`), a watch without a start
-                       revision must wait
+                       history. Only committed entries are applied, so apply comes back with the same revisions. It
+                       opens no session until it has all revisions that this node has ever shown
   a change of leader   commits are delayed; what is committed stays
   a compaction         a watcher whose next revision is compacted is cancelled, with the compaction revision; it never
                        sees a hole. The ring may still hold compacted changes, and then they are sent; apply reports a
@@ -191,7 +190,6 @@ class Watchd:
         self._prev = False  # changes of this session come with the keys' previous state
         self._prev_requested = self._prev_wanted = False
         self._apply_ticked = False  # since the last tick
-        self._recovering = True  # apply may still be behind what this node has shown: the current revision is unknown
         self._undelivered: list[Change] = []
         self._undelivered_bytes = self._undelivered_revision = 0
         self._waiting_requests: list[tuple[Stream, bytes, int]] = []  # each with the revision that it needs
@@ -275,7 +273,6 @@ class Watchd:
         self._session, self._attaching = item.session, False
         self._sequence = self._acknowledged = 0
         self._history_requested = False
-        self._recovering = bool(item.recovering)
         keep_ring = self._prev == self._prev_requested  # the ring's changes are still what watchers may ask for
         self._prev = self._prev_requested
         self._guard.begin(guarded=bool(item.guarded))
@@ -352,7 +349,6 @@ class Watchd:
     def _on_progress(self, item: Progress) -> None:
         self._apply_ticked = True
         self._delivery.compacted, self._delivery.term = item.compacted, item.term
-        self._recovering = bool(item.recovering)
         self._retry_waiting_requests()
         if item.sequence != self._sequence:
             self._restart_session()
@@ -448,7 +444,7 @@ class Watchd:
         except DecodeError as error:
             raise errors.Malformed from error
         create, guard = request.create_request, self._guard
-        early = not self._session or self._recovering or guard.must_wait(stream.login, self._ticks)
+        early = not self._session or guard.must_wait(stream.login, self._ticks)
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             self._prev_wanted = True  # it makes writes dearer, so not for clients that may not watch
         lacks_prev = self._prev_wanted and not self._prev
@@ -472,8 +468,6 @@ class Watchd:
 
     def _retry_waiting_requests(self) -> None:
         self._retry_due = self.lags = False
-        if self._recovering:
-            return
         waiting, self._waiting_requests = self._waiting_requests, []  # those that must still wait are added again
         for stream, payload, shown in waiting:
             if self._clients.streams.get(stream.key) is stream:

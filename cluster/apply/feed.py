@@ -6,6 +6,9 @@ watch process is stuck or dead, the session ends, so no queue grows without a bo
 revision of its own time, and the watch process requests as history what it has missed. So no message is indispensable.
 While there are no watchers there is no session, and writes cost nothing here.
 
+No session begins before a restarted process has recovered (cluster/apply/recovery.py). Until then its store may have an
+older revision and older permissions than the watchers have seen.
+
 If permissions are checked, the watch process gets the users and roles as the first message of a session, and again
 whenever they have changed. They are numbered like changes, so none can be missing.
 
@@ -49,6 +52,8 @@ class Feed:
         self._session = first_session
         self._open = self._prev = False
         self._recovering = True
+        self._deferred: WatchAttach | None = None  # until the recovery has ended
+        self._term = 0  # the newest that the watch process was told
         self._guarded = False  # the watch process has rules
         self._epoch = 0
         self._sequence = 0
@@ -78,21 +83,31 @@ class Feed:
             self._send(self._history(message))
 
     def _attach(self, message: WatchAttach, term: int) -> None:
-        self._epoch, self._open, self._prev = message.epoch, True, bool(message.prev)
+        self._epoch = message.epoch
+        if self._recovering:
+            self._deferred = message
+            return
+        self._open, self._prev, self._term = True, bool(message.prev), term
         self._session += 1
         self._sequence, self._revision = 0, None
         self._unacknowledged.clear()
         self._unacknowledged_bytes = 0
         keyspace = self._keyspace
         self._guarded = keyspace.auth.on
-        state = (keyspace.revision, keyspace.compacted, term, self._recovering)
-        self._send(WatchAttached(self._session, *state, self._guarded))
+        state = (keyspace.revision, keyspace.compacted, term, False)
+        self._send(WatchAttached(self._session, *state, self._guarded, self._prev))
         self.rules_changed()
 
     def recovered(self, term: int) -> None:
         """The store is now at least as new as everything that this node has shown before its restart."""
         if self._recovering:
             self._recovering = False
+            if self._deferred is not None:
+                self._attach(self._deferred, term)
+
+    def term_changed(self, term: int) -> None:
+        """Tell the watch process of a higher term, before any response of this process shows it."""
+        if term > self._term:
             self.tick(term)
 
     @property
@@ -128,8 +143,8 @@ class Feed:
     def tick(self, term: int) -> None:
         """Send the state of the store."""
         if self._open:
-            keyspace = self._keyspace
-            state = (keyspace.revision, keyspace.compacted, term, self._recovering)
+            keyspace, self._term = self._keyspace, term
+            state = (keyspace.revision, keyspace.compacted, term, False)
             self._send(Progress(self._session, self._sequence, *state))
 
     def _history(self, request: HistoryRequest) -> History:

@@ -61,6 +61,11 @@ class Maintenance:
         self._is_published = False
         self.cluster_version = ""
 
+    @property
+    def _revision(self) -> int:
+        """For Hello and Status, which are also answered while the store is behind (cluster/apply/recovery.py)."""
+        return max(self._keyspace.revision, self._raft.high_water.revision)
+
     def hello(self, caller: Caller, payload: bytes) -> None:
         request = parsed(pb.HelloRequest, payload)
         if request.protocol != wire.PROTOCOL:
@@ -69,12 +74,12 @@ class Maintenance:
             )
         is_stranger = self._keyspace.auth.on and caller.who is None
         reply = self._node.hello(() if is_stranger else self._keyspace.members, self._request_bytes_max)
-        self._replies.reply(caller, Result(0, self._keyspace.revision, reply.SerializeToString()))
+        self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 
     def status(self, caller: Caller, payload: bytes) -> None:
         """etcd's Maintenance.Status. On request with metrics, for `kvorumctl top`."""
         request = parsed(pb.StatusRequest, payload)
-        keyspace, node, raft = self._keyspace, self._node, self._raft.status
+        keyspace, node, raft, mark = self._keyspace, self._node, self._raft.status, self._raft.high_water
         applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._catch_up.status()]
@@ -82,8 +87,8 @@ class Maintenance:
             version=node.etcd_version,
             dbSize=size,
             leader=raft.leader,
-            raftIndex=max(raft.commit, applied),
-            raftTerm=raft.term,
+            raftIndex=max(raft.commit, applied, mark.index),
+            raftTerm=mark.term,
             raftAppliedIndex=applied,
             errors=problems,
             dbSizeInUse=in_use,
@@ -98,7 +103,7 @@ class Maintenance:
             count = min(request.changes, CHANGES_MAX)
             found = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
             reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in found)
-        self._replies.reply(caller, Result(0, keyspace.revision, reply.SerializeToString()))
+        self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 
     def member_list(self, caller: Caller, payload: bytes) -> None:
         if parsed(pb.MemberListRequest, payload).linearizable:

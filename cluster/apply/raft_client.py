@@ -10,6 +10,7 @@ from collections.abc import Callable
 from google.protobuf.message import Message as Protobuf
 
 from cluster.apply.callers import Caller
+from cluster.apply.high_water import HighWater
 from cluster.apply.proposals import Proposals
 from cluster.ipc.messages import (
     REPORT_TICKS,
@@ -19,6 +20,7 @@ from cluster.ipc.messages import (
     MembershipApplied,
     Message,
     Propose,
+    Replay,
     Status,
 )
 from cluster.raft.membership import NEVER
@@ -39,10 +41,18 @@ class RaftClient:
     epoch: the incarnation of this process.
     send: sends a message to the raft process.
     election_ticks: the election timeout. Proposals without an answer are sent again after this time.
+    high_water: what this member has shown. Response headers take their term from it, because raft's is unknown at the
+        start of a session, and may not be durable yet.
     """
 
     def __init__(
-        self, keyspace: Keyspace, member_id: int, epoch: int, send: Callable[[Message], None], election_ticks: int
+        self,
+        keyspace: Keyspace,
+        member_id: int,
+        epoch: int,
+        send: Callable[[Message], None],
+        election_ticks: int,
+        high_water: HighWater | None = None,
     ) -> None:
         self._keyspace = keyspace
         self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
@@ -50,6 +60,8 @@ class RaftClient:
         self.session = 0
         """0 while this process is not attached."""
         self.status = Status(0, 0, 0, 0)
+        self.first_status: Status | None = None
+        self.high_water = high_water or HighWater()
         self.proposals = Proposals(member_id, epoch, self._send_proposal, election_ticks)
         self._alone_since = NEVER  # the entry, as soon as raft has said that this member is the whole cluster
         self._asked_for_change = False
@@ -84,6 +96,9 @@ class RaftClient:
         self._reported_at = -REPORT_TICKS
         self.status = Status(session, 0, 0, 0)
         self._alone_since = NEVER
+        mark = self.high_water
+        if mark.index > self._keyspace.applied[0]:
+            self.send(Replay(session, mark.index, mark.entry_term))
 
     def update(self, status: Status) -> None:
         """Follow the state of the core. Proposals may have been lost with the previous leader, so a new one gets
@@ -92,6 +107,9 @@ class RaftClient:
             return
         before, self.status = self.status, status
         self._heard = self.ticks
+        self.high_water.advance_term(status.term)
+        if self.first_status is None:
+            self.first_status = status
         if not status.alone:
             self._alone_since = NEVER
         elif not self._asked_for_change:

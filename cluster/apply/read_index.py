@@ -11,8 +11,8 @@ second with 256 under way).
 
 A process that has just started opens the store of the last flush, which may be older than what the node has shown
 before. So it answers no reads, not even serializable ones, before one read index is confirmed and applied. Without a
-leader this wait ends with `end_recovery`, because serializable reads must work without a majority. They may then show
-an older state, but always a consistent one.
+leader this wait ends with `end_recovery`, because serializable reads must work without a majority
+(cluster/apply/recovery.py).
 
 **The only member of a cluster needs no read index.** Its store has everything that any client was told, because only
 this process answers clients, after it has applied what they asked for. Raft says when that begins (Status.alone), and

@@ -56,7 +56,7 @@ class Replies:
 
     def header(self, revision: int) -> bytes:
         """The encoded header field of an answer."""
-        return self._node.header(revision, self._raft.status.term)
+        return self._node.header(revision, self._raft.high_water.term)
 
     def reply(self, caller: Caller, result: Result) -> None:
         """Answer with a result of the store."""
@@ -64,7 +64,7 @@ class Replies:
             self._report(caller.method, result.status, result.body.decode())
             self.send(caller, result.status, result.body)
         else:
-            header, body = self._node.header(result.revision, self._raft.status.term), result.body
+            header, body = self._node.header(result.revision, self._raft.high_water.term), result.body
             if result.parts is None:
                 head = _pack_head(len(header) + len(body), caller.method, 1, 0, caller.id)
                 self._outbox.put(caller.identity, b"".join([head, header, body]))

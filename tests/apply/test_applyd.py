@@ -22,7 +22,6 @@ from cluster.ipc.messages import (
     ReadReady,
     Rejected,
     Status,
-    Tick,
 )
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -479,13 +478,3 @@ def test_a_revision_is_shown_to_the_watch_process_before_it_is_answered(
     assert harness.shown == 1
     harness.commit(*proposals(harness))
     assert shown_at_answer == [2]
-
-
-def test_a_restarted_process_without_a_leader_takes_back_the_revision_that_it_cannot_reach() -> None:
-    harness = ApplydHarness()
-    harness.shown = 9
-    for _ in range(RECOVERY_ELECTIONS * ELECTION):
-        harness.turn(Tick())
-    assert harness.shown == 9
-    harness.turn(Tick())
-    assert harness.shown == 1

@@ -1,0 +1,106 @@
+"""The high-water mark of a member: the newest entry, revision and term that its responses may have shown.
+
+The store is flushed rarely, and the commit index in the WAL lags, so after a crash neither says how far the member had
+come. The apply process therefore writes the mark to a memory-mapped file before it responds. That takes no system call,
+and the page cache keeps the file when a process or the whole node is killed.
+
+    u64 boot | u64 revision | u64 term | u64 slot | u64 index, u64 entry term (slot 0) | the same (slot 1)
+
+An aligned number is stored atomically. An entry takes two numbers, so it is written to the unused slot, and then `slot`
+is switched. A crash between any two stores leaves a mark that covers every response that was sent.
+
+The file is never synced. After a power loss it may hold an earlier mark, which is still true as a lower bound: applied
+entries are committed and durable in this member's WAL. `boot` identifies the boot of the machine during which the mark
+is exact. The file lies in the WAL's directory, because it describes that log and must survive the loss of the store.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+from typing import Final
+
+from cluster.runtime import log
+
+FILE_NAME: Final = "high-water"
+BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
+_BYTES: Final = 64
+_BOOT: Final = 0
+_REVISION: Final = 1
+_TERM: Final = 2
+_SLOT: Final = 3
+_ENTRIES: Final = 4
+
+
+class HighWater:
+    """The attributes are for reading.
+
+    Args:
+      memory: 64 bytes that outlive this process. Zeros are an empty mark.
+      boot: identifies this boot of the machine.
+    """
+
+    def __init__(self, memory: memoryview | None = None, boot: int = 0) -> None:
+        self._cells = cells = (memoryview(bytearray(_BYTES)) if memory is None else memory).cast("Q")
+        self._boot = boot
+        self._slot: int = cells[_SLOT] & 1
+        self.index: int = cells[_ENTRIES + 2 * self._slot]
+        self.entry_term: int = cells[_ENTRIES + 2 * self._slot + 1]
+        self.revision: int = cells[_REVISION]
+        self.term: int = cells[_TERM]
+        self.exact: bool = cells[_BOOT] == boot
+        """No response has shown more than the mark. Otherwise it is only a lower bound."""
+
+    def advance(self, index: int, entry_term: int, revision: int) -> None:
+        """The store has applied this entry and is at this revision. Call it before any response shows that."""
+        if index > self.index:
+            self._set_entry(index, entry_term)
+        if revision > self.revision:
+            self._cells[_REVISION] = self.revision = revision
+        self.advance_term(entry_term)
+
+    def advance_term(self, term: int) -> None:
+        if term > self.term:
+            self._cells[_TERM] = self.term = term
+
+    def settle(self, index: int, entry_term: int, revision: int) -> None:
+        """The store, which is at this entry and revision, is known to have all that this member has shown. A mark
+        beyond it was left by another log, and is replaced."""
+        if index < self.index:
+            self._cells[_TERM] = self.term = entry_term
+        self._set_entry(index, entry_term)
+        self._cells[_REVISION] = self.revision = revision
+        self._cells[_BOOT] = self._boot
+        self.exact = True
+
+    def _set_entry(self, index: int, entry_term: int) -> None:
+        cells, slot = self._cells, 1 - self._slot
+        cells[_ENTRIES + 2 * slot] = self.index = index
+        cells[_ENTRIES + 2 * slot + 1] = self.entry_term = entry_term
+        cells[_SLOT] = self._slot = slot
+
+
+def open_high_water(wal_dir: str) -> HighWater:
+    """The mark of the member with this WAL. A member must start on a full disk, so if the file cannot be created, the
+    mark is kept in memory and a warning is logged."""
+    path, boot = os.path.join(wal_dir, FILE_NAME), _boot()
+    try:
+        os.makedirs(wal_dir, 0o700, exist_ok=True)
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            os.posix_fallocate(fd, 0, _BYTES)  # on a full disk, a store into a page without a block would be fatal
+            return HighWater(memoryview(mmap.mmap(fd, _BYTES)), boot)
+        finally:
+            os.close(fd)
+    except OSError as error:
+        log.warn(f"cannot use {path}: {error}. After a restart without a leader, the revision may be older for a while")
+        return HighWater(None, boot)
+
+
+def _boot() -> int:
+    """Never 0. If the kernel's boot id is hidden, every process counts as the first one after a boot."""
+    try:
+        with open(BOOT_ID_PATH, encoding="ascii") as file:
+            return int(file.read().replace("-", "")[:15], 16) + 1
+    except (OSError, ValueError):
+        return int.from_bytes(os.urandom(7), "little") + 1
