@@ -154,6 +154,10 @@ const void *poller_client_key(struct poller *p, int source, const char *name, si
     return zmtp_client_key(p->sources[source].zmtp, name, name_size);
 }
 
+uint32_t poller_connections(struct poller *p, int source) {
+    return zmtp_connections(p->sources[source].zmtp);
+}
+
 uint64_t poller_refusals(struct poller *p, int source) {
     return zmtp_refusals(p->sources[source].zmtp);
 }

@@ -56,6 +56,7 @@ int poller_encrypt(struct poller *p, int source, const struct tls_config *config
 int poller_curve(struct poller *p, int source, const unsigned char *secret);
 int poller_allow(struct poller *p, int source, const unsigned char *keys, uint32_t count);
 const void *poller_client_key(struct poller *p, int source, const char *name, size_t name_size);
+uint32_t poller_connections(struct poller *p, int source);
 uint64_t poller_refusals(struct poller *p, int source);
 const char *poller_refusal(struct poller *p, int source);
 const char *poller_address(struct poller *p, int source, const char *name, size_t name_size);

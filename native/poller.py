@@ -151,6 +151,11 @@ class Poller:
         key = lib.poller_client_key(self._poller, source, client, len(client))
         return b"" if key == ffi.NULL else ffi.buffer(key, 32)[:]
 
+    def connections(self, source: int) -> int:
+        """How many TCP connections a Router has, including those whose handshake is unfinished."""
+        count: int = lib.poller_connections(self._poller, source)
+        return count
+
     def refusals(self, source: int) -> int:
         """How many connections were refused for a reason that `refusal` tells."""
         count: int = lib.poller_refusals(self._poller, source)

@@ -311,6 +311,10 @@ int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count) {
     return curve_allow(z->curve, keys, count) ? 0 : -1;
 }
 
+uint32_t zmtp_connections(const struct zmtp *z) {
+    return z->handshaking.count + z->silent.count + z->heard.count;
+}
+
 uint64_t zmtp_refusals(const struct zmtp *z) {
     return z->refusals;
 }

@@ -78,6 +78,8 @@ int zmtp_curve(struct zmtp *z, const unsigned char *secret);
 int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count);
 /* The public key of the connection `name`. NULL: it is gone, or has none. */
 const void *zmtp_client_key(const struct zmtp *z, const void *name, size_t name_size);
+/* How many connections a ROUTER has, with those whose handshake is unfinished. Open local ones don't count. */
+uint32_t zmtp_connections(const struct zmtp *z);
 /* How many connections were refused for a reason that zmtp_refusal tells. */
 uint64_t zmtp_refusals(const struct zmtp *z);
 /* Why there was no connection with a peer, or why changed TLS files are not used, if that is new since the last call;
