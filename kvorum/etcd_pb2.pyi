@@ -1054,16 +1054,18 @@ class Endpoint(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., name: _Optional[str] = ..., native: _Optional[str] = ..., watch: _Optional[str] = ...) -> None: ...
 
 class MemberPublish(_message.Message):
-    __slots__ = ("member", "endpoint", "leader_priority", "etcd_version")
+    __slots__ = ("member", "endpoint", "leader_priority", "etcd_version", "feature_level")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINT_FIELD_NUMBER: _ClassVar[int]
     LEADER_PRIORITY_FIELD_NUMBER: _ClassVar[int]
     ETCD_VERSION_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     member: Member
     endpoint: Endpoint
     leader_priority: int
     etcd_version: str
-    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., endpoint: _Optional[_Union[Endpoint, _Mapping]] = ..., leader_priority: _Optional[int] = ..., etcd_version: _Optional[str] = ...) -> None: ...
+    feature_level: int
+    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., endpoint: _Optional[_Union[Endpoint, _Mapping]] = ..., leader_priority: _Optional[int] = ..., etcd_version: _Optional[str] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class Membership(_message.Message):
     __slots__ = ("members", "removed", "proposer", "incarnation", "number")
