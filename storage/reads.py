@@ -48,7 +48,9 @@ LONG_BYTES = 1 << 20
 PIECE_BYTES: Final = 256 << 10
 """About the size at which a page begins another piece of its answer."""
 _TOGETHER: Final = 64
-"""Values that a page loads at once."""
+"""Values that a page takes at once, if their sizes are known."""
+_LOADED: Final = 16
+"""Values that are loaded at once. A handle of a past state does not say how large its value is."""
 _FEW = 8
 """The same for `paged`, which may load so many too many."""
 NO_LIMIT = 1 << 63
@@ -227,7 +229,7 @@ def ranged(
         if known is not None:
             return _already(_count(known))
         return _counted(state.entries(request.key, end), meter)
-    passes, rank = _filter(request), _rank(request)
+    passes, rank = revision_filter(request), _rank(request)
     if passes is not None or rank is not None:
         return _selected(state.entries(request.key, end), state, request, meter, passes, rank)
     limited = request.limit > 0
@@ -333,7 +335,7 @@ def _one(kv: bytes | None, request: pb.RangeRequest) -> bytes:
     """The RangeResponse for a single key. Sorting and limit don't matter."""
     if kv is None:
         return b""
-    passes = _filter(request)
+    passes = revision_filter(request)
     if request.count_only or (passes is not None and not passes(pb.KeyValue.FromString(kv))):
         return b"\x20\x01"
     return codec.one_key(codec.without_value(kv) if request.keys_only else kv)
@@ -391,9 +393,10 @@ def _page(
             if count <= limit:
                 handles.append(entry[1])
                 size += len(entry[1])
-                if len(handles) == _TOGETHER or size > PIECE_BYTES:
+                if len(handles) == _LOADED or size > PIECE_BYTES:
                     kvs = state.load(handles)
                     body.append(_fields(kvs, keys_only))
+                    cost += sum(map(len, kvs)) - size  # what the handles have not told
                     last, handles, size = kvs[-1], [], 0
             elif known is not None:
                 break
@@ -436,24 +439,29 @@ def _selected(
     """Filtered, sorted, or both."""
     limit = request.limit if request.limit > 0 else NO_LIMIT
     backwards = request.sort_order == pb.RangeRequest.DESCEND
-    count, passed = 0, 0
-    kept: list[tuple[Any, bytes]] = []
+    count, passed, added = 0, 0, 0  # `added`: bytes, since `kept` was last pruned
+    strips = request.keys_only
+    kept: list[tuple[Any, bytes]] = []  # rank and handle, or rank and KeyValue if it is stripped of its value
     for entry in entries:
-        if meter.used(_PASSED_COST if entry is None else KEY_COST + len(entry[1])):
+        loaded = b"" if entry is None else state.load([entry[1]])[0]
+        if meter.used(_PASSED_COST if entry is None else KEY_COST + len(loaded)):
             yield
         if entry is None:
             continue
         count += 1
-        kv = pb.KeyValue.FromString(state.load([entry[1]])[0])
+        kv = pb.KeyValue.FromString(loaded)
         if passes is not None and not passes(kv):
             continue
         passed += 1
-        kept.append((rank(kv) if rank is not None else passed, entry[1]))
-        if len(kept) > 2 * limit + 1000:  # only the best `limit` can be in the answer
-            kept = _best(kept, limit, backwards)
-    handles = [handle for _, handle in _best(kept, limit, backwards)]
-    kvs = yield from _loaded(handles, state, meter)
-    return (yield from _response(kvs, passed > limit, count, request.keys_only, meter))
+        kept.append((rank(kv) if rank is not None else passed, codec.without_value(loaded) if strips else entry[1]))
+        added += len(loaded)
+        # Only the best `limit` can be in the answer.
+        if len(kept) > 2 * limit + (0 if added > LONG_BYTES else 1000):
+            kept, added = _best(kept, limit, backwards), 0
+    kvs = [item for _, item in _best(kept, limit, backwards)]
+    if not strips:
+        kvs = yield from _loaded(kvs, state, meter)
+    return (yield from _response(kvs, passed > limit, count, meter))
 
 
 def _best(kept: list[tuple[Any, bytes]], limit: int, backwards: bool) -> list[tuple[Any, bytes]]:
@@ -462,19 +470,19 @@ def _best(kept: list[tuple[Any, bytes]], limit: int, backwards: bool) -> list[tu
 
 def _loaded(handles: list[bytes], state: State, meter: Meter) -> Steps[list[bytes]]:
     kvs: list[bytes] = []
-    for at in range(0, len(handles), 256):
-        kvs += state.load(handles[at : at + 256])
-        if meter.used(256 * _PASSED_COST):
+    for at in range(0, len(handles), _LOADED):
+        loaded = state.load(handles[at : at + _LOADED])
+        kvs += loaded
+        if meter.used(_LOADED * _PASSED_COST + sum(map(len, loaded))):
             yield
     return kvs
 
 
-def _response(kvs: list[bytes], more: bool, count: int, keys_only: bool, meter: Meter) -> Steps[bytes]:
+def _response(kvs: list[bytes], more: bool, count: int, meter: Meter) -> Steps[bytes]:
     body = []
     for kv in kvs:
-        shown = codec.without_value(kv) if keys_only else kv
-        body.append(codec.field(b"\x12", shown))
-        if meter.used(_PASSED_COST + len(shown)):
+        body.append(codec.field(b"\x12", kv))
+        if meter.used(_PASSED_COST + len(kv)):
             yield
     if more:
         body.append(b"\x18\x01")
@@ -483,7 +491,7 @@ def _response(kvs: list[bytes], more: bool, count: int, keys_only: bool, meter: 
     return b"".join(body)
 
 
-def _filter(request: pb.RangeRequest) -> Callable[[pb.KeyValue], bool] | None:
+def revision_filter(request: pb.RangeRequest) -> Callable[[pb.KeyValue], bool] | None:
     """The bounds are inclusive; 0 is unset."""
     low_mod, high_mod = request.min_mod_revision, request.max_mod_revision
     low_create, high_create = request.min_create_revision, request.max_create_revision
