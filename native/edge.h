@@ -21,6 +21,17 @@
  * holds most is closed. Frames that cost the peer almost nothing (PING, SETTINGS, RST_STREAM, empty frames,
  * CONTINUATION) count against a budget.
  *
+ * Resends. A write (EDGE_MUTATES) that was passed on may be applied whatever happens to its call. So it never ends in a
+ * way that makes a client library send it again (tests/gateway/test_resends.py has their rules):
+ *
+ *   event                          other calls                 a write that was passed on
+ *   its deadline passes            DEADLINE_EXCEEDED           UNAVAILABLE "etcdserver: request timed out"
+ *   an error within its response   RST_STREAM REFUSED_STREAM   RST_STREAM INTERNAL_ERROR
+ *   a shutdown's grace time ends   the connection closes       UNAVAILABLE "etcdserver: server stopped"
+ *
+ * With EDGE_RETRIED, UNAVAILABLE becomes UNKNOWN with the same text, unless the text says that nothing was done. No call
+ * behind the last stream of a GOAWAY is passed on, and none whose deadline has passed. No deadline is reported early.
+ *
  * For one thread. Only edge_poll() blocks, if it is given a timeout. Files: edge.c (the functions below), edge_conn.c
  * (sockets and connections), edge_write.c, edge_tls.c, edge_selfsigned.c, edge_http2.c (sessions), edge_grpc.c (calls
  * and messages), edge_gzip.c, edge_answer.c, edge_util.c (memory, time, the batch). */
@@ -43,7 +54,9 @@ enum edge_shape {
                                          `calls` if there is room, and each EDGE_REPLY is a message. The stream ends
                                          when its client has ended it and all calls are answered, or with the first
                                          error. A call with metadata is an ordinary stream instead */
-    EDGE_PROVES = 16                  /* an answer without an error proves that the call's token was good, if auth is on */
+    EDGE_PROVES = 16,                 /* an answer without an error proves that the call's token was good, if auth is on */
+    EDGE_MUTATES = 32,                /* a write, which must be applied at most once: see "Resends" above */
+    EDGE_RETRIED = 64                 /* with EDGE_MUTATES: client libraries resend it after UNAVAILABLE */
 };
 
 enum edge_event_kind {
@@ -56,9 +69,9 @@ enum edge_event_kind {
     EDGE_MESSAGE = 5,                 /* payload: the message */
     EDGE_HALF_CLOSED = 6,             /* the client sends no more messages, or bytes */
     EDGE_CANCELLED = 7,               /* the call has ended; status: 1 by the client or with its connection, 4 by its
-                                         deadline, 13 because its client broke a rule, 8 by a limit; for a stream of
-                                         EDGE_CALLS the status that ended it. Not reported for calls that went into
-                                         `calls`, and not after the last answer */
+                                         deadline (a write: 14), 13 because its client broke a rule, 8 by a limit; for a
+                                         stream of EDGE_CALLS the status that ended it. Not reported for calls that went
+                                         into `calls`, and not after the last answer */
     EDGE_UNKNOWN = 8,                 /* a call of a path that is not in the table; payload: the path. The caller
                                          answers it */
     EDGE_BLOCKED = 9,                 /* call or HTTP/1 connection: too much is queued, deliver no more for now */

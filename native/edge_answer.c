@@ -267,12 +267,19 @@ static void submit_trailers_only(struct edge_call *c, uint16_t http, uint16_t st
     edge_ready(c->connection);
 }
 
+/* Whether UNAVAILABLE with this text says that nothing was done. */
+static bool is_definite(const char *text, size_t length) {
+    static const char no_leader[] = "etcdserver: no leader";
+    return length == sizeof no_leader - 1 && !memcmp(text, no_leader, length);
+}
+
 void edge_answer_end(struct edge_call *c, uint16_t status, const char *text, size_t length) {
     struct edge *e = c->connection->edge;
     if (c->flags & CALL_FINISHED || (c->flags & CALL_PLAIN && !(c->flags & CALL_ANSWERED))) return;
+    if (status == GRPC_UNAVAILABLE && c->shape & EDGE_RETRIED && !is_definite(text, length)) status = GRPC_UNKNOWN;
     finish(c, status);
-    if (c->left) { /* trailers after half a message would be an internal error to the client. This is "unavailable" */
-        edge_answer_reset(c, NGHTTP2_REFUSED_STREAM);
+    if (c->left) { /* trailers cannot follow half a message. After REFUSED_STREAM the client sends the call again */
+        edge_answer_reset(c, c->shape & EDGE_MUTATES ? NGHTTP2_INTERNAL_ERROR : NGHTTP2_REFUSED_STREAM);
         return;
     }
     if (!(c->flags & CALL_ANSWERED)) {
@@ -415,4 +422,9 @@ void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, con
         submit_trailers_only(c, http, status, text, (size_t)length);
     }
     if (told) edge_event(e, edge_call_id(c), EDGE_CANCELLED, c->method, status, 0, NULL, 0, NULL, 0);
+}
+
+void edge_answer_stopped(struct edge_connection *k) {
+    for (struct edge_call *c = k->calls; c; c = c->next)
+        if (edge_call_may_apply(c)) edge_answer_refuse(c, 200, GRPC_UNAVAILABLE, "etcdserver: server stopped");
 }

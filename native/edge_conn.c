@@ -409,6 +409,8 @@ void edge_connection_timer(struct edge_connection *k) {
         edge_lose(k, k->reason);
     } else if (k->mode < MODE_HTTP2 || (e->draining && e->now >= e->drain_at)) {
         e->stats.timeouts++;
+        edge_answer_stopped(k);
+        edge_flush(e);
         edge_lose(k, EDGE_TOO_LATE);
     } else if (e->draining) {
         k->shut = true;

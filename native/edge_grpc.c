@@ -18,8 +18,6 @@
 #include <string.h>
 #include <time.h>
 
-enum { GRPC_INTERNAL = 13, GRPC_UNIMPLEMENTED = 12, GRPC_RESOURCE_EXHAUSTED = 8, GRPC_DEADLINE_EXCEEDED = 4 };
-
 /* ---- the table of methods */
 
 static uint32_t hash(const char *path, size_t length) { /* FNV-1a */
@@ -278,7 +276,8 @@ static void note_parent(struct edge_call *c, const uint8_t *value, size_t length
     if ((value[54] <= '9' ? value[54] - '0' : value[54] - 'a' + 10) & 1) trace(c, value);
 }
 
-/* 1 to 8 digits and a unit: H, M, S, m, u, n. Rounded up to milliseconds. */
+/* 1 to 8 digits and a unit: H, M, S, m, u, n. Rounded up to milliseconds. The clock is read here, because the client
+ * may have sent this header after `now` was cached. */
 static void note_timeout(struct edge_call *c, const uint8_t *value, size_t length) {
     static const char units[] = "HMSmun";
     static const uint64_t nanoseconds[] = {3600000000000, 60000000000, 1000000000, 1000000, 1000, 1};
@@ -292,9 +291,9 @@ static void note_timeout(struct edge_call *c, const uint8_t *value, size_t lengt
     const char *unit = memchr(units, value[length - 1], sizeof units - 1);
     if (!unit) return;
     if (c->bad == BAD_TIMEOUT) c->bad = 0;
-    uint64_t scale = nanoseconds[unit - units]; /* cut a longer timeout to 1000 years */
+    uint64_t scale = nanoseconds[unit - units];
     uint64_t ms = scale >= 1000000 ? n * (scale / 1000000) : (n * scale + 999999) / 1000000;
-    c->deadline = c->connection->edge->now + ms;
+    c->deadline = ms ? edge_milliseconds() + ms : 1; /* 1: it has passed */
 }
 
 static void note_method(struct edge_call *c, const uint8_t *value, size_t length) {
@@ -364,9 +363,15 @@ void edge_call_header(struct edge_call *c, const uint8_t *name, size_t name_leng
     }
 }
 
+/* The clock is rounded down, so a deadline has certainly passed only in the millisecond after it. */
+static bool expired(const struct edge_call *c) {
+    return c->deadline && c->deadline < c->connection->edge->now;
+}
+
 static void set_timer(struct edge_call *c) {
     struct edge *e = c->connection->edge;
-    uint64_t at = c->deadline && (!c->assembly || c->deadline < c->assembly) ? c->deadline : c->assembly;
+    uint64_t at = c->deadline ? c->deadline + (edge_call_may_apply(c) ? EDGE_WRITE_GRACE_MS : 1) : 0;
+    if (!at || (c->assembly && c->assembly < at)) at = c->assembly;
     if (!at) edge_timer_stop(e, &c->timer);
     else if (!(c->timer.index && c->timer.at == at) && edge_timer_set(e, &c->timer, at)) e->failed = true;
 }
@@ -557,7 +562,8 @@ void edge_call_grant(struct edge_call *c) {
 /* ---- the end of the input */
 
 static void dispatch(struct edge_call *c) {
-    if ((c->shape & ~EDGE_PROVES) != EDGE_PIPE || c->metadata || !fits(c)) tell_begun(c, EDGE_CALL, c->message, c->have);
+    if (expired(c)) edge_call_timer(c);
+    else if (!(c->shape & EDGE_PIPE) || c->metadata || !fits(c)) tell_begun(c, EDGE_CALL, c->message, c->have);
     else if (edge_call_record(c)) edge_call_list(c, &c->connection->edge->piped, CALL_PIPED);
 }
 
@@ -598,7 +604,6 @@ void edge_call_half_closed(struct edge_call *c) {
     else dispatch(c);
     drop_message(c);
     drop_token(c);
-    if (!c->assembly) return;
     c->assembly = 0;
     if (!(c->flags & CALL_FINISHED)) set_timer(c);
 }
@@ -606,7 +611,9 @@ void edge_call_half_closed(struct edge_call *c) {
 void edge_call_timer(struct edge_call *c) {
     struct edge *e = c->connection->edge;
     e->stats.timeouts++;
-    if (c->deadline && c->deadline <= e->now)
+    if (edge_call_may_apply(c))
+        edge_answer_refuse(c, 200, GRPC_UNAVAILABLE, "etcdserver: request timed out");
+    else if (expired(c))
         edge_answer_refuse(c, 200, GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
     else
         edge_answer_refuse(c, c->flags & CALL_PLAIN ? 408 : 200, GRPC_RESOURCE_EXHAUSTED,

@@ -7,7 +7,7 @@
 
 #include <string.h>
 
-enum { GRPC_INTERNAL = 13, GRPC_RESOURCE_EXHAUSTED = 8, WITH_GZIP_HEAD = 16 + 15 };
+enum { WITH_GZIP_HEAD = 16 + 15 };
 
 static z_stream *inflater(struct edge *e) {
     if (e->inflater.state) return inflateReset(&e->inflater) == Z_OK ? &e->inflater : NULL;

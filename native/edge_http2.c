@@ -75,6 +75,9 @@ static int on_invalid_frame(nghttp2_session *session, const nghttp2_frame *frame
 static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame, void *user) {
     struct edge_connection *k = user;
     if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;
+    /* The last GOAWAY may still wait for the socket, and nghttp2 accepts streams until it is sent. The client will send
+     * this call again elsewhere. The stream is closed with the GOAWAY. */
+    if (k->shut || k->closing) return 0;
     struct edge_call *c = edge_call_new(k, frame->hd.stream_id);
     if (!c) return NGHTTP2_ERR_CALLBACK_FAILURE;
     nghttp2_session_set_stream_user_data(session, frame->hd.stream_id, c);

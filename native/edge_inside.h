@@ -37,6 +37,7 @@ enum {
     EDGE_ADDRESSES = 4096,          /* numbers for the addresses of clients */
     EDGE_WRITES_MAX = 64,           /* of one connection in one turn */
     EDGE_LINGER_MS = 1000,          /* for a peer to read why it is closed */
+    EDGE_WRITE_GRACE_MS = 250,      /* after a write's deadline, so that its client reports the timeout first */
     EDGE_NOTICE_MS = 500,           /* between the two GOAWAYs of a shutdown */
     EDGE_LISTENERS_MAX = 16,
     EDGE_METHODS_MAX = 256,         /* slots of the table, a power of two, over twice the methods that fit */
@@ -51,6 +52,15 @@ enum {
     EDGE_FRAMING_BYTES = 5,         /* gRPC: compressed flag, length */
     EDGE_RECORD_BYTES = 16,
     EDGE_PEER_BYTES = 64            /* for an address and a port as a text */
+};
+
+enum grpc_status {
+    GRPC_UNKNOWN = 2,
+    GRPC_DEADLINE_EXCEEDED = 4,
+    GRPC_RESOURCE_EXHAUSTED = 8,
+    GRPC_UNIMPLEMENTED = 12,
+    GRPC_INTERNAL = 13,
+    GRPC_UNAVAILABLE = 14
 };
 
 /* ---- time */
@@ -324,6 +334,11 @@ static inline uint64_t edge_call_id(const struct edge_call *c) {
     return (uint64_t)c->connection->id << 32 | (uint32_t)c->stream;
 }
 
+/* Whether the call is a write that was passed on and has no status yet, so that it may be applied. */
+static inline bool edge_call_may_apply(const struct edge_call *c) {
+    return c->shape & EDGE_MUTATES && c->flags & (CALL_TOLD | CALL_PIPED) && !(c->flags & CALL_FINISHED);
+}
+
 static inline uint64_t edge_connection_id(const struct edge_connection *k) {
     return (uint64_t)k->id << 32;
 }
@@ -410,6 +425,7 @@ void edge_answer_part(struct edge_call *c, const uint8_t *payload, uint32_t leng
 void edge_answer_reset(struct edge_call *c, uint32_t code);
 void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
+void edge_answer_stopped(struct edge_connection *k);           /* end the writes that may be applied, for a shutdown */
 void edge_answer_unblock(struct edge_connection *k);
 ssize_t edge_answer_read(nghttp2_session *session, int32_t stream, uint8_t *buffer, size_t length, uint32_t *flags,
                          nghttp2_data_source *source, void *user);

@@ -20,7 +20,7 @@ from kvorum import errors, wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 
-CONNECTION_LOST = errors.Unavailable("etcdserver: request timed out, possibly due to connection lost", Code.UNAVAILABLE)
+CONNECTION_LOST = errors.Ambiguous("etcdserver: request timed out, possibly due to connection lost", Code.UNAVAILABLE)
 """The error for everything that was under way at a process that has ended. A write may have been done; etcd's clients
 know that of this text."""
 

@@ -18,6 +18,19 @@ TYPES: dict[int, str] = {
 
 STREAMS = [number for number, type in TYPES.items() if type != "unary"]
 
+_READS = frozenset(
+    {
+        *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
+        *("Status", "Hash", "HashKV", "Snapshot", "Defragment", "Leader", "Observe", "Check"),
+        *("AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList"),
+    }
+)
+"""The methods that a client may repeat without harm. All others are writes."""
+_RETRIED = frozenset(
+    {"LeaseGrant", "LeaseRevoke", "Compact", "Alarm", "MoveLeader", "Lock", "Unlock", "Campaign", "Proclaim", "Resign"}
+)
+"""The writes that clientv3 or jetcd resend after UNAVAILABLE, and elections, whose errors are UNKNOWN in etcd."""
+
 
 def methods() -> list[edge.Method]:
     """For each path its number, and whether the edge passes its calls on to apply or reports them to the gateway."""
@@ -33,7 +46,17 @@ def methods() -> list[edge.Method]:
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
         elif method not in (Method.HELLO, Method.SNAPSHOT):
             table.append(edge.Method(shape.path, method, edge.PIPE))
-    return table + [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
+    table += [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
+    return [one._replace(shape=one.shape | _write_flags(one.path)) for one in table]
+
+
+def _write_flags(path: str) -> int:
+    """The flags with which the edge keeps clients from resending a write (native/edge.h)."""
+    name = path.rpartition("/")[2]
+    if name in _READS:
+        return 0
+    flags: int = edge.MUTATES | (edge.RETRIED if name in _RETRIED else 0)
+    return flags
 
 
 def unknown(path: str) -> str:

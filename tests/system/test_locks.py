@@ -361,7 +361,7 @@ def test_the_death_of_a_watch_process_ends_the_wait_and_its_place_in_the_queue(
     held, waiting = contended(three, b"watch dies", 0x10)
     eventually(lambda: cluster.metric(1, "etcd_debugging_mvcc_watcher_total") >= 1, what="a watch")
     cluster.kill(1, "watch")
-    assert refusal(waiting) == (grpc.StatusCode.UNAVAILABLE, LOST)
+    assert refusal(waiting) == (UNKNOWN, LOST)
     waits(three[0], b"watch dies/", 1)
     assert [kv.key for kv in three[0].get(b"watch dies/")] == [held]
     again = three[1].lock(b"watch dies", 0x11)
@@ -397,7 +397,7 @@ def test_a_node_that_is_stopped_ends_the_wait(cluster: Cluster, three: list[Clie
     held, waiting = contended(three, b"stops", 0x40)
     cluster.stop(1)
     try:
-        assert refusal(waiting)[0] is grpc.StatusCode.UNAVAILABLE
+        assert refusal(waiting) == (UNKNOWN, "etcdserver: server stopped")
     finally:
         cluster.start(1)
     three[0].revoke(0x41)
