@@ -2,31 +2,22 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from tests.conftest import environment
-from tests.system.realclients import installs
+from tests.system.realclients import go_programs
 from tests.system.realclients.pairs import Pair
 
-SOURCE = Path(__file__).parent / "goclient"
-GO = shutil.which("go") or "/usr/local/go/bin/go"
 SECONDS = 150.0
 """Longer than the program's own timeout."""
 
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> str:
-    if not Path(GO).exists():
-        installs.lacking("Go, to build goclient/ with: https://go.dev/dl")
-    built = tmp_path_factory.mktemp("goclient") / "goclient"
-    subprocess.run([GO, "build", "-o", built, "."], cwd=SOURCE, env={**os.environ, "CGO_ENABLED": "0"}, check=True)
-    return str(built)
+    return go_programs.build(go_programs.SOURCE, tmp_path_factory.mktemp("goclient"))
 
 
 @pytest.mark.in_turn(6, nth=0)
