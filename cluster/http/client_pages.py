@@ -8,6 +8,7 @@ over a socket in the run directory, and `tick` passes on what the thread has rec
 from __future__ import annotations
 
 import http.client
+import os
 import socket
 import threading
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from cluster.gateway.internal_calls import InternalCalls
 from cluster.http import pages
 from cluster.http.http1 import ResponseWriter
 from cluster.http.pages import TEXT, Page, Steps
+from cluster.runtime import crash_loops
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 
@@ -47,7 +49,7 @@ class ClientPages:
         tick_seconds: float,
     ) -> None:
         self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path)
-        self._cluster_version = cluster_version
+        self._cluster_version, self._run_dir = cluster_version, os.path.dirname(metrics_path)
         self._ticks_max = max(1, int(pages.CHECK_SECONDS_MAX / tick_seconds))
         self._ticks = 0
         self._calls: dict[int, tuple[_Request, Callable[[str], Any]]] = {}  # waiting for apply; what a failure means
@@ -78,6 +80,8 @@ class ClientPages:
                     self._call(request, Method.STATUS, pb.StatusRequest(), _has_leader, lambda failure: False)
             case pages.VersionQuery():
                 self._continue(request, self._cluster_version())
+            case pages.CrashLoopQuery():
+                self._continue(request, crash_loops.read(self._run_dir))
             case pages.StatusQuery():
                 self._call(request, Method.STATUS, pb.StatusRequest(), _status, lambda why: (why, pb.StatusResponse()))
 

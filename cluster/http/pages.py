@@ -50,19 +50,23 @@ class VersionQuery(NamedTuple):
     """Answer: the version whose features all members have, "" while it isn't known."""
 
 
+class CrashLoopQuery(NamedTuple):
+    """Answer: the names of the node's processes that keep crashing."""
+
+
 class MetricsQuery(NamedTuple):
     """Answer: the page with the metrics."""
 
 
 T = TypeVar("T")
-Question = ReadQuery | StatusQuery | LeaderQuery | VersionQuery | MetricsQuery
+Question = ReadQuery | StatusQuery | LeaderQuery | VersionQuery | CrashLoopQuery | MetricsQuery
 Steps = Generator[Question, Any, T]
 
 PROBES = {
-    "/livez": ("serializable_read",),
+    "/livez": ("serializable_read", "processes"),
     "/readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
 }
-"""The probes of Kubernetes and their checks."""
+"""The probes of Kubernetes and their checks. `processes` is kvorum's own."""
 
 _NOT_FOUND: Page = (404, TEXT, b"404 page not found\n")
 _NOT_ALLOWED: Page = (405, TEXT, b"Method Not Allowed\n")
@@ -149,6 +153,9 @@ def _run_check(check: str) -> Steps[str]:
     if check == "data_corruption":
         failure, status = yield StatusQuery()
         return failure or ("alarm activated: CORRUPT" if "CORRUPT" in _alarms_in(status) else "")
+    if check == "processes":
+        crashing = yield CrashLoopQuery()
+        return f"crash loop of {', '.join(crashing)}" if crashing else ""
     if check == "non_learner":
         failure, status = yield StatusQuery()
         return failure or ("not supported for learner" if status.isLearner else "")
