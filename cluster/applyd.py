@@ -39,6 +39,7 @@ from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.departure import Departure
 from cluster.apply.feed import Feed
 from cluster.apply.flushes import Flushes
+from cluster.apply.high_water import HighWater
 from cluster.apply.jwt_tokens import JwtTokens
 from cluster.apply.lessor import Lessor
 from cluster.apply.logins import Logins
@@ -52,6 +53,7 @@ from cluster.apply.raft_client import RaftClient
 from cluster.apply.range_streams import RangeStreams
 from cluster.apply.read_index import PendingReads
 from cluster.apply.reader import Reader
+from cluster.apply.recovery import Recovery
 from cluster.apply.replies import Audit, Replies
 from cluster.apply.reporter import Reporter
 from cluster.apply.snapshots import Export, Order, Snapshots
@@ -101,7 +103,7 @@ from storage.requests import Limits
 REPORT_BYTES: Final = 1 << 20
 """Size of applied entries after which raft gets a report before the next tick."""
 RECOVERY_ELECTIONS = 3
-"""Election timeouts after which a restarted process answers serializable reads without a leader."""
+"""Election timeouts after which a restarted process continues without a leader (cluster/apply/recovery.py)."""
 
 
 class Link(Protocol):
@@ -114,7 +116,7 @@ class Link(Protocol):
     def to_raft(self, message: Message) -> None: ...
     def to_watch(self, message: Message) -> None: ...
 
-    def show(self, revision: int, *, may_fall: bool = False) -> None:
+    def show(self, revision: int) -> None:
         """Clients may hear of this revision from now on (cluster/ipc/shown_revision.py)."""
         ...
 
@@ -168,16 +170,18 @@ class Applyd:
         transfers: Transfers | None = None,
         fetcher: Fetcher | None = None,
         measure: Callable[[], Sequence[pb.Metric]] = tuple,
+        high_water: HighWater | None = None,
     ) -> None:
         self.keyspace, self.link, self.node, self.board = keyspace, link, node, board
         self._timeout_ticks, self._clock = timeout_ticks, clock
         rng = rng or random.Random()
         link.show(keyspace.revision)
         self.feed = Feed(keyspace, link.to_watch, first_session=epoch << 32)
-        self.raft = raft = RaftClient(keyspace, node.member_id, epoch, link.to_raft, election_ticks)
+        self.raft = raft = RaftClient(keyspace, node.member_id, epoch, link.to_raft, election_ticks, high_water)
         self._outbox = outbox = Outbox(link.reply, board.replies_dropped.add, self._gone)
         self._replies = replies = Replies(node, raft, outbox, lambda caller: self._ranges.drop(caller), audit)
         self._reads = PendingReads()
+        self._recovery = Recovery(keyspace, raft, self._reads, RECOVERY_ELECTIONS * election_ticks)
         self.departure = Departure(keyspace, raft, self._reads, outbox)
         self._reader = reader = Reader(keyspace, raft, self._reads, outbox, replies)
         self._quota = Quota(keyspace, node, raft, replies, quota_bytes, disk_free_bytes, timeout_ticks)
@@ -290,6 +294,8 @@ class Applyd:
             if not frames:
                 self._outbox.flush()  # no other answers will join these
             self.feed.changed(changes)
+        if self._recovery.active:
+            frames = self._recovery.admit(frames)
         for client in frames:
             self._admission.take(client)
         if frames:
@@ -316,7 +322,7 @@ class Applyd:
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
         serves = self._logins.exhausted or self._reader.busy or self._outbox.busy or self._ranges.busy
-        return not (serves or self._lessor.busy or self._corruption.busy or self._sweeper.busy)
+        return not (serves or self._lessor.busy or self._corruption.busy or self._sweeper.busy or self._recovery.busy)
 
     @property
     def retry(self) -> bool:
@@ -331,6 +337,7 @@ class Applyd:
                 self._tick()
             case Status():
                 self.raft.update(item)
+                self.feed.term_changed(self.raft.high_water.term)
             case ReadReady():
                 if item.session == session:
                     self._reads.confirmed(item.context, item.upto)
@@ -357,7 +364,7 @@ class Applyd:
                 if session:
                     self.raft.attach(self._catch_up.ready)
             case WatchAttach() | WatchAck() | WatchDetach() | HistoryRequest() | RevisionRequest():
-                self.feed.handle(item, self.raft.status.term)
+                self.feed.handle(item, self.raft.high_water.term)
             case Identify():
                 self._identifying.append((item, self._clock() + LATE_SECONDS))
             case AuditLines():
@@ -422,6 +429,8 @@ class Applyd:
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
         changes = turn.commit()
+        state = self.keyspace.state
+        raft.high_water.advance(state.applied, state.term, self.keyspace.revision)
         self.link.show(self.keyspace.revision)
         self._lessor.applied(turn.leases, own[-1][0] if own else 0, self._clock() - began_turn)
         puts = self._reporter.applied(messages, changes)
@@ -439,7 +448,7 @@ class Applyd:
             self._sweeper.begin()
         self._sweeper.applied(len(changes))
         if self.keyspace.compacted != compacted:
-            self.feed.tick(raft.status.term)  # before the answer, so that its client cannot watch compacted history
+            self.feed.tick(raft.high_water.term)  # before the answer, so that its client cannot watch compacted history
         for number, results in own:
             self._answer_writes(number, results)
         if self.keyspace.auth is not users:
@@ -518,7 +527,7 @@ class Applyd:
             self.board.ranges.add(len(ready) + self._reads.answered_alone)
             self._reads.answered_alone = 0
         if not self._reads.recovering:
-            self.feed.recovered(self.raft.status.term)
+            self.feed.recovered(self.raft.high_water.term)
 
     # ---- time
 
@@ -537,9 +546,6 @@ class Applyd:
         self._expire()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
         raft.proposals.resend(raft.ticks, all=False)
-        if raft.ticks > RECOVERY_ELECTIONS * raft.election_ticks:
-            self._reads.end_recovery()
-            self.link.show(self.keyspace.revision, may_fall=True)
         self._members.tick()
         self._changes.tick(raft.ticks - self._timeout_ticks)
         self._auto_compaction.tick()
@@ -549,7 +555,7 @@ class Applyd:
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
         self._ranges.tick()
-        self.feed.tick(raft.status.term)
+        self.feed.tick(raft.high_water.term)
 
     def _share_secret(self) -> None:
         """If auth is on, see that the members have a secret, and that this node's pages know it."""

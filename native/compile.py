@@ -84,6 +84,7 @@ MODULES = {
         *_in("cluster.apply", "admission corruption departure feed flushes keepalives lease_timer lessor logins"),
         *_in("cluster.apply", "callers long_answers main maintenance outbox passwords proposals quota raft_client"),
         *_in("cluster.apply", "range_streams read_index reader replies reporter requests snapshots sweeper"),
+        *_in("cluster.apply", "high_water recovery"),
         *_in("cluster.gateway", "batcher dispatcher internal_calls keepalive_streams local_answers outgoing responses"),
         *_in("cluster.watch", "broadcast clients delivery large_revisions range_index ring streams"),
     ],

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.apply.catch_up import Replaced
 from cluster.apply.exporter import Exporter
 from cluster.apply.fetcher import FetcherProcess
+from cluster.apply.high_water import open_high_water
 from cluster.apply.jwt_tokens import JwtTokens
 from cluster.apply.measurements import Measurements
 from cluster.apply.passwords import Thread
@@ -124,6 +125,7 @@ def main(argv: Sequence[str]) -> int:
         transfers=transfers,
         fetcher=FetcherProcess(config, transfers),
         measure=Measurements(config, keyspace).read,
+        high_water=open_high_water(config.wal_dir),
     )
     process.freeze_heap()
     heap, release_at = Heap(), 0
