@@ -56,8 +56,8 @@ OWN = "own"
 """The value of a label that /metrics replaces by the id of this member."""
 LAST_TURN = "kvorum_process_last_turn_timestamp_seconds"
 _HEAD_CELLS = 1
-SLOTS = 32
-"""How many members a board has metrics for at a time."""
+SLOTS = 40
+"""How many members a board has metrics for at a time: storage.configuration.MEMBERS_MAX."""
 _SLOT = "slot "
 
 

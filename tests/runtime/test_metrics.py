@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.runtime import metrics
+from storage.configuration import MEMBERS_MAX
 
 
 def values(board: metrics.Board, path: Path) -> dict[str, float]:
@@ -42,6 +43,14 @@ def by_peer(path: Path) -> dict[str, float]:
         if series.name == "etcd_network_peer_sent_bytes_total" and labels is not None:
             found[dict(labels)["To"]] = cells[series.at]
     return found
+
+
+def test_each_member_of_the_largest_cluster_has_its_own_series(tmp_path: Path) -> None:
+    board, members = metrics.RaftBoard(), range(1, MEMBERS_MAX + 1)
+    board.open(str(tmp_path / "raft"))
+    for member in members:
+        board.peer_sent_bytes[member].add(member)
+    assert by_peer(tmp_path / "raft") == {f"{member:x}": member for member in members}
 
 
 def test_members_come_and_go_while_a_board_is_written(tmp_path: Path) -> None:
