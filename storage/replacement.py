@@ -81,7 +81,7 @@ class Incoming:
         if length > PLAN_BYTES_MAX:
             raise Rejected(f"a plan of {length} bytes")
         text = _exactly(read, length)
-        plan = _plan(text, self.have)
+        plan = _plan(text, set(self.have))
         self._check_room(sum(file.size for file in plan if file.follows))
         whole = hashlib.sha256(text)
         done, total = sum(file.size for file in plan if not file.follows), sum(file.size for file in plan)
@@ -108,11 +108,12 @@ class Incoming:
         final = self._next / (file.label if file.tag else file.name)
         part = final.with_name(f"{final.name}.part")
         checksum, left, unsynced = hashlib.sha256(), file.size, 0
-        with open(part, "wb", buffering=0) as out:
+        with open(part, "wb") as out:
             while left:
                 piece = read(min(READ_BYTES, left))
                 checksum.update(piece)
                 out.write(piece)
+                out.flush()
                 left -= len(piece)
                 unsynced += len(piece)
                 if unsynced >= SYNC_BYTES:
@@ -130,8 +131,9 @@ class Incoming:
         for file in plan:
             if file.tag:
                 (self._next / file.label).rename(self._next / file.name)
+        names = {file.name for file in plan}
         for path in self._next.iterdir():  # tables that the source has replaced since they were sent
-            if path.name not in {file.name for file in plan}:
+            if path.name not in names:
                 path.unlink()
         hit("replacement.complete")
         contents, _ = inspect(self._next)
@@ -213,7 +215,7 @@ def _exactly(read: Callable[[int], bytes], size: int) -> bytes:
     return data
 
 
-def _plan(text: bytes, have: list[str]) -> list[File]:
+def _plan(text: bytes, have: set[str]) -> list[File]:
     """Raises Rejected unless each line is possible, and a file that isn't sent is here."""
     try:
         plan = [File(*line) for line in json.loads(text)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
+import resource
 import shutil
 import threading
 from collections.abc import Callable, Iterator
@@ -102,6 +103,19 @@ def applied(store: Path) -> int:
     contents, _ = inspect(store)
     assert values == {contents.index.to_bytes(8, "big")}
     return contents.index
+
+
+def test_a_table_whose_last_write_is_short_does_not_count_as_received(owner: Owner, store: Path) -> None:
+    incoming, before = Incoming(store), resource.getrlimit(resource.RLIMIT_FSIZE)
+    content, had = stream(owner, incoming), incoming.have
+    smallest = min(table.stat().st_size for table in owner.path.glob("*.sst"))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (smallest - 1, before[1]))
+    try:
+        with pytest.raises(OSError, match="File too large"):
+            receive(incoming, content)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
+    assert Incoming(store).have == had
 
 
 def test_a_store_takes_the_place_of_another(owner: Owner, store: Path) -> None:
