@@ -19,12 +19,15 @@ from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Duration, Endpoints, Settings, with_settings
 from kvorum.migration.copier import Copier, Stop
 from kvorum.migration.etcd import Etcd
-from kvorum.migration.finish import Report, finish
+from kvorum.migration.finish import NAMED_MAX, Report, finish
+from kvorum.migration.leases import Leases
 from kvorum.migration.stores import Kvorum
 
 STEP_SECONDS = 0.5
 AGAIN_SECONDS = 1.0
 LINE_SECONDS = 10.0
+CONFIRM_SECONDS = 10.0
+"""How long the last renewal of the leases is tried again."""
 
 
 class Display:
@@ -88,6 +91,7 @@ def migrate(
     interrupted. Interrupt it whenever you like: the same command goes on where it stopped.
 
     With --finish, it ends as soon as both have the same keys and leases. Stop all programs that write before that.
+    It fails if a lease expires at the target during --hold, or if the target can't confirm the leases at the end.
 
     Its position is in the target, in the key kvorum/migration/.
     """
@@ -116,11 +120,16 @@ def migrate(
         finally:
             copier.close()
             display.end()
-        with suppress(KeyboardInterrupt):  # the clients have moved
-            found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
-            display.line(f"Equal at revision {report.revision}: {found}")
+        found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
+        try:
+            with suppress(KeyboardInterrupt):  # the clients have moved
+                display.line(f"Equal at revision {report.revision}: {found}")
+                if report.leases:
+                    _hold(copier.leases, hold, display)
             if report.leases:
-                _hold(copier, hold, display)
+                _release(copier.leases, display)
+        finally:
+            display.end()
 
 
 def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> ssl.SSLContext:
@@ -165,14 +174,46 @@ def _run(copier: Copier, overwrite: bool, finishing: bool, display: Display) -> 
             time.sleep(AGAIN_SECONDS)
 
 
-def _hold(copier: Copier, seconds: float, display: Display) -> None:
-    """Keep the leases alive until their clients renew them here."""
-    end = monotonic() + seconds
+def _hold(leases: Leases, seconds: float, display: Display) -> None:
+    """Keep the leases alive until their clients renew them here. If one is lost, the others are still kept."""
+    end, reported = monotonic() + seconds, 0
     while (left := end - monotonic()) > 0:
         display.state(f"Move the clients now. Their leases are kept alive for {left:.0f} s, or until Ctrl-C")
         try:
-            copier.leases.renew()
+            leases.renew()
         except (errors.Unavailable, errors.Ambiguous) as error:
             display.line(error.text)
+        if len(leases.expired) > reported:
+            reported = len(leases.expired)
+            display.line(f"{reported:,} leases have expired at the target, with their keys")
         time.sleep(min(left, STEP_SECONDS))
+
+
+def _release(leases: Leases, display: Display) -> None:
+    """Renew all leases for the last time.
+
+    Raises:
+      Failure: a lease has expired at the target, or the target does not confirm that none has.
+    """
+    deadline = monotonic() + CONFIRM_SECONDS
+    while True:
+        try:
+            leases.renew(everything=True)
+            break
+        except (errors.Unavailable, errors.Ambiguous) as error:
+            if monotonic() >= deadline:
+                text = f"the target has not confirmed its leases, so their keys may be lost: {error.text}"
+                raise Failure(Exit.ERROR, text) from None
+            time.sleep(AGAIN_SECONDS)
+    if leases.revoked:
+        display.line(f"Clients of the target have revoked {len(leases.revoked):,} leases")
+    if leases.expired:
+        ids = sorted(leases.expired)
+        named = ", ".join(f"{id:x}" for id in ids[:NAMED_MAX]) + (", ..." if ids[NAMED_MAX:] else "")
+        raise Failure(
+            Exit.ERROR,
+            f"{len(ids):,} leases were not renewed in time, and the target has deleted their keys: {named}. If no "
+            "client has moved yet, delete this migration's key under kvorum/migration/ in the target, and run the "
+            "command again with --overwrite",
+        )
     display.line("The leases are not kept alive any more")

@@ -145,13 +145,13 @@ class Copier:
 
     def _taken_over(self, position: Position, fresh: Position) -> Position:
         remedy = f"To begin anew, delete {self._key.decode()} in the target"
-        if position.finished:
+        if position.finished and not self._began:  # otherwise only the response to our own finish() was lost
             raise Stop(f"this migration was finished at revision {position.revision}. {remedy}")
         if position.cluster != fresh.cluster:
             raise Stop(f"the target follows another cluster, {position.cluster:x}. {remedy}")
         if position.revision > fresh.revision:  # the source was restored from a backup
             return fresh._replace(writes=position.writes)
-        return position._replace(writer=fresh.writer)
+        return position._replace(writer=fresh.writer, finished=False)
 
     def count(self, store: Store) -> pb.RangeResponse:
         """How many keys it has. The header has the newest revision."""
@@ -198,6 +198,14 @@ class Copier:
             self.leases.keep()
         except errors.LeaseNotFound:
             self._start_over()
+
+    def renew_leases(self) -> bool:
+        """Give every lease its whole TTL. False if the target has lost one: then all keys are compared again."""
+        self.leases.renew(everything=True)
+        if self.leases.expired or self.leases.revoked:
+            self._start_over()
+            return False
+        return True
 
     def progress(self) -> str:
         """For people."""

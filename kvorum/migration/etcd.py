@@ -40,6 +40,8 @@ CONNECTIONS = 8
 TIMEOUT_SECONDS = 20.0
 KEEPALIVE_SECONDS = 30
 """How long a watch may be idle before its connection is checked."""
+RENEWALS_MAX = 16
+"""Lease renewals in one request. So many fit into the 512 bytes that etcd reads before it responds to the first."""
 UNREAD_MAX = 16
 """Responses of a feed that wait for their reader. Each has up to 2 MiB. Behind them, etcd has to wait."""
 
@@ -111,16 +113,34 @@ class Etcd(Store):
             answer = self._post(_PATHS[method], text_of(request).encode())
         except errors.Refused as refused:
             return refused
-        value = json.loads(answer)
+        value = _complete(_parsed(answer))
         return _page(value) if method == Method.RANGE else message_from(value, METHODS[method].response)
 
-    def _renew(self, requests: Sequence[Message]) -> list[Any]:
-        """All in one stream, whose requests follow each other in the body."""
-        if not requests:
-            return []
-        body = b"".join([text_of(request).encode() for request in requests])
-        lines = self._post(_PATHS[Method.LEASE_KEEP_ALIVE], body).splitlines()
-        return [_result(line, pb.LeaseKeepAliveResponse) for line in lines]
+    def _renew(self, requests: Sequence[Any]) -> list[Any]:
+        groups = [requests[at : at + RENEWALS_MAX] for at in range(0, len(requests), RENEWALS_MAX)]
+        return [response for responses in self._pool.map(self._renew_group, groups) for response in responses]
+
+    def _renew_group(self, requests: Sequence[pb.LeaseKeepAliveRequest]) -> list[pb.LeaseKeepAliveResponse]:
+        """In one stream, whose requests follow each other in the body.
+
+        Go's HTTP/1.1 server discards the unread part of a body when it writes the first response, and the stream then
+        ends as if it were complete. So the requests without a response are sent again.
+        """
+        responses: dict[int, pb.LeaseKeepAliveResponse] = {}
+        while missing := [request for request in requests if request.ID not in responses]:
+            body = b"".join([text_of(request).encode() for request in missing])
+            failure: KvorumError = errors.ConnectionLost(
+                f"{self.name} has ended a stream of renewals without a response"
+            )
+            try:
+                for line in self._post(_PATHS[Method.LEASE_KEEP_ALIVE], body).splitlines():
+                    response = _result(line, pb.LeaseKeepAliveResponse)
+                    responses[response.ID] = response
+            except KvorumError as error:
+                failure = error
+            if not any(request.ID in responses for request in missing):
+                raise failure
+        return [responses[request.ID] for request in requests]
 
     def _post(self, path: str, body: bytes) -> bytes:
         """Send a request and return the body of the answer. Raises every error."""
@@ -238,10 +258,24 @@ def _page(value: dict[str, Any]) -> pb.RangeResponse:
 
 def _result(line: bytes, kind: type[Message]) -> Any:
     """What a line of a stream says."""
-    value = json.loads(line)
+    value = _parsed(line)
     if "result" not in value:
         raise _refusal(500, line)
-    return message_from(value["result"], kind)
+    return message_from(_complete(value["result"]), kind)
+
+
+def _parsed(text: bytes) -> dict[str, Any]:
+    with suppress(ValueError):
+        if isinstance(value := json.loads(text), dict):
+            return value
+    raise errors.ConnectionLost(f"the response is cut off, or not etcd's: {text[:100]!r}")
+
+
+def _complete(response: dict[str, Any]) -> dict[str, Any]:
+    """etcd gives every response a header. Without this check, {} would pass for no keys, or for an expired lease."""
+    if "header" not in response:
+        raise errors.ConnectionLost("the response has no header, so it is not etcd's")
+    return response
 
 
 def _refusal(status: int, body: bytes) -> KvorumError:

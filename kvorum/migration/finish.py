@@ -1,6 +1,6 @@
 """The end of a migration: bring the target in step, compare both clusters, and let no copier write any more.
 
-    in step at revision R ──▶ equal at R ──▶ no key has changed since ──▶ finished
+    in step at revision R ──▶ equal at R ──▶ no key has changed since, no lease is lost ──▶ finished
              ▲                                          │
              └──────────── the writers still write ─────┘
 
@@ -17,7 +17,6 @@ from typing import NamedTuple
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.migration.copier import Copier, Stop
-from kvorum.migration.leases import times
 from kvorum.migration.pages import Keys, Pages, same
 
 STEP_SECONDS = 0.2
@@ -51,6 +50,9 @@ def finish(copier: Copier, show: Callable[[str], None]) -> Report:
         changed = copier.changed
         report = _compare(copier, show)
         _follow(copier, show)
+        if not copier.renew_leases():
+            show("A lease has ended at the target. Copying its keys again")
+            continue
         if report is None or copier.changed != changed:
             show("The source has changed while it was compared. Comparing again")
             continue
@@ -112,7 +114,8 @@ def _differences(source: Keys, target: Keys) -> Iterator[str]:
 
 
 def _leases(copier: Copier, ids: set[int]) -> Iterator[str]:
-    source, target = ({lease.ID: lease for lease in times(store, ids)} for store in (copier.source, copier.target))
+    stores = copier.source, copier.target
+    source, target = ({lease.ID: lease for lease in copier.leases.times(store, ids)} for store in stores)
     for id in sorted(ids):
         if source[id].grantedTTL > target[id].grantedTTL:
             yield f"lease {id:x} of {source[id].grantedTTL} s has {target[id].grantedTTL} s in the target"

@@ -1,8 +1,12 @@
-"""The leases of the source, granted and kept alive at the target. Pure."""
+"""The leases of the source, granted and kept alive at the target.
+
+A lease counts as gone only when a store says so. A missing response is an error, and the lease stays due. Pure.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -13,15 +17,22 @@ from kvorum.wire import Method
 
 LIST_SECONDS = 1.0
 """How often the source is asked for its leases."""
+BATCH = 500
+"""Leases that are granted or looked up between two rounds of renewals, so that none expires meanwhile."""
 
 
 class Leases:
-    """`id in leases`: the target has it."""
+    """`id in leases`: the target has got it."""
 
     def __init__(self, source: Store, target: Store, clock: Callable[[], float]) -> None:
         self._source, self._target, self._clock = source, target, clock
         self._renew_at: dict[int, float] = {}
+        self._safe_until: dict[int, float] = {}  # the target does not let the lease expire before
         self._list_at = 0.0
+        self.expired: set[int] = set()
+        """Leases that the target has lost, with their keys, and that were not renewed in time."""
+        self.revoked: set[int] = set()
+        """Leases that the target has lost before they could expire: one of its clients has revoked them."""
         self.source_revision = 0
         """The source's revision when it was asked last."""
 
@@ -30,8 +41,14 @@ class Leases:
 
     def forget(self) -> None:
         """Look anew which leases the target has."""
-        self._renew_at.clear()
+        self._retain(set())
         self._list_at = 0.0
+
+    def _retain(self, ids: set[int]) -> None:
+        self._renew_at = {id: at for id, at in self._renew_at.items() if id in ids}
+        self._safe_until = {id: at for id, at in self._safe_until.items() if id in ids}
+        self.expired &= ids
+        self.revoked &= ids
 
     def keep(self) -> None:
         """Do what is due. Call it at least every second.
@@ -39,14 +56,15 @@ class Leases:
         A lease that has ended at the source isn't renewed any more, and runs out at the target, too.
 
         Raises:
-          LeaseNotFound: a lease has run out at the target too early, with its keys.
+          LeaseNotFound: a lease has ended at the target too early, with its keys.
         """
         if self._clock() >= self._list_at:
             ids = self.listed()
-            self._renew_at = {id: at for id, at in self._renew_at.items() if id in ids}
+            self._retain(ids)
             self.grant(ids)
             self._list_at = self._clock() + LIST_SECONDS
-        if self.renew():
+        self.renew()
+        if self.expired or self.revoked:
             raise errors.LeaseNotFound
 
     def listed(self) -> set[int]:
@@ -57,39 +75,70 @@ class Leases:
 
     def grant(self, ids: Iterable[int]) -> None:
         """See to it that the target has these leases, except those that have ended at the source."""
-        new = [id for id in ids if id not in self._renew_at]
-        alive = [lease for lease in times(self._source, new) if lease.grantedTTL > 0]
-        requests = [pb.LeaseGrantRequest(ID=lease.ID, TTL=lease.grantedTTL) for lease in alive]
-        for lease, answer in zip(alive, self._target.calls(Method.LEASE_GRANT, requests), strict=True):
-            if isinstance(answer, KvorumError) and not isinstance(answer, errors.LeaseExists):
-                raise answer
-            self._renew_at[lease.ID] = self._clock()
+        for batch in _batches([id for id in ids if id not in self._renew_at]):
+            alive = [lease for lease in self.times(self._source, batch) if lease.grantedTTL > 0]
+            requests = [pb.LeaseGrantRequest(ID=lease.ID, TTL=lease.grantedTTL) for lease in alive]
+            sent_at = self._clock()
+            for lease, response in zip(alive, _responses(self._target, Method.LEASE_GRANT, requests), strict=True):
+                if isinstance(response, errors.LeaseExists):
+                    self._renew_at[lease.ID] = sent_at  # its remaining time is unknown
+                elif isinstance(response, KvorumError):
+                    raise response
+                else:
+                    self._confirmed(lease.ID, sent_at, lease.grantedTTL)
 
-    def renew(self) -> Collection[int]:
-        """Renew the leases that are due. Returns those that the target doesn't have any more."""
-        now = self._clock()
-        due = [id for id, at in self._renew_at.items() if at <= now]
-        for answer in self._target.calls(Method.LEASE_KEEP_ALIVE, [pb.LeaseKeepAliveRequest(ID=id) for id in due]):
-            if isinstance(answer, KvorumError):
-                raise answer
-            if answer.TTL > 0:
-                self._renew_at[answer.ID] = now + answer.TTL / 3
-        lost = [id for id in due if self._renew_at[id] <= now]
-        for id in lost:
-            del self._renew_at[id]
-        return lost
+    def renew(self, *, everything: bool = False) -> None:
+        """Renew the leases that are due, or all. Those that the target has lost go into `expired` or `revoked`."""
+        sent_at, lost = self._clock(), self.expired | self.revoked
+        due = [id for id, at in self._renew_at.items() if (everything or at <= sent_at) and id not in lost]
+        responses = _responses(self._target, Method.LEASE_KEEP_ALIVE, [pb.LeaseKeepAliveRequest(ID=id) for id in due])
+        received_at = self._clock()
+        for id, response in zip(due, responses, strict=True):
+            if isinstance(response, KvorumError):
+                raise response
+            if response.TTL > 0:
+                self._confirmed(id, sent_at, response.TTL)
+            elif id in self._safe_until and received_at < self._safe_until[id]:
+                self.revoked.add(id)
+            else:
+                self.expired.add(id)
+
+    def _confirmed(self, id: int, sent_at: float, ttl: int) -> None:
+        self._renew_at[id], self._safe_until[id] = sent_at + ttl / 3, sent_at + ttl
 
     def lost(self) -> bool:
         """Whether the target lacks a lease that holds keys. Then it may lack these keys, too. Renews the others."""
+        self.forget()
         self._renew_at = dict.fromkeys(self.listed(), self._clock())
-        return any(lease.keys for lease in times(self._source, self.renew(), keys=True))
+        self.renew()
+        missing = set(self.expired)
+        found = any(lease.keys for lease in self.times(self._source, missing, keys=True))
+        self._retain(self._renew_at.keys() - missing)  # the next step grants them
+        return found
+
+    def times(self, store: Store, ids: Iterable[int], *, keys: bool = False) -> list[pb.LeaseTimeToLiveResponse]:
+        """The TTLs of leases, -1 for one that has ended. Renews the leases that become due meanwhile."""
+        found: list[pb.LeaseTimeToLiveResponse] = []
+        for batch in _batches(list(ids)):
+            self.renew()
+            requests = [pb.LeaseTimeToLiveRequest(ID=id, keys=keys) for id in batch]
+            for response in _responses(store, Method.LEASE_TIME_TO_LIVE, requests):
+                if isinstance(response, KvorumError):
+                    raise response
+                found.append(response)
+        return found
 
 
-def times(store: Store, ids: Iterable[int], *, keys: bool = False) -> list[pb.LeaseTimeToLiveResponse]:
-    """The TTLs of leases, -1 for one that has ended."""
-    requests = [pb.LeaseTimeToLiveRequest(ID=id, keys=keys) for id in ids]
-    answers = store.calls(Method.LEASE_TIME_TO_LIVE, requests)
-    for answer in answers:
-        if isinstance(answer, KvorumError):
-            raise answer
-    return answers
+def _batches(ids: list[int]) -> list[list[int]]:
+    return [ids[at : at + BATCH] for at in range(0, len(ids), BATCH)]
+
+
+def _responses(store: Store, method: Method, requests: Sequence[Any]) -> list[Any]:
+    """The response to each request about a lease, or its refusal. Raises Unavailable if one is missing."""
+    responses = store.calls(method, requests) if requests else []
+    if len(responses) != len(requests) or any(
+        not isinstance(response, KvorumError) and response.ID != request.ID
+        for request, response in zip(requests, responses, strict=True)
+    ):
+        raise errors.Unavailable(f"{store.name} has not responded to all of {len(requests)} requests about leases")
+    return responses

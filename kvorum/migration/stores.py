@@ -49,8 +49,8 @@ class Store(ABC):
 
     @abstractmethod
     def calls(self, method: Method, requests: Sequence[Message]) -> list[Any]:
-        """Send requests, several at a time and in any order, and return their answers. An answer is the method's
-        response message, or the error if the store refused the request.
+        """Send requests, several at a time and in any order, and return one answer for each, in their order: the
+        method's response message, or the error if the store refused the request.
 
         A request may be sent twice.
 

@@ -1,0 +1,74 @@
+"""The client of etcd's JSON API takes no missing response for a fact."""
+
+from __future__ import annotations
+
+import json
+import re
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.migration.etcd import Etcd
+from kvorum.wire import Method
+from tests.etcds import etcd
+
+RENEWALS = [pb.LeaseKeepAliveRequest(ID=id) for id in range(10**18, 10**18 + 40)]
+
+
+@contextmanager
+def serving(respond: Callable[[bytes], bytes]) -> Iterator[Etcd]:
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            body = respond(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield Etcd([f"http://127.0.0.1:{server.server_port}"])
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("end", [b"", b'{"result":{"hea', b'{"error":{"code":14,"message":"closing"}}\n'])
+def test_renewals_without_a_response_are_sent_again(end: bytes) -> None:
+    def respond(body: bytes) -> bytes:
+        results = [{"result": {"header": {}, "ID": id, "TTL": "9"}} for id in re.findall(r"\d+", body.decode())[:3]]
+        return "".join(f"{json.dumps(result)}\n" for result in results).encode() + end
+
+    with serving(respond) as store:
+        responses = store.calls(Method.LEASE_KEEP_ALIVE, RENEWALS)
+    assert [(one.ID, one.TTL) for one in responses] == [(one.ID, 9) for one in RENEWALS]
+
+
+@pytest.mark.parametrize("body", [b"", b"{}", b'{"result":{}}', b"[]", b"<html>"])
+def test_an_empty_or_foreign_response_is_an_error(body: bytes) -> None:
+    with serving(lambda _: body) as store:
+        for method, request in (
+            (Method.LEASE_KEEP_ALIVE, RENEWALS[0]),
+            (Method.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=1)),
+            (Method.LEASE_LEASES, pb.LeaseLeasesRequest()),
+            (Method.RANGE, pb.RangeRequest(key=b"k")),
+        ):
+            with pytest.raises((errors.Unavailable, errors.Ambiguous)):
+                store.calls(method, [request])
+
+
+def test_a_real_etcd_responds_to_every_renewal(tmp_path: Path) -> None:
+    ids = range(10**18, 10**18 + 1000)
+    with etcd(tmp_path) as running:
+        store = Etcd(running.endpoints)
+        store.calls(Method.LEASE_GRANT, [pb.LeaseGrantRequest(ID=id, TTL=600) for id in ids[::10]])
+        responses = store.calls(Method.LEASE_KEEP_ALIVE, [pb.LeaseKeepAliveRequest(ID=id) for id in ids])
+    assert [(one.ID, one.TTL) for one in responses] == [(id, 0 if id % 10 else 600) for id in ids]
