@@ -119,9 +119,9 @@ def _parser() -> argparse.ArgumentParser:
         "restore",
         help="make a member's data directory from a snapshot",
         description="Make the data directory of a new member from a snapshot of kvorum or etcd (3.4 and later). "
-        "Restore every member of the new cluster from the same file, with its own name and peer URL. "
-        "Then start them with the same settings. As for `kvorum node`, settings can also be in the environment and in "
-        "the TOML file.",
+        "Restore every member of the new cluster from the same file, with its own name and peer URL, and with the "
+        "same --initial-cluster. Then start them. As for `kvorum node`, settings can also be in the environment and in "
+        "the TOML file; a list of members from there is refused if the cluster's members have changed since.",
         allow_abbrev=False,
     )
     restore.add_argument("file", metavar="FILE", help="the snapshot, or the file member/snap/db of an etcd")
@@ -259,9 +259,12 @@ def _restore(arguments: dict[str, object]) -> int:
 
     compile.prefer()
     from cluster.cli import restore
+    from cluster.cli.restore_members import inherits_members
 
-    options = restore.Options(**{name: arguments[name] for name in restore.Options._fields})  # type: ignore[arg-type]
-    return restore.main(_gathered(arguments), str(arguments["file"]), options)
+    settings = _gathered(arguments)
+    given = arguments | {"inherits_members": inherits_members(settings, _settings(arguments))}
+    options = restore.Options(**{name: given[name] for name in restore.Options._fields})  # type: ignore[arg-type]
+    return restore.main(settings, str(arguments["file"]), options)
 
 
 def _keygen(arguments: dict[str, object]) -> int:

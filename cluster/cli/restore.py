@@ -32,6 +32,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.cli import progress
+from cluster.cli.restore_members import stale_members
 from cluster.config import data_dir, node
 from cluster.config.node import NodeConfig
 from cluster.runtime.exits import Exit
@@ -54,6 +55,8 @@ class Options(NamedTuple):
     skip_hash_check: bool = False
     bump_revision: int = 0
     mark_compacted: bool = False
+    inherits_members: bool = False
+    """--initial-cluster is not given, so the members come from the node's settings (restore_members.py)."""
 
 
 class Refused(Exception):
@@ -106,6 +109,8 @@ def _check(config: NodeConfig, settings: Mapping[str, str], options: Options) ->
 def _restore(config: NodeConfig, path: Path, file: int, options: Options) -> restore.Found:
     size, digest = _database(path, file, options.skip_hash_check)
     database = Database(lambda at, count: _read(file, at, count), size)
+    if options.inherits_members and (reason := stale_members(config, database)):
+        raise Refused(reason)
     changed = f"{options.bump_revision}" if options.bump_revision else ""
     snapshot_id = int.from_bytes(hashlib.sha256(digest + changed.encode()).digest()[:8], "big")
     data, log = Path(config.data_dir), Path(config.wal_dir)
