@@ -1,6 +1,7 @@
 """The commands about nodes: endpoint health, status and hashkv, defrag, move-leader, downgrade, alarm list and disarm.
 
-Each endpoint gets a client of its own that uses no other endpoint, so the output is that node's answer.
+Each endpoint gets a client of its own that uses no other endpoint, so the output is that node's answer. With --cluster
+a command fails unless it has reached every member (targets.py).
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl import go_format, progress
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
+from kvorum.ctl.options import Command, Group, Revision, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health
+from kvorum.ctl.targets import Target, targets
 from kvorum.sync.client import Client
 
-cluster_flag = click.option("--cluster", is_flag=True, help="Use the endpoints of all cluster members.")
+cluster_flag = click.option("--cluster", is_flag=True, help="Use all cluster members, and fail if one is missing.")
 
 
 @click.group("endpoint", cls=Group, short_help="Endpoint related commands")
@@ -30,16 +32,6 @@ def endpoint(ctx: click.Context, cluster: bool) -> None:
     ctx.meta["cluster"] = cluster
 
 
-def _endpoints(settings: Settings, cluster: bool) -> list[str]:
-    if not (cluster or click.get_current_context().meta.get("cluster")):
-        return settings.endpoints
-    with settings.connected() as client:
-        found = [member.native.removeprefix("tcp://") for member in client.hello().members if member.native]
-    if not found:
-        raise Failure(Exit.ERROR, "no member has published an endpoint")
-    return found
-
-
 @endpoint.command("health", cls=Command, short_help="Checks whether endpoints serve")
 @cluster_flag
 @with_settings
@@ -47,27 +39,30 @@ def health(settings: Settings, cluster: bool) -> None:
     """Lets each endpoint do a linearizable read. Exits with 1 if one fails or if an alarm is active."""
     printer = settings.printer()
     printer.refuse("protobuf")
-    endpoints = _endpoints(settings, cluster)
-    with ThreadPoolExecutor(len(endpoints)) as pool:
-        found = list(pool.map(lambda one: _health(settings, one), endpoints))
+    chosen = targets(settings, cluster)
+    with ThreadPoolExecutor(len(chosen.all)) as pool:
+        found = list(pool.map(lambda one: _health(settings, one), chosen.all))
     printer.health(found)
     sick = [one for one in found if not one.healthy]
     if printer.format == "simple":
         for one in sick:
             print(f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}", file=sys.stderr)
+    chosen.fail_on_conflicts()
     if sick:
         raise Failure(Exit.ERROR, "unhealthy cluster")
 
 
-def _health(settings: Settings, endpoint: str) -> Health:
+def _health(settings: Settings, target: Target) -> Health:
+    if target.error:
+        return Health(target.endpoint, False, 0, target.error)
     begun = perf_counter_ns()
     error = ""
     try:
-        with settings.client([endpoint]) as client:
+        with target.client(settings) as client:
             error = _unwell(client)
     except errors.KvorumError as failure:
         error = failure.text
-    return Health(endpoint, not error, perf_counter_ns() - begun, error)
+    return Health(target.endpoint, not error, perf_counter_ns() - begun, error)
 
 
 def _unwell(client: Client) -> str:
@@ -98,21 +93,23 @@ def status(settings: Settings, cluster: bool) -> None:
     printer.refuse("protobuf")
     found: list[EndpointStatus] = []
     failed = False
-    for one in _endpoints(settings, cluster):
+    chosen = targets(settings, cluster)
+    for one in chosen.all:
         try:
-            with settings.client([one]) as client:
-                found.append(EndpointStatus(one, client.status_response()))
+            with one.client(settings) as client:
+                found.append(EndpointStatus(one.endpoint, client.status_response()))
         except errors.KvorumError as error:
             failed = True
-            print(f"Failed to get the status of endpoint {one} ({error.text})", file=sys.stderr)
+            print(f"Failed to get the status of endpoint {one.endpoint} ({error.text})", file=sys.stderr)
     printer.status(found)
+    chosen.fail_on_conflicts()
     if failed:
         click.get_current_context().exit(Exit.ERROR)
 
 
 @endpoint.command("hashkv", cls=Command, short_help="Prints the KV history hash of endpoints")
 @cluster_flag
-@click.option("--rev", default=0, help="Hash the history up to this revision.  [default: the latest]")
+@click.option("--rev", default=0, type=Revision(), help="Hash the history up to this revision.  [default: the latest]")
 @with_settings
 def hashkv(settings: Settings, cluster: bool, rev: int) -> None:
     """Prints each endpoint's checksum of all keys and their history: endpoint, hash, revision. Endpoints with the same
@@ -122,14 +119,16 @@ def hashkv(settings: Settings, cluster: bool, rev: int) -> None:
     printer.refuse("protobuf")
     found: list[EndpointHash] = []
     last: errors.KvorumError | None = None
-    for one in _endpoints(settings, cluster):
+    chosen = targets(settings, cluster)
+    for one in chosen.all:
         try:
-            with settings.client([one]) as client:
-                found.append(EndpointHash(one, client.hash_kv(rev)))
+            with one.client(settings) as client:
+                found.append(EndpointHash(one.endpoint, client.hash_kv(rev)))
         except errors.KvorumError as error:
             last = error
-            print(f"Failed to get the hash of endpoint {one} ({error.text})", file=sys.stderr)
+            print(f"Failed to get the hash of endpoint {one.endpoint} ({error.text})", file=sys.stderr)
     printer.hashes(found)
+    chosen.fail_on_conflicts()
     if last is not None:
         raise Failure(Exit.ERROR, last.text)
 
@@ -140,18 +139,20 @@ def hashkv(settings: Settings, cluster: bool, rev: int) -> None:
 def defrag(settings: Settings, cluster: bool) -> None:
     """Lets each endpoint give back the disk space of deleted and compacted data. Reads and writes go on meanwhile."""
     failed = False
-    for one in _endpoints(settings, cluster):
+    chosen = targets(settings, cluster)
+    for one in chosen.all:
         begun, error = perf_counter_ns(), ""
         try:
-            with settings.client([one]) as client, progress.clock(f"Defragmenting {one}"):
+            with one.client(settings) as client, progress.clock(f"Defragmenting {one.endpoint}"):
                 client.defragment()
         except errors.KvorumError as failure:
             failed, error = True, failure.text
         took = go_format.duration(perf_counter_ns() - begun)
         if error:
-            print(f"Failed to defragment etcd member[{one}]. took {took}. ({error})", file=sys.stderr)
+            print(f"Failed to defragment etcd member[{one.endpoint}]. took {took}. ({error})", file=sys.stderr)
         else:
-            print(f"Finished defragmenting etcd member[{one}]. took {took}")
+            print(f"Finished defragmenting etcd member[{one.endpoint}]. took {took}")
+    chosen.fail_on_conflicts()
     if failed:
         click.get_current_context().exit(Exit.ERROR)
 

@@ -1,4 +1,4 @@
-"""A connection to each endpoint, kept open between surveys (kvorum/overview/survey.py)."""
+"""A connection to each endpoint, kept open between roll calls and surveys (kvorum/overview/)."""
 
 from __future__ import annotations
 

@@ -33,7 +33,8 @@ ANSWER_SECONDS_MAX = 1.0
 @with_settings
 def top(settings: Settings, once: bool, interval: float) -> None:
     """Shows the members, their load and the busiest prefixes, until it is interrupted. On top it says what is wrong;
-    `check health` says what to do about it.
+    `check health` says what to do about it. When it prints once, it exits with 1 if a member was not reached or
+    belongs to another cluster.
 
     \b
     LAG       log entries that the member has not applied yet
@@ -57,19 +58,20 @@ def top(settings: Settings, once: bool, interval: float) -> None:
             time.sleep(pause)
             now, shown = _next(surveyor, before)
             if not refresh:
-                print("\n".join(shown))
-                return
+                print("\n".join(shown), flush=True)
+                code = Exit.BAD_CONNECTION if now is None else Exit.OK if now.complete else Exit.ERROR
+                raise click.exceptions.Exit(code)
             _draw(shown)
-            before, pause = now, interval
+            before, pause = now or before, interval
 
 
-def _next(surveyor: Surveyor, before: Survey) -> tuple[Survey, list[str]]:
-    """Another survey, and the lines to show."""
+def _next(surveyor: Surveyor, before: Survey) -> tuple[Survey | None, list[str]]:
+    """Another survey, None if no member responds, and the lines to show."""
     columns = shutil.get_terminal_size((80, 24)).columns if sys.stdout.isatty() else 80
     try:
         now = surveyor.survey()
     except errors.KvorumError as error:
-        return before, textwrap.wrap(f"No member answers: {error.text}", columns)
+        return None, textwrap.wrap(f"No member answers: {error.text}", columns)
     return now, list(lines(view(before, now), columns, time.strftime("%H:%M:%S")))
 
 

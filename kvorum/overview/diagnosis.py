@@ -32,6 +32,7 @@ class Problem(NamedTuple):
 def problems(survey: Survey) -> list[Problem]:
     """Empty if all is well."""
     return [
+        *_other_clusters(survey),
         *_quorum(survey),
         *_silent(survey),
         *_alarms(survey),
@@ -49,11 +50,26 @@ def _names(members: list[Seen]) -> str:
     return ", ".join(one.name for one in members)
 
 
+def _other_clusters(survey: Survey) -> Iterator[Problem]:
+    remedy = (
+        "Compare `kvorumctl member list` at each node. After a restore with different --initial-cluster lists, restore "
+        "all members again. Stop a node that has formed a cluster of its own."
+    )
+    for text in survey.outsiders:
+        yield Problem("", f"The endpoint {text}.", f"Correct --endpoints if it is a mistake. {remedy}")
+    for one in survey.members:
+        if one.disagreement:
+            yield Problem(one.name, f"It {one.disagreement}.", f"One of the two may still be catching up. {remedy}")
+
+
 def _quorum(survey: Survey) -> Iterator[Problem]:
     voters = [one for one in survey.members if not one.is_learner]
     up = [one for one in voters if one.status is not None]
     needed = len(voters) // 2 + 1
-    if survey.leader is None and len(up) < needed:
+    if survey.leader is None and len(up) < needed <= len(up) + sum(one.misdirected for one in voters):
+        remedy = "Check on their machines whether they run and have a leader."
+        yield Problem("", "No leader is known, and too few members were reached to tell why.", remedy)
+    elif survey.leader is None and len(up) < needed:
         what = f"There is no leader, so nothing can be written: {len(up)} of {len(voters)} voting members answer"
         remedy = (
             f"Start {needed - len(up)} more of {_names([one for one in voters if one.status is None])}. If their data "
@@ -77,6 +93,13 @@ def _silent(survey: Survey) -> Iterator[Problem]:
                 f"Start it with the settings that `member add` printed, or run `kvorumctl member remove {one.id:x}`."
             )
             yield Problem(one.name, "It was added and has never started.", remedy)
+        elif one.misdirected:
+            remedy = (
+                "Its state is unknown. A loopback address works only on the member's own machine: set "
+                "--listen-native-url to an address that this machine reaches, or name one in --endpoints. "
+                f"Its ID is {one.id:x}."
+            )
+            yield Problem(one.name, f"It was not reached: {one.error}.", remedy)
         elif one.status is None:
             remedy = (
                 f"Check on its machine that it runs (`systemctl status kvorum`). If the machine is lost, see "

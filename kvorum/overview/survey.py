@@ -1,7 +1,7 @@
 """A survey of a cluster: what each member says about itself, all asked at the same time.
 
-    any member that answers ──▶ who belongs to the cluster ──▶ each member: status, metrics, a linearizable read
-                                                                    └─▶ Survey ──▶ diagnosis.py, tables.py
+    who belongs to the cluster, and where (roster.py) ──▶ each member: status, metrics, a linearizable read
+                                                              └─▶ Survey ──▶ diagnosis.py, tables.py
 
 `kvorumctl top`, `kvorumctl check health` and the status page of a node all show a survey. They differ in how they reach
 the members, so they pass in `ask`.
@@ -10,16 +10,14 @@ the members, so they pass in `ask`.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import PROTOCOL, Method
-
-Ask = Callable[[str, Method, bytes], bytes]
-"""Calls a method at one endpoint, in any thread, and returns the encoded answer. Raises KvorumError, in time."""
+from kvorum.overview.roster import Ask, RollCall
+from kvorum.wire import Method
 
 CHANGES = 200
 """So many of the newest changes say which prefixes are busy."""
@@ -34,6 +32,10 @@ class Seen:
         self.has_started = bool(member.name or endpoint)
         self.status: pb.StatusResponse | None = None
         self.error = ""
+        self.misdirected = False
+        """The error is that its endpoint leads to another node."""
+        self.disagreement = ""
+        """How its own member list differs from that of the survey."""
         self.read_error = ""
         self.read_seconds = 0.0
         """How long a linearizable read took. 0 if there was none."""
@@ -49,13 +51,20 @@ class Seen:
 
 
 class Survey:
-    def __init__(self, cluster_id: int, members: Iterable[Seen]) -> None:
-        self.cluster_id = cluster_id
+    """`outsiders` has a sentence for each endpoint that the user named and whose node is not a member."""
+
+    def __init__(self, cluster_id: int, members: Iterable[Seen], outsiders: Iterable[str] = ()) -> None:
+        self.cluster_id, self.outsiders = cluster_id, list(outsiders)
         self.members = sorted(members, key=lambda one: (one.name, one.id))
 
     @property
     def answering(self) -> list[tuple[Seen, pb.StatusResponse]]:
         return [(one, one.status) for one in self.members if one.status is not None]
+
+    @property
+    def complete(self) -> bool:
+        """Whether every member has responded as itself, and all nodes agree on who the members are."""
+        return not self.outsiders and all(one.status is not None and not one.disagreement for one in self.members)
 
     @property
     def leader(self) -> Seen | None:
@@ -78,38 +87,22 @@ class Surveyor:
     """
 
     def __init__(self, ask: Ask, endpoints: Iterable[str], *, changes: int = 0) -> None:
-        self._ask, self._endpoints, self._changes = ask, list(endpoints), changes
-        self._via = 0  # the endpoint that answered last
+        self._ask, self._roll_call, self._changes = ask, RollCall(ask, endpoints), changes
 
     def survey(self) -> Survey:
         """Raises KvorumError if no endpoint answers."""
-        hello, answer = self._members()
-        endpoints = {one.member_id: one.native for one in hello.members}
-        endpoints[hello.header.member_id] = self._endpoints[self._via]  # from here, its own address may not work
-        seen = [Seen(member, endpoints.get(member.ID, "")) for member in answer.members]
-        with ThreadPoolExecutor(max(len(seen), 1)) as pool:
-            list(pool.map(self._look, seen))
-        return Survey(answer.header.cluster_id, seen)
-
-    def _members(self) -> tuple[pb.HelloResponse, pb.MemberListResponse]:
-        failure: errors.KvorumError | None = None
-        for step in range(len(self._endpoints)):
-            at = (self._via + step) % len(self._endpoints)
-            endpoint = self._endpoints[at]
-            try:
-                hello = self._ask(endpoint, Method.HELLO, pb.HelloRequest(protocol=PROTOCOL).SerializeToString())
-                members = self._ask(endpoint, Method.MEMBER_LIST, b"")  # not linearizable: it needs no leader
-            except errors.KvorumError as error:
-                failure = error
-                continue
-            self._via = at
-            greeting = pb.HelloResponse.FromString(hello)
-            self._endpoints += [one.native for one in greeting.members if one.native not in self._endpoints]
-            return greeting, pb.MemberListResponse.FromString(members)
-        raise failure or ValueError("a survey needs an endpoint")
+        roster = self._roll_call.take()
+        members = []
+        for entry in roster.entries:
+            seen = Seen(entry.member, entry.endpoint)
+            seen.error, seen.misdirected, seen.disagreement = entry.error, entry.misdirected, entry.disagreement
+            members.append(seen)
+        with ThreadPoolExecutor(max(len(members), 1)) as pool:
+            list(pool.map(self._look, members))
+        return Survey(roster.cluster_id, members, roster.outsiders)
 
     def _look(self, seen: Seen) -> None:
-        if not seen.endpoint:
+        if not seen.endpoint or seen.error:
             return
         request = pb.StatusRequest(metrics=True, changes=self._changes).SerializeToString()
         began, clock = time.monotonic(), time.time()

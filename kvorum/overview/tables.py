@@ -98,7 +98,8 @@ def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
 def _member_row(now: Survey, change: Change) -> list[str]:
     one, status = change.now, change.now.status
     if status is None:
-        return [one.name, "silent" if one.has_started else "new", *["-"] * (len(MEMBERS) - 2)]
+        role = "unknown" if one.misdirected else "silent" if one.has_started else "new"
+        return [one.name, role, *["-"] * (len(MEMBERS) - 2)]
     return [
         one.name,
         "leader" if one is now.leader else "learner" if status.isLearner else "follower",

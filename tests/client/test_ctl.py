@@ -25,7 +25,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import cluster, main, member, passwords
+from kvorum.ctl import cluster, main, member, passwords, targets
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.system.cluster import ROOT
@@ -99,7 +99,8 @@ def shown(line: bytes, address: str) -> str:
 def steady_node(path: Path) -> Iterator[str]:
     """The address of a node, at which two alarms stand for the script about them; every health check takes the same
     time."""
-    before = cluster.perf_counter_ns
+    before = cluster.perf_counter_ns, targets.STARTING_SECONDS
+    targets.STARTING_SECONDS = 0.0
     cluster.perf_counter_ns = itertools.count(0, 1_677_376).__next__  # type: ignore[assignment]
     try:
         with FakeNode() as node:
@@ -107,7 +108,7 @@ def steady_node(path: Path) -> Iterator[str]:
                 node.store.alarms = [pb.AlarmMember(memberID=0xA1, alarm=pb.NOSPACE), pb.AlarmMember(alarm=pb.CORRUPT)]
             yield node.address.removeprefix("tcp://")
     finally:
-        cluster.perf_counter_ns = before
+        cluster.perf_counter_ns, targets.STARTING_SECONDS = before
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)

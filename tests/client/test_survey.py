@@ -16,11 +16,12 @@ MEMBERS = pb.MemberListResponse(members=[pb.Member(ID=id, name=f"n{id}") for id 
 class Network:
     def __init__(self, *reachable: str) -> None:
         self.reachable = set(reachable)
+        self.cluster_id = 0xC1
 
     def ask(self, endpoint: str, method: Method, request: bytes) -> bytes:
         if endpoint not in self.reachable:
             raise errors.Unreachable(f"{endpoint}: connection refused")
-        header = pb.ResponseHeader(member_id=2 if endpoint == "tcp://b:2381" else 1)
+        header = pb.ResponseHeader(cluster_id=self.cluster_id, member_id=2 if endpoint == "tcp://b:2381" else 1)
         answers = {
             Method.HELLO: pb.HelloResponse(header=header, members=ENDPOINTS),
             Method.MEMBER_LIST: MEMBERS,
@@ -45,4 +46,13 @@ def test_later_surveys_find_the_members_that_an_earlier_one_has_named() -> None:
     assert [one.name for one, _ in surveyor.survey().answering] == ["n2"]
     network.reachable = set()
     with pytest.raises(errors.Unreachable, match="connection refused"):
+        surveyor.survey()
+
+
+def test_later_surveys_do_not_switch_to_another_cluster_at_a_known_address() -> None:
+    network = Network("a:1", "tcp://b:2381")
+    surveyor = Surveyor(network.ask, ["a:1"])
+    surveyor.survey()
+    network.cluster_id = 0xC2
+    with pytest.raises(errors.Unreachable):
         surveyor.survey()

@@ -83,7 +83,7 @@ def test_numbers_are_short(value: float | None, text: str) -> None:
 def test_without_a_terminal_it_prints_once(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(top, "ONCE_SECONDS", 0.01)
     code, out, err = ctl(f"--endpoints={node.address}", "top")
-    assert (code, err) == (0, b"")
+    assert (code, err) == (1, b""), "one member has never started"
     assert b"\x1b" not in out
     assert out.startswith(b"Cluster c1   2 members   leader node1 (term 2)")
     assert ctl("--endpoints=127.0.0.1:1", "top", "--command-timeout=50ms")[0] == 2

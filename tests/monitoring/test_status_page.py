@@ -24,6 +24,7 @@ class Members:
     def __init__(self) -> None:
         self.calls: list[tuple[str, Method]] = []
         self.silent = {"tcp://b:1"}
+        self.ids = {"tcp://a:1": 1, "tcp://b:1": 2}
 
     def call(self, method: Method, request: bytes, deadline: float, url: str = "") -> tuple[str, bytes]:
         self.calls.append((url, method))
@@ -31,7 +32,8 @@ class Members:
             return "context deadline exceeded", b""
         answers = {
             Method.HELLO: pb.HelloResponse(
-                members=[pb.Endpoint(member_id=1, native="tcp://a:1"), pb.Endpoint(member_id=2, native="tcp://b:1")]
+                header=pb.ResponseHeader(member_id=self.ids[url]),
+                members=[pb.Endpoint(member_id=1, native="tcp://a:1"), pb.Endpoint(member_id=2, native="tcp://b:1")],
             ),
             Method.MEMBER_LIST: pb.MemberListResponse(members=[pb.Member(ID=1, name="n1"), pb.Member(ID=2, name=EVIL)]),
             Method.STATUS: pb.StatusResponse(
@@ -90,6 +92,13 @@ def test_it_is_made_at_most_once_a_second_for_all_viewers(members: Members, monk
     monkeypatch.setattr(status_page, "PAGE_SECONDS_MIN", 0.0)
     assert b" puts/s" in page.answer()[2]
     assert b"- puts/s" not in page.answer()[2], "the second survey gives rates"
+
+
+def test_a_member_whose_endpoint_leads_to_another_is_not_shown_as_up(members: Members) -> None:
+    members.silent, members.ids["tcp://b:1"] = set(), 1
+    body = page_of(members).answer()[2]
+    assert ("td", "unknown") in Cells(body).found
+    assert b"its endpoint b:1 leads to member 1" in body
 
 
 def test_it_says_so_when_no_member_answers(members: Members) -> None:

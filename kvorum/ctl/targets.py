@@ -1,0 +1,84 @@
+"""The endpoints that a command acts on: those of --endpoints, or with --cluster those of all members."""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import NamedTuple
+
+import click
+
+from kvorum import errors
+from kvorum.ctl.connections import Connections
+from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.options import Settings
+from kvorum.overview.roster import Entry, RollCall, Roster
+from kvorum.sync.client import Client
+
+STARTING_SECONDS = 3.0
+"""How long to wait for a member without an endpoint. A new member publishes it shortly after it begins to serve."""
+POLL_SECONDS = 0.2
+
+
+class Target(NamedTuple):
+    """`error` says why the member can't be reached. If it has no endpoint, its id stands in `endpoint`."""
+
+    endpoint: str
+    error: str = ""
+
+    def client(self, settings: Settings) -> Client:
+        """Raises Unreachable with `error`, so that a missing member fails like an endpoint that does not respond."""
+        if self.error:
+            raise errors.Unreachable(self.error)
+        return settings.client([self.endpoint])
+
+
+class Targets(NamedTuple):
+    """`conflicts` are the signs that the nodes do not form one cluster."""
+
+    all: list[Target]
+    conflicts: list[str]
+
+    def fail_on_conflicts(self) -> None:
+        for conflict in self.conflicts:
+            print(conflict, file=sys.stderr)
+        if self.conflicts:
+            raise Failure(Exit.ERROR, "the nodes disagree about the members of the cluster")
+
+
+def targets(settings: Settings, cluster: bool) -> Targets:
+    """With --cluster there is a target for every member, also for one that can't be reached.
+
+    Raises:
+      Failure: no member could be asked for the members.
+    """
+    if not (cluster or click.get_current_context().meta.get("cluster")):
+        return Targets([Target(endpoint) for endpoint in settings.endpoints], [])
+    roster = _roster(settings)
+    disagreements = [f"{_named(entry)} {entry.disagreement}" for entry in roster.entries if entry.disagreement]
+    return Targets([_target(entry) for entry in roster.entries], [*roster.outsiders, *disagreements])
+
+
+def _roster(settings: Settings) -> Roster:
+    deadline = time.monotonic() + STARTING_SECONDS
+    with Connections(settings, settings.command_timeout) as connections:
+        roll_call = RollCall(connections.ask, settings.endpoints)
+        while True:
+            try:
+                roster = roll_call.take()
+            except (errors.Unavailable, errors.AuthFailed) as error:
+                raise Failure(Exit.BAD_CONNECTION, error.text) from None
+            if all(entry.endpoint for entry in roster.entries) or time.monotonic() >= deadline:
+                return roster
+            time.sleep(POLL_SECONDS)
+
+
+def _target(entry: Entry) -> Target:
+    if not entry.endpoint:
+        return Target(f"{entry.member.ID:x}", f"{_named(entry)} has never started")
+    error = f"{_named(entry)} was not reached: {entry.error}" if entry.error else ""
+    return Target(entry.endpoint.removeprefix("tcp://"), error)
+
+
+def _named(entry: Entry) -> str:
+    return f"member {entry.member.ID:x}" + (f" ({entry.member.name})" if entry.member.name else "")

@@ -1,0 +1,147 @@
+"""Who belongs to a cluster, and which endpoint reaches each member.
+
+    endpoints ──Hello──▶ the first that responds ──MemberList──▶ every member, by id
+    each member's endpoint ──Hello, MemberList──▶ this member, of this cluster, with the same members?
+
+An address proves nothing. A member may advertise 127.0.0.1, which from another machine leads to that machine's member,
+and a restore or a lost disk may put another cluster at a known address. So a member counts as reached only after the
+node at its endpoint has named the member's id and the cluster's id. The member lists are compared as well, because two
+clusters that were founded with the same settings have the same ids.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import PROTOCOL, Method
+
+Ask = Callable[[str, Method, bytes], bytes]
+"""Calls a method at one endpoint, in any thread, and returns the encoded response. Raises KvorumError, in time."""
+
+_HELLO = pb.HelloRequest(protocol=PROTOCOL).SerializeToString()
+
+
+class Entry(NamedTuple):
+    """A member. It was reached if it has an endpoint and no error."""
+
+    member: pb.Member
+    endpoint: str
+    """Empty if the member has never started."""
+    error: str = ""
+    """Why the endpoint does not reach the member."""
+    misdirected: bool = False
+    """The error is that another node responded."""
+    disagreement: str = ""
+    """How the member's own member list differs from the roster."""
+
+
+class Roster(NamedTuple):
+    cluster_id: int
+    entries: list[Entry]
+    outsiders: list[str]
+    """A sentence for each endpoint that the user named and whose node is not a member."""
+
+
+class _Node(NamedTuple):
+    """What the node at an endpoint says about itself and its cluster."""
+
+    hello: pb.HelloResponse
+    members: pb.MemberListResponse
+
+    @property
+    def ids(self) -> tuple[int, int]:
+        return self.hello.header.cluster_id, self.hello.header.member_id
+
+
+_Nodes = dict[str, _Node | errors.KvorumError]
+
+
+class RollCall:
+    """Finds the members of one cluster, any number of times.
+
+    Args:
+      endpoints: the first that responds decides which cluster is meant. If none of them responds later, the endpoints
+        that its members have advertised are used.
+    """
+
+    def __init__(self, ask: Ask, endpoints: Iterable[str]) -> None:
+        self._ask, self._given = ask, list(endpoints)
+        self._advertised: list[str] = []
+        self._cluster_id: int | None = None
+
+    def take(self) -> Roster:
+        """Raises KvorumError if no member responds."""
+        nodes: _Nodes = {}
+        self._visit([*self._given, *self._advertised], nodes)
+        first = self._first(nodes)
+        cluster_id = self._cluster_id = first.ids[0]
+        endpoints = {one.member_id: one.native for one in first.hello.members if one.native}
+        self._advertised = list(endpoints.values())
+        members, outsiders = {member.ID: member for member in first.members.members}, []
+        for endpoint in reversed(self._given):
+            node = nodes[_address(endpoint)]
+            if isinstance(node, errors.KvorumError):
+                continue
+            if node.ids[0] == cluster_id and node.ids[1] in members:
+                endpoints[node.ids[1]] = endpoint  # the advertised address may not work from here
+            else:
+                outsiders.append(f"{endpoint} is {_described(node)}, which is not a member of cluster {cluster_id:x}")
+        self._visit([endpoints[id] for id in members if id in endpoints], nodes)
+        entries = [_entry(member, endpoints.get(id, ""), nodes, first) for id, member in members.items()]
+        return Roster(cluster_id, entries, outsiders[::-1])
+
+    def _visit(self, endpoints: Iterable[str], nodes: _Nodes) -> None:
+        """Add the nodes at these endpoints, all asked at the same time."""
+        new = {address: endpoint for endpoint in endpoints if (address := _address(endpoint)) not in nodes}
+        with ThreadPoolExecutor(max(len(new), 1)) as pool:
+            nodes.update(zip(new, pool.map(self._node, new.values()), strict=True))
+
+    def _node(self, endpoint: str) -> _Node | errors.KvorumError:
+        try:
+            hello = self._ask(endpoint, Method.HELLO, _HELLO)
+            members = self._ask(endpoint, Method.MEMBER_LIST, b"")  # not linearizable: it needs no leader
+        except errors.KvorumError as error:
+            return error
+        return _Node(pb.HelloResponse.FromString(hello), pb.MemberListResponse.FromString(members))
+
+    def _first(self, nodes: _Nodes) -> _Node:
+        failure: Exception = ValueError("no endpoint is given")
+        for address, node in nodes.items():
+            if isinstance(node, errors.KvorumError):
+                failure = node
+            elif self._cluster_id in (None, node.ids[0]):
+                return node
+            else:
+                failure = errors.Unreachable(f"{address} is {_described(node)}")
+        raise failure
+
+
+def _entry(member: pb.Member, endpoint: str, nodes: _Nodes, first: _Node) -> Entry:
+    if not endpoint:
+        return Entry(member, "")
+    node = nodes[_address(endpoint)]
+    if isinstance(node, errors.KvorumError):
+        return Entry(member, endpoint, node.text)
+    if node.ids != (first.ids[0], member.ID):
+        return Entry(member, endpoint, f"its endpoint {_address(endpoint)} leads to {_described(node)}", True)
+    own, expected = _member_ids(node), _member_ids(first)
+    if own != expected:
+        return Entry(member, endpoint, disagreement=f"lists the members {own}, but {first.hello.name} lists {expected}")
+    return Entry(member, endpoint)
+
+
+def _member_ids(node: _Node) -> str:
+    return " ".join(sorted(f"{member.ID:x}" for member in node.members.members))
+
+
+def _described(node: _Node) -> str:
+    cluster_id, member_id = node.ids
+    return f"member {member_id:x} ({node.hello.name}) of cluster {cluster_id:x}"
+
+
+def _address(endpoint: str) -> str:
+    return endpoint.removeprefix("tcp://")
