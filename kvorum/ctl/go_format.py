@@ -1,4 +1,5 @@
 """Values as Go prints them, because scripts parse etcdctl's output: quoted strings, durations, sizes, JSON, tables.
+Strings, numbers and durations are also parsed as Go parses them.
 
 Pure: text in, text out.
 """
@@ -15,8 +16,11 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 
+SPACE = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
+"""White space as Go defines it. Python's also includes the separators \\x1c to \\x1f."""
+
 _ESCAPES = {7: "\\a", 8: "\\b", 12: "\\f", 10: "\\n", 13: "\\r", 9: "\\t", 11: "\\v", 34: '\\"', 92: "\\\\"}
-_UNESCAPES = {"a": 7, "b": 8, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11, "\\": 92, "'": 39, '"': 34}
+_UNESCAPES = {"a": 7, "b": 8, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11, "\\": 92, '"': 34}
 _ESCAPE = re.compile(r"\\(?:x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}|.)", re.DOTALL)
 
 
@@ -43,15 +47,19 @@ def unquote(text: str) -> bytes:
     """Decode the text between the double quotes of a Go string.
 
     Raises:
-      ValueError: unknown escape.
+      ValueError: an escape is unknown or names no character, or the text is not UTF-8. Go would replace such bytes.
     """
+    require_utf8(text)
 
     def escape(match: re.Match[str]) -> str:
         what = match[0][1:]
         if what[0] == "x" and len(what) == 3:
             return chr(0xDC00 + int(what[1:], 16)) if int(what[1:], 16) > 127 else chr(int(what[1:], 16))
         if what[0] in "uU" and len(what) > 1:
-            return chr(int(what[1:], 16))
+            code = int(what[1:], 16)
+            if code > 0x10FFFF or 0xD800 <= code <= 0xDFFF:
+                raise ValueError(f"escape {match[0]} is not a character")
+            return chr(code)
         if len(what) == 3 and int(what, 8) < 256:
             return chr(0xDC00 + int(what, 8)) if int(what, 8) > 127 else chr(int(what, 8))
         if what in _UNESCAPES:
@@ -59,6 +67,34 @@ def unquote(text: str) -> bytes:
         raise ValueError(f"unknown escape {match[0]}")
 
     return _ESCAPE.sub(escape, text).encode("utf-8", "surrogateescape")
+
+
+def require_utf8(text: str) -> None:
+    """Raises ValueError if `text` was decoded from bytes that are not UTF-8."""
+    if re.search("[\ud800-\udfff]", text):
+        raise ValueError('it is not UTF-8; write such bytes as "\\xff"')
+
+
+_DIGITS = {
+    10: re.compile("[+-]?[0-9]+"),
+    16: re.compile("[+-]?[0-9a-fA-F]+"),
+    0: re.compile("[+-]?(0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO](_?[0-7])+|(?P<octal>0(_?[0-7])*)|[1-9](_?[0-9])*)"),
+}
+
+
+def integer(word: str, base: int) -> int:
+    """Parse a signed 64-bit number as strconv.ParseInt does. Base 0 is that of Go's flags: 0x10 is 16, and 010 is 8.
+
+    Raises:
+      ValueError: with Go's error text, which etcdctl prints.
+    """
+    match = _DIGITS[base].fullmatch(word)
+    if match is None:
+        raise ValueError(f'strconv.ParseInt: parsing "{word}": invalid syntax')
+    number = int(word, 8 if match.groupdict().get("octal") else base)
+    if not -(1 << 63) <= number < 1 << 63:
+        raise ValueError(f'strconv.ParseInt: parsing "{word}": value out of range')
+    return number
 
 
 def hexed(raw: bytes) -> str:

@@ -5,6 +5,7 @@ For each command a function builds the request. txn uses the same functions for 
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -14,9 +15,9 @@ import click
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core.api import Request
-from kvorum.ctl import progress, txn_parser
+from kvorum.ctl import go_format, progress, txn_parser
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
+from kvorum.ctl.options import Bytes, Command, LineCommand, Revision, Settings, with_settings
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 
@@ -56,7 +57,7 @@ def put_request(
     if ignore_lease and lease != "0":
         raise Failure(Exit.BAD_ARGS, "--lease cannot be given when 'ignore-lease' is set")
     try:
-        lease_id = int(lease, 16)
+        lease_id = go_format.integer(lease, 16)
     except ValueError:
         raise Failure(Exit.BAD_ARGS, f"bad lease ID ({lease!r}), expecting ID in Hex") from None
     return txn.put_request(words[0], value, lease_id, prev_kv, ignore_value=ignore_value, ignore_lease=ignore_lease)
@@ -235,12 +236,12 @@ def operation(line: str) -> pb.RequestOp:
     Raises:
       Failure: the line is something else.
     """
-    words = [word.decode("utf-8", "surrogateescape") for word in txn_parser.words(line)]
+    words = [os.fsdecode(word) for word in txn_parser.words(line)]
     if not words or words[0] not in _OPERATIONS:
         raise Failure(Exit.INVALID_INPUT, f"invalid txn request: {line.strip()}")
     command, build, field = _OPERATIONS[words[0]]
     try:
-        options = command.make_context(words[0], words[1:]).params
+        options = LineCommand(command).make_context(words[0], words[1:]).params
     except click.UsageError as error:
         raise Failure(Exit.INVALID_INPUT, f"invalid txn request: {line.strip()} ({error.message})") from None
     keys: tuple[bytes, ...] = options.pop("words")
@@ -306,7 +307,7 @@ def compaction(settings: Settings, words: tuple[bytes, ...], physical: bool) -> 
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "compaction command needs 1 argument")
     try:
-        revision = int(words[0])
+        revision = go_format.integer(words[0].decode(), 10)
         request = pb.CompactionRequest(revision=revision, physical=physical)
     except ValueError:
         raise Failure(Exit.ERROR, f"{words[0].decode(errors='replace')!r} is not a revision") from None

@@ -3,7 +3,7 @@ lease while they run."""
 
 from __future__ import annotations
 
-import re
+import os
 import signal
 import sys
 import threading
@@ -14,7 +14,7 @@ from types import FrameType
 import click
 
 from kvorum import errors
-from kvorum.ctl import child_command
+from kvorum.ctl import child_command, go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings
 from kvorum.ctl.printer import Printer
@@ -23,23 +23,6 @@ from kvorum.sync.client import Client
 
 LOCK_TTL_SECONDS = 10
 ELECT_TTL_SECONDS = 60
-
-
-_DIGITS = {10: re.compile(r"[+-]?[0-9]+"), 16: re.compile(r"[+-]?[0-9a-fA-F]+")}
-
-
-def _number(word: str, base: int) -> int:
-    """Parse a signed 64-bit number.
-
-    Raises:
-      ValueError: with Go's error text, which etcdctl prints.
-    """
-    if not _DIGITS[base].fullmatch(word):
-        raise ValueError(f'strconv.ParseInt: parsing "{word}": invalid syntax')
-    number = int(word, base)
-    if not -(1 << 63) <= number < 1 << 63:
-        raise ValueError(f'strconv.ParseInt: parsing "{word}": value out of range')
-    return number
 
 
 def _lease_id(words: tuple[str, ...], usage: str) -> int:
@@ -51,7 +34,7 @@ def _lease_id(words: tuple[str, ...], usage: str) -> int:
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, usage)
     try:
-        return _number(words[0], 16)
+        return go_format.integer(words[0], 16)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, f"bad lease ID arg ({error}), expecting ID in Hex") from None
 
@@ -69,7 +52,7 @@ def grant(settings: Settings, words: tuple[str, ...]) -> None:
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "lease grant command needs TTL argument")
     try:
-        seconds = _number(words[0], 10)
+        seconds = go_format.integer(words[0], 10)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, f"bad TTL ({error})") from None
     printer = settings.printer()
@@ -182,7 +165,7 @@ def lock(settings: Settings, ttl: int, words: tuple[str, ...]) -> None:
     name, *command = words
     printer = settings.printer()
     with settings.connected() as client, _until_interrupted():
-        held = Lock(client, name.encode("utf-8", "surrogateescape"), ttl)
+        held = Lock(client, os.fsencode(name), ttl)
         try:
             with held:
                 if command:

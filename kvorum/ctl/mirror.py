@@ -9,6 +9,7 @@ transaction is taken apart. Keys of the destination that the source does not hav
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -62,14 +63,10 @@ def make_mirror(
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
     login = passwords.user(dest_user, dest_password, "Destination Password: ")
     with settings.connected() as source, settings.client_of(login, [words[0]]) as destination:
-        mirror = Mirror(source, destination, _raw(prefix), _raw(new_prefix), max_txn_ops)
+        mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
             mirror.follow(rev or mirror.copy() + 1)
     raise Failure(Exit.ERROR, "the watch at the source has ended")
-
-
-def _raw(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
 
 
 class Mirror:

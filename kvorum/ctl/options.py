@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import islice
 from typing import Any, TypeVar
 
 import click
@@ -94,17 +95,17 @@ class Bytes(click.ParamType[bytes]):
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
-        return value if isinstance(value, bytes) else str(value).encode("utf-8", "surrogateescape")
+        return value if isinstance(value, bytes) else os.fsencode(str(value))
 
 
 class Revision(click.ParamType[int]):
-    """A revision or a number of keys: from 0 to 2^63 - 1."""
+    """A revision or a number of keys: from 0 to 2^63 - 1. As for etcdctl, 0x10 is 16 and 010 is 8."""
 
     name = "integer"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         try:
-            number = int(value)
+            number = go_format.integer(str(value), 0)
         except ValueError:
             number = -1
         if not 0 <= number < 2**63:
@@ -161,20 +162,40 @@ class Command(click.Command):
         self.params += [param for param in global_options(top=False) if not own & set(param.opts)]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        flags = {o: p.secondary_opts for p in self.params if isinstance(p, click.Option) and p.is_flag for o in p.opts}
-        plain: list[str] = []
-        for at, arg in enumerate(args):
-            if arg == "--":
-                plain += args[at:]
-                break
-            match = _BOOLEAN.fullmatch(arg)
-            if match is None or match[1] not in flags:
-                plain.append(arg)
-            elif match[2] == "true":
-                plain.append(match[1])
-            else:
-                plain += flags[match[1]]  # what turns it off, if it is on by default
-        return super().parse_args(ctx, plain)
+        return super().parse_args(ctx, _plain_flags(self.params, args))
+
+
+class LineCommand(click.Command):
+    """The arguments and flags of `command` in a line of standard input, without --help and the global flags."""
+
+    def __init__(self, command: click.Command) -> None:
+        own = [param for param in command.params if param.expose_value]
+        super().__init__(command.name, params=own, add_help_option=False)
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, _plain_flags(self.params, args))
+
+
+def _plain_flags(params: list[click.Parameter], args: list[str]) -> list[str]:
+    """The arguments with --flag=true and --flag=false in click's form. The last mention of a flag decides."""
+    options = {name: param for param in params if isinstance(param, click.Option) for name in param.opts}
+    groups: list[list[str]] = []  # an option and its value stay together
+    rest = iter(args)
+    for arg in rest:
+        match = _BOOLEAN.fullmatch(arg)
+        if arg == "--":
+            groups.append([arg, *rest])
+        elif arg in options and not options[arg].is_flag:
+            groups.append([arg, *islice(rest, 1)])
+        elif match is None or match[1] not in options or not options[match[1]].is_flag:
+            groups.append([arg])
+        elif match[2] == "true":
+            groups.append([match[1]])
+        else:
+            flag = options[match[1]]
+            groups = [group for group in groups if group[0] not in flag.opts]
+            groups += [[name] for name in flag.secondary_opts]  # what turns it off, if it is on by default
+    return [arg for group in groups for arg in group]
 
 
 class Group(click.Group):

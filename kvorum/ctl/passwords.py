@@ -7,10 +7,12 @@ are removed from there, soon after the start.
 from __future__ import annotations
 
 import getpass
+import re
 import sys
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvorum.ctl import go_format
 from kvorum.ctl.errors import Exit, Failure
 
 _PASSWORDS = {"--password", "--new-user-password", "--dest-password"}
@@ -47,7 +49,7 @@ def confirmed(name: str) -> str:
 
 def word() -> str:
     """The first word on standard input."""
-    return next(iter(sys.stdin.readline().split()), "")
+    return next(iter(re.findall(f"[^{go_format.SPACE}]+", sys.stdin.readline())), "")
 
 
 def hide(args: Sequence[str]) -> None:

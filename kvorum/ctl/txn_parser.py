@@ -9,8 +9,10 @@
     get seat                     what to do otherwise
 
 Strings are quoted as in Go. Comparisons take "..." with escapes like \\n, \\x00 and \\", or `...` without escapes.
-Operations take "..." with escapes, or '...' without. If the input ends before the last empty line, that is an error:
-half a transaction would be another transaction. Pure.
+Operations take "..." with escapes, or '...' without. This is not a shell: a quote counts only at the start of a word,
+so {"color":"blue"} is stored as it is. Where etcdctl would silently drop or replace part of a line, the line is
+refused. If the input ends before the last empty line, that is an error: half a transaction would be another
+transaction. Pure.
 """
 
 from __future__ import annotations
@@ -36,7 +38,8 @@ _TARGETS = {
     **dict.fromkeys(("val", "value"), txn.value),
     "lease": txn.lease,
 }
-_WORD = re.compile(r"""\s+|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+""")
+_TOKEN = re.compile(r"""(?P<single>'[^']*')|(?P<double>"(?:[^"\\]|\\.)*")|[^\t\n\f\r ]+""")
+"""A quoted string, or else everything up to the next space. Only these five characters separate words."""
 
 
 def compare(line: str) -> pb.Compare:
@@ -55,72 +58,61 @@ def compare(line: str) -> pb.Compare:
     with_: bytes | int = raw
     if match["target"] not in ("val", "value"):
         try:
-            with_ = int(raw, 16 if match["target"] == "lease" else 10)
+            with_ = go_format.integer(raw.decode(), 16 if match["target"] == "lease" else 10)
         except ValueError:
             raise Failure(Exit.INVALID_INPUT, f"invalid txn compare request: {line.strip()}") from None
-    try:
-        match match["op"]:
-            case "=":
-                return what == with_
-            case "!=":
-                return what != with_
-            case "<":
-                return what < with_
-            case _:
-                return what > with_
-    except ValueError as error:  # more than 64 bits
-        raise Failure(Exit.INVALID_INPUT, f"invalid txn compare request: {line.strip()} ({error})") from None
+    match match["op"]:
+        case "=":
+            return what == with_
+        case "!=":
+            return what != with_
+        case "<":
+            return what < with_
+        case _:
+            return what > with_
 
 
 def _quoted(token: str) -> bytes:
-    if token[0] == "`":
-        return token[1:-1].encode("utf-8", "surrogateescape")
     try:
+        if token[0] == "`":
+            go_format.require_utf8(token)
+            return token[1:-1].encode()
         return go_format.unquote(token[1:-1])
     except ValueError as error:
         raise Failure(Exit.INVALID_INPUT, f"malformed string {token}: {error}") from None
 
 
 def words(line: str) -> list[bytes]:
-    """Split a line into words like a shell. A quoted string within a word belongs to that word.
+    """Split a line into words as etcdctl does. A closing quote ends its word, even if no space follows.
 
     Raises:
-      Failure: a quote is not closed.
+      Failure: a quote at the start of a word is not closed, or a string is malformed.
     """
     found: list[bytes] = []
-    open_word = False
-    at = 0
-    while at < len(line):
-        match = _WORD.match(line, at)
-        if match is None:
+    for match in _TOKEN.finditer(line):
+        if match["double"]:
+            found.append(_quoted(match[0]))
+        elif match["single"]:
+            found.append(match[0][1:-1].encode("utf-8", "surrogateescape"))
+        elif match[0][0] in "\"'":
             raise Failure(Exit.INVALID_INPUT, f"invalid txn request: {line.strip()} (a quote is not closed)")
-        at = match.end()
-        token = match[0]
-        if token.isspace():
-            open_word = False
-            continue
-        if token[0] == '"':
-            word = _quoted(token)
         else:
-            word = token.strip("'" if token[0] == "'" else "").encode("utf-8", "surrogateescape")
-        if open_word:
-            found[-1] += word
-        else:
-            found.append(word)
-        open_word = True
+            found.append(match[0].encode("utf-8", "surrogateescape"))
     return found
 
 
 def part(lines: Iterator[str], name: str) -> list[str]:
-    """The lines up to the next empty one.
+    """The lines up to the next empty one, without the white space around them.
 
     Raises:
       Failure: the input ends before an empty line.
     """
     found: list[str] = []
     for line in lines:
-        line = line.rstrip("\r\n")
-        if not line.strip():
+        if not line.endswith("\n"):
+            break
+        line = line.strip(go_format.SPACE)
+        if not line:
             return found
         found.append(line)
     raise Failure(Exit.INVALID_INPUT, f"EOF: the {name} end with an empty line")

@@ -168,7 +168,7 @@ def _show(printer: Printer, response: WatchResponse, command: Sequence[str]) -> 
         }
         error = child_command.run(command, variables).error
         if error:
-            shown = " ".join(go_format.quote(word.encode("utf-8", "surrogateescape")) for word in command)
+            shown = " ".join(go_format.quote(os.fsencode(word)) for word in command)
             print(f"command [{shown}] error ({error})", file=sys.stderr, flush=True)
             raise click.exceptions.Exit(Exit.ERROR)
 
@@ -194,7 +194,7 @@ class _Session:
         raise Failure(Exit.INVALID_INPUT, "error reading watch request line: EOF")
 
     def _do(self, line: str) -> None:
-        words = [word.decode("utf-8", "surrogateescape") for word in txn_parser.words(line)]
+        words = [os.fsdecode(word) for word in txn_parser.words(line)]
         if not words:
             _say(f"Invalid command: {line} (watch and progress supported)")
         elif words[0] == "progress":

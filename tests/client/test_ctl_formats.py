@@ -124,16 +124,19 @@ def test_a_comparison_is_read_as_etcdctl_reads_it(line: str, field: str, result:
         ("put a b", [b"put", b"a", b"b"]),
         ('put "a b" "c\\n"', [b"put", b"a b", b"c\n"]),
         ("put 'a b' 'c\\n'", [b"put", b"a b", b"c\\n"]),
-        ('put a""b x\'y z\'"w"', [b"put", b"ab", b"xy zw"]),
+        ('put a""b x\'y z\'"w"', [b"put", b'a""b', b"x'y", b'z\'"w"']),
+        ('put k {"color":"blue"}', [b"put", b"k", b'{"color":"blue"}']),
+        ('put "k"v it\'s a"', [b"put", b"k", b"v", b"it's", b'a"']),
+        ("put k a\u00a0b\vc\x1c", [b"put", b"k", "a\u00a0b\vc\x1c".encode()]),
         ("put \"\" ''", [b"put", b"", b""]),
         ("", []),
     ],
 )
-def test_a_line_is_split_like_a_shell_splits_it(line: str, words: list[bytes]) -> None:
+def test_a_line_is_split_as_etcdctl_splits_it(line: str, words: list[bytes]) -> None:
     assert txn_parser.words(line) == words
 
 
-@pytest.mark.parametrize("line", ['put "a', "put 'a", 'put a"', 'put "a\\"'])
+@pytest.mark.parametrize("line", ['put "a', "put 'a", 'put "a""', 'put "a\\"'])
 def test_an_open_quote_is_refused(line: str) -> None:
     with pytest.raises(Failure, match="quote is not closed"):
         txn_parser.words(line)
