@@ -10,3 +10,6 @@ ETCD = "3.6.0"
 
 ETCD_FIRST = "3.6.0"
 """That of the releases whose members did not publish it."""
+
+FEATURE_LEVEL = 1
+"""The newest rules for log entries that this version applies (cluster/apply/features.py). The first releases have 0."""

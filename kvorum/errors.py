@@ -106,6 +106,22 @@ class RequestTooLarge(Refused):
     code, text = Code.INVALID_ARGUMENT, "etcdserver: request is too large"
 
 
+class ExaminesTooMuch(Refused):
+    """Split the transaction, or read outside of it."""
+
+    code, text = Code.INVALID_ARGUMENT, "kvorum: a write may compare, read or replace at most 256 MiB of stored data"
+
+
+class ReturnsTooMuch(Refused):
+    """Set a limit on the ranges, or leave out prev_kv."""
+
+    code, text = Code.INVALID_ARGUMENT, "kvorum: a write or transaction may return at most 64 MiB of stored data"
+
+
+class CopiesTooMuch(Refused):
+    code, text = Code.INVALID_ARGUMENT, "kvorum: a transaction may keep at most 16 MiB of values by ignore_value"
+
+
 class Compacted(Refused):
     """`compact_revision` is the oldest readable revision if a watch ended with this error, else 0."""
 
@@ -333,6 +349,12 @@ class TimedOutLeaderFailure(Ambiguous):
 
 class Stopped(Ambiguous):
     code, text = Code.UNAVAILABLE, "etcdserver: server stopped"
+
+
+class ResponseLost(Ambiguous):
+    """Takes the place of ReturnsTooMuch while the cluster has members that do not know that limit."""
+
+    code, text = Code.INTERNAL, "kvorum: the write was applied, but its response is too large to send"
 
 
 class DeadlineExceeded(Ambiguous):

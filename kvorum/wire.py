@@ -104,6 +104,7 @@ class Method(IntEnum):
     ACT_FOR = 69
     LOGIN = 70
     CLUSTER_SECRET = 71
+    LIMITED = 72
 
 
 class Shape(NamedTuple):

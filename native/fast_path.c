@@ -39,8 +39,7 @@ size_t fast_path_keys(struct key_cache *c, bool changed, const uint8_t *batch, c
             const uint64_t *next = numbers + n[4], *compare = n + 6, *ops = compare + SCAN_COMPARE_NUMBERS * n[5] + 2;
             for (; compare < ops - 2; compare += SCAN_COMPARE_NUMBERS)
                 o = wanted(c, compare[0] == TARGET_VALUE, batch, compare + 2, o);
-            for (; ops < next; ops += SCAN_OP_NUMBERS)
-                if (*ops != SCAN_GET) o = wanted(c, changed, batch, ops + 1, o);
+            for (; ops < next; ops += SCAN_OP_NUMBERS) o = wanted(c, changed && *ops != SCAN_GET, batch, ops + 1, o);
             n = next;
         } else {
             n += SCAN_HEAD_NUMBERS;
@@ -53,6 +52,7 @@ size_t fast_path_keys(struct key_cache *c, bool changed, const uint8_t *batch, c
 struct output {
     const struct fast_path_room *room;
     size_t bytes, changes;
+    uint64_t record_cost_max;
 };
 
 static bool has_room(const struct output *out, size_t bytes, size_t changes) {
@@ -79,10 +79,10 @@ static void change(struct key_cache *c, struct output *out, const uint8_t *batch
     if (put) {
         uint64_t version = before->numbers[KEY_VERSION] + 1, create = version == 1 ? main : before->numbers[KEY_CREATE];
         encode_put(key, size, batch + parts[2], parts[3] - parts[2], 0, version, create, main, sub, rows, ends);
-        key_cache_set(c, key, size, version, create, main, false);
+        key_cache_set(c, key, size, version, create, main, false, ends[3] - ends[2]);
     } else {
         encode_deletion(key, size, main, sub, rows, ends);
-        key_cache_set(c, key, size, 0, 0, 0, false);
+        key_cache_set(c, key, size, 0, 0, 0, false, 0);
     }
     for (int i = 0; i < ROW_ENDS; i++) ends[i] += (uint32_t)out->bytes;
     out->bytes = ends[ROW_ENDS - 1];
@@ -100,36 +100,55 @@ static bool holds(uint64_t result, uint64_t is, uint64_t asked) {
     }
 }
 
-/* The outcome of a transaction's comparisons; -1 if it can't be told here. */
+/* The outcome of a transaction's comparisons; -1 if it can't be told here. Adds all of them to `cost`. */
 static int compared(struct key_cache *c, const uint8_t *batch, const uint64_t *n, const uint8_t *values_hold,
-                    size_t values_count) {
+                    size_t values_count, uint64_t *cost) {
     struct key_meta meta;
+    int outcome = FAST_SUCCESS;
     for (const uint64_t *compare = n + 6, *end = compare + SCAN_COMPARE_NUMBERS * n[5]; compare < end;
          compare += SCAN_COMPARE_NUMBERS) {
+        if (!key_cache_get(c, batch + compare[2], compare[3] - compare[2], &meta)) return -1;
+        *cost += FAST_KEY_BYTES + meta.bytes;
+        if (outcome == FAST_FAILURE) continue;
         if (compare[0] == TARGET_VALUE) {
             if (!values_count) return -1;
             values_count--;
-            if (!*values_hold++) return FAST_FAILURE;
-        } else {
-            if (!key_cache_get(c, batch + compare[2], compare[3] - compare[2], &meta)) return -1;
-            if (!holds(compare[1], meta.numbers[compare[0]], compare[4])) return FAST_FAILURE;
+            if (!*values_hold++) outcome = FAST_FAILURE;
+        } else if (!holds(compare[1], meta.numbers[compare[0]], compare[4])) {
+            outcome = FAST_FAILURE;
         }
     }
-    return FAST_SUCCESS;
+    return outcome;
+}
+
+/* The size of the key and value that an operation before `get` puts under the same key, 0 if none does. */
+static uint64_t written_before(const uint8_t *batch, const uint64_t *ops, const uint64_t *get) {
+    size_t size = get[2] - get[1];
+    for (const uint64_t *op = ops; op < get; op += SCAN_OP_NUMBERS)
+        if (*op == SCAN_PUT && op[2] - op[1] == size && !memcmp(batch + op[1], batch + get[1], size))
+            return size + op[4] - op[3];
+    return 0;
 }
 
 /* Do all operations of a branch, or none: false. No key is changed twice (native/scanner.h), so what the cache says
- * before the first change is true until the last. A look-up may drop other keys from it, hence the copies. */
+ * before the first change is true until the last. A look-up may drop other keys from it, hence the copies. Adds the
+ * operations to `cost`. */
 static bool branch(struct key_cache *c, struct output *out, const uint8_t *batch, const uint64_t *ops, uint64_t count,
-                   uint64_t main, uint32_t behind, bool *wrote) {
-    struct key_meta before[SCAN_LIST_MAX];
+                   uint64_t main, uint32_t behind, bool *wrote, uint64_t *cost) {
+    struct key_meta before[SCAN_LIST_MAX], read;
     const uint64_t *end = ops + SCAN_OP_NUMBERS * count;
     size_t changes = 0, bytes = 0;
     for (const uint64_t *op = ops; op < end; op += SCAN_OP_NUMBERS) {
-        if (*op == SCAN_GET) continue;
+        if (*op == SCAN_GET) {
+            if (!key_cache_get(c, batch + op[1], op[2] - op[1], &read)) return false;
+            *cost += FAST_KEY_BYTES + read.bytes + written_before(batch, ops, op);
+            continue;
+        }
         bytes += bytes_max(op + 1);
         if (!find(c, batch, op + 1, &before[changes++]) || !has_room(out, bytes, changes)) return false;
+        *cost += FAST_KEY_BYTES + before[changes - 1].bytes;
     }
+    if (*cost > out->record_cost_max) return false;
     const struct key_meta *meta = before;
     uint32_t sub = 0;
     for (const uint64_t *op = ops; op < end; op += SCAN_OP_NUMBERS) {
@@ -143,33 +162,38 @@ static bool branch(struct key_cache *c, struct output *out, const uint8_t *batch
 }
 
 void fast_path_apply(struct key_cache *c, const uint8_t *batch, const uint64_t *numbers, size_t from, size_t count,
-                     uint64_t main, const uint8_t *values_hold, size_t values_count, const struct fast_path_room *room,
-                     struct fast_path_done *done) {
-    struct output out = {.room = room};
+                     uint64_t main, const uint8_t *values_hold, size_t values_count, uint64_t budget,
+                     uint64_t record_cost_max, const struct fast_path_room *room, struct fast_path_done *done) {
+    struct output out = {.room = room, .record_cost_max = record_cost_max};
     const uint64_t *n = numbers + from, *end = numbers + count;
     size_t records = 0;
     uint32_t revisions = 0;
-    for (; n < end && records < room->records_max; records++) {
+    uint64_t spent = 0;
+    for (; n < end && records < room->records_max && spent < budget; records++) {
+        uint64_t cost = 0;
         if (*n == SCAN_PUT) {
             struct key_meta before;
             if (!has_room(&out, bytes_max(n + 4), 1) || !find(c, batch, n + 4, &before)) break;
+            cost = FAST_KEY_BYTES + before.bytes;
+            if (cost > record_cost_max) break;
             change(c, &out, batch, true, n + 4, &before, main + revisions, 0, revisions);
             room->outcomes[records] = FAST_PUT;
             revisions++;
             n += SCAN_PUT_NUMBERS;
         } else if (*n == SCAN_TXN) {
             const uint64_t *ops = n + 6 + SCAN_COMPARE_NUMBERS * n[5];
-            int outcome = compared(c, batch, n, values_hold, records ? 0 : values_count);
+            int outcome = compared(c, batch, n, values_hold, records ? 0 : values_count, &cost);
             if (outcome < 0) break;
             bool wrote, success = outcome == FAST_SUCCESS;
             const uint64_t *taken = ops + 2 + (success ? 0 : SCAN_OP_NUMBERS * ops[0]);
-            if (!branch(c, &out, batch, taken, ops[success ? 0 : 1], main + revisions, revisions, &wrote)) break;
+            if (!branch(c, &out, batch, taken, ops[success ? 0 : 1], main + revisions, revisions, &wrote, &cost)) break;
             room->outcomes[records] = (uint8_t)outcome;
             revisions += wrote;
             n = numbers + n[4];
         } else {
             break;
         }
+        spent += cost;
     }
-    *done = (struct fast_path_done){records, out.changes, revisions, (size_t)(n - numbers)};
+    *done = (struct fast_path_done){records, out.changes, revisions, (size_t)(n - numbers), spent};
 }

@@ -20,7 +20,8 @@ enum {
     /* Numbers for each change: the row encoder's ends, its revision, counted from `main`, and how many revisions before
      * it the key's last change was (at most FAST_AGE_MAX), 0 if the key did not exist. */
     FAST_ENDS = 6,
-    FAST_AGE_MAX = 0x7fffffff
+    FAST_AGE_MAX = 0x7fffffff,
+    FAST_KEY_BYTES = 512 /* the cost of a key beside its size (storage/limits.py) */
 };
 
 /* Memory for the results, owned by the caller. */
@@ -37,10 +38,11 @@ struct fast_path_done {
     size_t records, changes;
     uint64_t revisions; /* used by them */
     size_t next;        /* where the next record begins in `numbers` */
+    uint64_t cost;      /* of all records, as storage/costs.py measures it */
 };
 
-/* List the keys whose KeyValues the caller must look up before it applies a scanned batch: those that are put, deleted
- * or compared and are not in the cache, and those whose value is compared. With `changed`, also all that are put or
+/* List the keys whose KeyValues the caller must look up before it applies a scanned batch: those that are not in the
+ * cache, and those whose value is compared. With `changed`, also all that are put or
  * deleted. Writes the positions of each key in the batch, two numbers; the same key may come again. `out` has room for
  * `count` numbers. Returns how many were written. */
 size_t fast_path_keys(struct key_cache *c, bool changed, const uint8_t *batch, const uint64_t *numbers, size_t count,
@@ -50,13 +52,14 @@ size_t fast_path_keys(struct key_cache *c, bool changed, const uint8_t *batch, c
  * changes. The values of keys are not known here: `values_hold` says for each comparison of a value in the FIRST record
  * whether it is true. The caller looks up what a transaction reads.
  *
- * Stops when it has done all records or `room` is used up, and before
+ * Stops when it has done all records, `room` is used up or the records have cost `budget`, and before
+ *   - a record that costs more than `record_cost_max`
  *   - any record that the scanner calls SCAN_OTHER
  *   - a key that is not in the cache, and a put or deletion of a key with a lease
  *   - a comparison of a value, but in the first record */
 void fast_path_apply(struct key_cache *c, const uint8_t *batch, const uint64_t *numbers, size_t from, size_t count,
-                     uint64_t main, const uint8_t *values_hold, size_t values_count, const struct fast_path_room *room,
-                     struct fast_path_done *done);
+                     uint64_t main, const uint8_t *values_hold, size_t values_count, uint64_t budget,
+                     uint64_t record_cost_max, const struct fast_path_room *room, struct fast_path_done *done);
 
 /* cdef: end */
 

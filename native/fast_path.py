@@ -13,6 +13,8 @@ from native.scanner import Scanner
 ENDS: Final[int] = lib.FAST_ENDS
 PUT: Final[int] = lib.FAST_PUT
 SUCCESS: Final[int] = lib.FAST_SUCCESS
+KEY_BYTES: Final[int] = lib.FAST_KEY_BYTES
+UNLIMITED: Final = 1 << 60
 ROWS_BYTES, CHANGES_MAX, RECORDS_MAX = 256 << 10, 1024, 4096
 """The most that one call writes and does."""
 _POSITIONS: Final = 4096
@@ -37,10 +39,12 @@ class Done:
     ends: list[int]
     """ENDS numbers for each change: where the parts of its rows end, how many revisions behind the first it is, and how
     many revisions before it the key's last change was, 0 if the key did not exist."""
+    cost: int
+    """Of all records (storage.limits)."""
 
-    def __init__(self, outcomes: bytes, revisions: int, next: int, rows: bytes, ends: list[int]) -> None:
+    def __init__(self, outcomes: bytes, revisions: int, next: int, rows: bytes, ends: list[int], cost: int) -> None:
         self.outcomes, self.revisions, self.next, self.rows = outcomes, revisions, next, rows
-        self.ends = ends
+        self.ends, self.cost = ends, cost
 
 
 class FastPath:
@@ -67,19 +71,31 @@ class FastPath:
         places: list[int] = _unpack(positions, found) if found else []
         return [batch[places[i] : places[i + 1]] for i in range(0, found, 2)]
 
-    def apply(self, batch: bytes, at: int, main: int, values_hold: bytes = b"") -> Done | None:
+    def apply(
+        self,
+        batch: bytes,
+        at: int,
+        main: int,
+        values_hold: bytes = b"",
+        budget: int = UNLIMITED,
+        record_cost_max: int = UNLIMITED,
+    ) -> Done | None:
         """Apply the records of the scanned batch from number `at` on, as many as one call can. None: not even one.
 
         Args:
           main: the revision of the first change.
           values_hold: for each comparison of a value in the first record, whether it is true.
+          budget: it stops behind the record with which the cost reaches this.
+          record_cost_max: it stops before a record that costs more.
         """
         scanner, done, ends = self.scanner, self._done, self._ends
         numbers, count, held = scanner.out, scanner.count, len(values_hold)
-        _apply(self._cache, batch, numbers, at, count, main, values_hold, held, self._room, done)
+        _apply(
+            self._cache, batch, numbers, at, count, main, values_hold, held, budget, record_cost_max, self._room, done
+        )
         records, changes = done.records, done.changes
         if not records:
             return None
         found = _unpack(ends, ENDS * changes) if changes else []
         rows = self._row_bytes[: found[_LAST_END]] if changes else b""
-        return Done(self._outcome_bytes[:records], done.revisions, done.next, rows, found)
+        return Done(self._outcome_bytes[:records], done.revisions, done.next, rows, found, done.cost)

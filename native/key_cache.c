@@ -11,6 +11,7 @@ struct entry {
     uint32_t hash;
     uint16_t size, leased;
     uint64_t numbers[3];
+    uint32_t bytes;
     uint8_t key[];
 };
 
@@ -58,12 +59,13 @@ static void empty(const struct key_cache *c, struct generation *g) {
 
 static void fill(struct entry *e, const struct key_meta *meta) {
     memcpy(e->numbers, meta->numbers, sizeof e->numbers);
+    e->bytes = meta->bytes;
     e->leased = meta->leased;
 }
 
 /* Add an entry for a key that has none in `young`, if the generation is large enough for it. */
 static void add(struct key_cache *c, uint32_t h, const uint8_t *key, size_t size, const struct key_meta *meta) {
-    size_t bytes = (sizeof(struct entry) + size + UNIT - 1) / UNIT * UNIT;
+    size_t bytes = (offsetof(struct entry, key) + size + UNIT - 1) / UNIT * UNIT;
     if (bytes > c->size) return;
     if (c->young.used + bytes > c->size) {
         struct generation oldest = c->old;
@@ -130,6 +132,7 @@ bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct 
     struct entry *e = young ? young : find(c, &c->old, h, key, size);
     if (!e || e->numbers[KEY_VERSION] == INVALID) return false;
     memcpy(meta->numbers, e->numbers, sizeof meta->numbers);
+    meta->bytes = e->bytes;
     meta->leased = e->leased;
     if (!young) {
         e->numbers[KEY_VERSION] = INVALID;
@@ -139,9 +142,9 @@ bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct 
 }
 
 void key_cache_set(struct key_cache *c, const uint8_t *key, size_t size, uint64_t version, uint64_t create,
-                   uint64_t mod, bool leased) {
+                   uint64_t mod, bool leased, uint32_t bytes) {
     if (size > KEY_CACHE_KEY_MAX) return;
-    struct key_meta meta = {{[KEY_VERSION] = version, [KEY_CREATE] = create, [KEY_MOD] = mod}, leased};
+    struct key_meta meta = {{[KEY_VERSION] = version, [KEY_CREATE] = create, [KEY_MOD] = mod}, bytes, leased};
     uint32_t h = hash(key, size);
     struct entry *e = find(c, &c->young, h, key, size);
     if (e) {

@@ -1,4 +1,4 @@
-"""A cache of key metadata: versions and revisions (native/key_cache.h)."""
+"""A cache of key metadata: versions, revisions and sizes (native/key_cache.h)."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ class KeyCache:
         found: bool = _get(self.table, key, len(key), self._meta)
         return found
 
-    def set(self, key: bytes, version: int, create: int, mod: int, leased: bool = False) -> None:
-        """All numbers 0: the key doesn't exist."""
-        _set(self.table, key, len(key), version, create, mod, leased)
+    def set(self, key: bytes, version: int, create: int, mod: int, leased: bool = False, size: int = 0) -> None:
+        """All numbers 0: the key doesn't exist. `size`: of its encoded KeyValue."""
+        _set(self.table, key, len(key), version, create, mod, leased, size)
 
     def drop(self, keys: Sequence[bytes]) -> None:
         for key in keys:

@@ -4,20 +4,22 @@
     put, delete, end_lease ─▶ overlay, batch (what commit writes), changes (what commit returns)
 
 All changes of one record are made at one revision, the next one: `revision` moves when the record is done. If a record
-deletes very many keys, that is a single change (storage/spans.py). This is the general way. The usual puts, deletions
-and transactions of an entry are done in C, with the same bytes (native/fast_path.h). Pure.
+deletes very many keys or bytes, that is a single change (storage/spans.py). This is the general way. The usual puts,
+deletions and transactions of an entry are done in C, with the same bytes (native/fast_path.h).
+
+Stored values pass through one at a time. They are kept only for a response (bounded by storage.limits) and for watchers
+(up to PREV_BYTES_MAX). Pure.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import islice
 
 from kvorum import etcd_pb2 as pb
 from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
-from storage import codec, spans
+from storage import codec, limits, spans
 from storage.alarms import Alarms
 from storage.alarms import Changes as AlarmChanges
 from storage.codec import State as Applied
@@ -25,9 +27,26 @@ from storage.engine import Batch, Engine
 from storage.history import Change, Past
 from storage.leases import Changes as LeaseChanges
 from storage.leases import Leases
+from storage.limits import Cost
 from storage.overlay import Overlay
 from storage.reads import KEY_COST, Answer, Entries, Meter, State, Steps
 from storage.spans import Span, Spans
+
+PREV_BYTES_MAX = 32 << 20
+"""The previous values that a turn keeps for watchers. Beyond that, they must be read from the history."""
+
+
+class _Deleted:
+    """What a deletion needs of the keys that it has found."""
+
+    __slots__ = ("keys", "leased", "listed", "mods", "prevs")
+
+    def __init__(self) -> None:
+        self.keys: list[bytes] = []
+        self.mods: list[int] = []
+        self.leased: list[tuple[int, bytes]] = []
+        self.prevs: list[bytes] = []
+        self.listed: list[bytes] = []
 
 
 class Changes:
@@ -51,6 +70,9 @@ class Changes:
         self._engine, self._stored = engine, stored
         self._cache, self._encoder = cache, encoder
         self.tells_prev = tells_prev
+        self.prev_dropped = False
+        """The previous values were too large, so `tells_prev` has become false and changes lack them."""
+        self._prev_bytes = 0
         self._base = applied.revision
         self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
         self.compacted, self.size = applied.compacted, applied.size
@@ -65,8 +87,11 @@ class Changes:
         """Keys, as storage.key_counts wants them. Without those that spans delete."""
         self.spans: list[Span] = []
         self._answers = True  # callers wait for the answers to the current entry
+        self._limited = False  # storage.limits hold for the current entry
+        self._cost = Cost(False)
         self._overlay = Overlay(engine, stored.ending)
         self._sub = 0  # changes that the current record has made
+        self._deleted_bytes = 0  # of the keys that its deletions of ranges have read
         self._first: dict[bytes, bytes] = {}  # what the keys that it changed were before it, b"" if they didn't exist
         self._cleared: int | None = None  # ranges that earlier records have cleared, if it has cleared one
 
@@ -80,6 +105,26 @@ class Changes:
     def latest(self) -> State:
         return self._overlay
 
+    @property
+    def cost(self) -> Cost:
+        return self._cost
+
+    @property
+    def responds(self) -> bool:
+        return self._answers and not self._cost.response_lost
+
+    def versions(self, start: bytes, end: bytes | None) -> Iterator[int]:
+        """As in storage.costs.Store. Older changes don't count, because members remove them at different times."""
+        upper = codec.HISTORY_END if end is None else codec.history_start(end)
+        for row in self._engine.scan_keys(codec.history_start(start), upper):
+            if codec.history_place(row)[0] > self.compacted:
+                yield len(codec.history_owner(row))
+        for change in self.changes:
+            if change.revision > self.compacted and not codec.is_span(change.event):
+                key = codec.event_key(change.event)
+                if start <= key and (end is None or key < end):
+                    yield len(key)
+
     def past(self, revision: int) -> State:
         if revision <= self._base:
             return Past(self._engine, self._stored, revision)  # this turn has not touched it
@@ -92,8 +137,8 @@ class Changes:
                 else:
                     then.clear(span.start, span.end)
             elif change.revision <= revision:
-                event = codec.parse_event(change.event)
-                then.set(event.kv.key, codec.event_kv(change.event) if event.type == codec.PUT else None)
+                event = change.event
+                then.set(codec.event_key(event), None if codec.is_deletion(event) else codec.event_kv(event))
         return then
 
     # ---- what a record does
@@ -107,10 +152,17 @@ class Changes:
             if request.ignore_lease:
                 lease = pb.KeyValue.FromString(old).lease
         prev = self._first.get(key)
-        if prev is None:
-            prev = self._first[key] = old or self._before_deletion(key)
-        self._write(key, value, lease, old, prev)
-        return codec.field(b"\x12", old) if request.prev_kv and old is not None else b""
+        if prev is None and self.tells_prev:
+            prev = self._first[key] = self._keep_prev(old or self._before_deletion(key))
+        self._write(key, value, lease, old, prev or b"")
+        return codec.field(b"\x12", old) if request.prev_kv and old is not None and self.responds else b""
+
+    def _keep_prev(self, kv: bytes) -> bytes:
+        """Count a previous value that a change will hold, and return it."""
+        self._prev_bytes += len(kv)
+        if self._prev_bytes > PREV_BYTES_MAX:
+            self.tells_prev, self.prev_dropped = False, True
+        return kv
 
     def _write(self, key: bytes, value: bytes, lease: int, old: bytes | None, prev: bytes) -> None:
         """Put a key that is `old` now, and was `prev` before this record."""
@@ -130,9 +182,9 @@ class Changes:
     def _store(self, key: bytes, value: bytes, lease: int, create: int, mod: int, version: int, prev: bytes) -> None:
         """`mod`: the revision of the key's last change."""
         main = self.revision + 1
-        self._cache.set(key, version, create, main, lease != 0)
         rows, ends = self._encoder.put(key, value, lease, version, create, main, self._sub)
         history, kv = rows[ends[0] : ends[1]], rows[ends[2] :]
+        self._cache.set(key, version, create, main, lease != 0, len(kv))
         self.batch.put(rows[: ends[0]], kv)
         self.batch.put(history, codec.history_head(rows[ends[1] : ends[2]], lease))
         self.size += len(kv)
@@ -146,29 +198,41 @@ class Changes:
 
     def delete(self, request: pb.DeleteRangeRequest) -> Answer:
         key, end = request.key, codec.span_end(request.key, request.range_end)
+        listed = request.prev_kv and self.responds
+        found = _Deleted()
         if not request.range_end:
             kv = self._overlay.get(key)
-            found = [] if kv is None else [(b"k" + key, kv)]
+            if kv is not None:
+                self._note(found, key, kv, listed)
         else:
+            self._cost.total += limits.SCAN_BYTES
             room = max(spans.KEYS_MAX - self._sub, 0)
-            found = list(islice(_existing(self._overlay.entries(key, end)), room + 1))
-            if len(found) > room:
-                return self._delete_range(key, end, request.prev_kv)
-        if not found:
+            for row, kv in _existing(self._overlay.entries(key, end)):
+                self._cost.total += _removal_cost(row) + len(kv)
+                self._deleted_bytes += len(kv)
+                if len(found.keys) == room or (self._limited and self._deleted_bytes > limits.DELETION_BYTES):
+                    return self._delete_range(key, end, listed)
+                self._note(found, row[1:], kv, listed)
+        if not found.keys:
             return b""
-        keys = [latest_key[1:] for latest_key, _ in found]
-        for gone, (_, kv) in zip(keys, found, strict=True):
-            lease = codec.lease_of(kv)
-            if lease:
-                self.leases.detach(lease, gone)
-        first, prevs = self._first, None
+        for lease, gone in found.leased:
+            self.leases.detach(lease, gone)
+        prevs = None
         if self.tells_prev:
-            prevs = [first.setdefault(gone, kv) for gone, (_, kv) in zip(keys, found, strict=True)]
-        self._remove_all(keys, prevs, [codec.mod_revision_of(kv) for _, kv in found])
-        body = b"\x10" + codec.varint(len(found))
-        if request.prev_kv:
-            body += b"".join([codec.field(b"\x1a", kv) for _, kv in found])
-        return body
+            prevs = [self._first.setdefault(gone, kv) for gone, kv in zip(found.keys, found.prevs, strict=True)]
+        self._remove_all(found.keys, prevs, found.mods)
+        return b"".join([b"\x10" + codec.varint(len(found.keys)), *found.listed])
+
+    def _note(self, found: _Deleted, key: bytes, kv: bytes, listed: bool) -> None:
+        found.keys.append(key)
+        found.mods.append(codec.mod_revision_of(kv))
+        lease = codec.lease_of(kv)
+        if lease:
+            found.leased.append((lease, key))
+        if self.tells_prev:
+            found.prevs.append(self._keep_prev(kv))
+        if listed:
+            found.listed.append(codec.field(b"\x1a", kv))
 
     def _remove_all(self, keys: list[bytes], prevs: list[bytes] | None, mods: list[int] | None) -> None:
         """Delete keys that exist, each once, and have been detached from their leases. `prevs`: what they were before
@@ -190,7 +254,7 @@ class Changes:
     def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> Answer:
         """Delete very many keys, as one change."""
         answer: Answer = b""
-        if self._answers:
+        if self.responds:
             overlay = self._overlay
             answer = _listed(overlay.entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
         if self.tells_prev:
@@ -216,21 +280,17 @@ class Changes:
 
     def _end_lease(self, id: int) -> None:
         """Delete its keys at one revision, in order, and the lease with them."""
-        keys = self.leases.keys(id, spans.KEYS_MAX + 1)
-        if self._unclean and len(keys) > spans.KEYS_MAX:
-            keys = self._existing_keys(id)
-        if len(keys) > spans.KEYS_MAX:
+        keys = self._existing_keys(id) if self._unclean else self.leases.keys(id, spans.KEYS_MAX + 1)
+        size = sum([len(key) for key in keys]) if self._limited else 0
+        if len(keys) > spans.KEYS_MAX or size > limits.DELETION_BYTES:
             last = keys[-1] if self._unclean else self.leases.last_key(id)
+            self._cost.total += limits.KEY_BYTES * spans.KEYS_MAX
             self._overlay.end_lease(id, self.revision + 1)
             self._add(Span(self.revision + 1, self._sub, keys[0], last + b"\0", id))
         elif keys:
-            kvs = self._values(keys) if self.tells_prev or self._unclean else None
-            if kvs is not None and self._unclean:
-                held = [at for at, kv in enumerate(kvs) if codec.lease_of(kv) == id]
-                keys, kvs = [keys[at] for at in held], [kvs[at] for at in held]
-            if keys:
-                self.leases.detach_all(id, keys)  # only these: storage.cleaning needs the other entries of the index
-                self._remove_all(keys, kvs if self.tells_prev else None, None)
+            self._cost.total += sum([_removal_cost(key) for key in keys])
+            self.leases.detach_all(id, keys)  # only these: storage.cleaning needs the other entries of the index
+            self._remove_all(keys, self._previous_values(keys), None)
         self.leases.end(id)
 
     @property
@@ -243,32 +303,48 @@ class Changes:
         keys = self.leases.keys(id)
         for span in (*self._stored.unclean, *self.spans):
             if span.lease == id:
-                keys = [key for key, kv in zip(keys, self._values(keys), strict=True) if codec.lease_of(kv) == id]
+                keys = self._held(id, keys)
             elif not span.lease:
                 low = bisect_left(keys, span.start)
                 high = len(keys) if span.end is None else bisect_left(keys, span.end)
-                if low < high:
-                    there = _existing(self._overlay.entries(span.start, span.end))
+                if high - low > spans.KEYS_MAX:  # nearly all are deleted, so a scan is shorter
+                    there = _existing(self._overlay.entries(keys[low], keys[high - 1] + b"\0"))
                     keys[low:high] = [entry[0][1:] for entry in there if codec.lease_of(entry[1]) == id]
+                else:
+                    keys[low:high] = self._held(id, keys[low:high])
         return keys
 
-    def _values(self, keys: list[bytes]) -> list[bytes]:
-        """The KeyValues of a lease's keys, b"" for keys that do not exist."""
+    def _held(self, id: int, keys: list[bytes]) -> list[bytes]:
+        """Those of the keys that exist and belong to the lease."""
+        self._overlay.fetch(keys)
+        return [key for key in keys if codec.lease_of(self._overlay.get(key) or b"") == id]
+
+    def _previous_values(self, keys: list[bytes]) -> list[bytes] | None:
+        """The KeyValues of a lease's keys. None: changes need not say."""
+        if not self.tells_prev:
+            return None
         self._overlay.fetch(keys)
         found = []
         for key in keys:
             kv = self._overlay.get(key)
-            assert kv is not None or self._unclean, "a lease holds a key that does not exist"
-            found.append(kv or b"")
+            assert kv is not None, "a lease holds a key that does not exist"
+            found.append(self._keep_prev(kv))
+            if self.prev_dropped:
+                return None
         return found
 
     def _next_revision(self) -> None:
         """End the current revision, if anything was changed at it."""
         if self._sub:
             self.revision += 1
-            self._sub = 0
+            self._sub = self._deleted_bytes = 0
             self._first.clear()
             self._cleared = None
+
+
+def _removal_cost(key: bytes) -> int:
+    """What deleting a key adds to the cost of its entry, beside reading its value."""
+    return limits.KEY_BYTES + limits.WRITE_FACTOR * len(key)
 
 
 def _existing(entries: Entries) -> Iterator[tuple[bytes, bytes]]:
@@ -300,4 +376,4 @@ def _listed(entries: Entries) -> Steps[bytes]:
             whole.append(b"".join(part))
             part.clear()
             yield
-    return b"\x10" + codec.varint(count) + b"".join(whole + part)
+    return b"".join([b"\x10" + codec.varint(count), *whole, *part])

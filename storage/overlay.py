@@ -5,18 +5,24 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Sequence
 from itertools import chain
+from typing import Final
 
 from storage import codec
 from storage.engine import Engine
 from storage.reads import Entries, Latest
 from storage.spans import is_ended
 
+CACHE_BYTES = 16 << 20
+FETCH_KEYS: Final = 16
+"""Keys that are looked up in one call of the engine. Their values may be of any size."""
+
 
 class Overlay:
     """A State (storage.reads): the last written state with changes over it. A change is an encoded KeyValue, or None
     for a deleted key.
 
-    It also keeps what it has looked up. That is safe, since the store doesn't change while the turn lasts.
+    It also keeps what it has looked up, up to about CACHE_BYTES. That is safe, since the store doesn't change while the
+    turn lasts.
 
     Args:
       ending: as for Latest.
@@ -26,25 +32,36 @@ class Overlay:
         self._engine, self._ending = engine, ending
         self._below = Latest(engine, ending)
         self.kvs: dict[bytes, bytes | None] = {}
+        self._room = CACHE_BYTES  # for values that are looked up
         self._order: list[bytes] | None = None  # the keys of `kvs`, kept sorted from the first range on
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of `k` rows that are deleted below
 
     def fetch(self, keys: list[bytes]) -> None:
-        """Look up many keys at once."""
+        """Look up many keys into `kvs`, as far as there is room for their values."""
         kvs = self.kvs
         missing = list({key: None for key in keys if key not in kvs})
-        if len(missing) == 1:
+        if len(missing) == 1 and self._room > 0:
             self.get(missing[0])
-        elif missing:
-            for key, kv in zip(missing, self._below.get_many(missing), strict=True):
-                self.set(key, None if self._cleared and self._is_cleared(key, len(self._cleared)) else kv)
+            return
+        for at in range(0, len(missing), FETCH_KEYS):
+            if self._room <= 0:
+                return
+            some = missing[at : at + FETCH_KEYS]
+            for key, kv in zip(some, self._below.get_many(some), strict=True):
+                self._keep(key, None if self._cleared and self._is_cleared(key, len(self._cleared)) else kv)
 
     def get(self, key: bytes) -> bytes | None:
         if key in self.kvs:
             return self.kvs[key]
         kv = self.stored(key, len(self._cleared)) if self._cleared else self._below.get(key)
-        self.set(key, kv)
+        if self._room > 0:
+            self._keep(key, kv)
         return kv
+
+    def _keep(self, key: bytes, kv: bytes | None) -> None:
+        if kv is not None:
+            self._room -= len(kv)
+        self.set(key, kv)
 
     def set(self, key: bytes, kv: bytes | None) -> None:
         if self._order is not None and key not in self.kvs:

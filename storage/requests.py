@@ -15,6 +15,7 @@ Pure.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
@@ -159,26 +160,27 @@ def read_only(txn: Txn) -> bool:
     )
 
 
-def cost(method: int, payload: bytes) -> int:
+def cost(method: int, payload: bytes, stored: Callable[[bytes], int] = len) -> int:
     """How much of the space quota a request may take, in bytes: 256 + key + value for a put, the larger branch of a
-    transaction, nested ones included, and 64 for a lease; 0 for any other. Raises like `parse`."""
+    transaction, nested ones included, and 64 for a lease; 0 for any other. A put with ignore_value writes the
+    stored key and value again, whose size `stored` returns. Raises like `parse`."""
     if method == Method.LEASE_GRANT:
         return 64
-    return _cost(parse(method, payload)) if method in (Method.PUT, Method.TXN) else 0
+    return _cost(parse(method, payload), stored) if method in (Method.PUT, Method.TXN) else 0
 
 
 def grows(request: object) -> bool:
     """Whether the `cost` of a parsed request is above 0."""
     if isinstance(request, Txn | pb.PutRequest):
-        return _cost(request) > 0
+        return _cost(request, len) > 0
     return isinstance(request, pb.LeaseGrantRequest)
 
 
-def _cost(request: Op) -> int:
+def _cost(request: Op, stored: Callable[[bytes], int]) -> int:
     if isinstance(request, pb.PutRequest):
-        return 256 + len(request.key) + len(request.value)
+        return 256 + (stored(request.key) if request.ignore_value else len(request.key) + len(request.value))
     if isinstance(request, Txn):
-        return max(sum(map(_cost, request.success)), sum(map(_cost, request.failure)))
+        return max([sum([_cost(op, stored) for op in ops]) for ops in (request.success, request.failure)])
     return 0
 
 

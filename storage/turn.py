@@ -15,6 +15,9 @@ origin has overtaken it; every member skips it whole. So a batch is applied at m
 come. An origin with several batches under way must propose them again in order: a batch that was overtaken is lost (and
 answered as such), never repeated.
 
+An entry may end early, when its records have cost too much (storage.limits). Every member stops at the same record, and
+the proposer sends the rest again as a new batch.
+
 A record that cannot be done is answered with an error and changes nothing. The error is the same on every member,
 because it depends on the record and the replicated state alone. An exception that leaves `apply` is a bug or a broken
 disk: the turn is then void, and the process must end.
@@ -30,19 +33,21 @@ from typing import Any, Final, NamedTuple
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
+from kvorum.wire import Kind, Method
 from native import fast_path, scanner
 from native.fast_path import Done, FastPath
 from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
-from storage import auth, codec, requests, txn
+from storage import auth, codec, limits, requests, txn
 from storage.alarms import Alarms
 from storage.changes import Changes
 from storage.codec import State as Applied
+from storage.costs import Estimate
 from storage.engine import Engine
 from storage.entry import Entry
 from storage.history import Change
 from storage.leases import Leases, LessorId
+from storage.limits import Cost
 from storage.permissions import Permissions, Rights, check
 from storage.reads import Answer, Steps
 from storage.spans import Spans
@@ -55,6 +60,9 @@ _MEMBERS_OWN: Final = (
 """What only members propose, and what is refused in any case."""
 _METHOD_BEFORE: Final = 12
 """Where a record's method is, before its payload (kvorum.wire)."""
+_HEADER_BYTES: Final = wire.HEADER.size
+FULL_BYTES = 16 << 20
+"""The cost (storage.limits) after which a turn should take no further entry."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -86,13 +94,15 @@ class Result:
 class Outcome:
     """`skipped`: the entry had been applied before, or was overtaken; then there are no results. Else one result per
     record, in order. There are none if the caller doesn't want them, and if the entry is a leader's opening entry or
-    not a batch of records."""
+    not a batch of records. `rest`: a batch of the records that were not applied and have no results, because the entry
+    has reached its limit."""
 
     skipped: bool
     results: list[Result]
+    rest: bytes
 
-    def __init__(self, skipped: bool, results: list[Result]) -> None:
-        self.skipped, self.results = skipped, results
+    def __init__(self, skipped: bool, results: list[Result], rest: bytes = b"") -> None:
+        self.skipped, self.results, self.rest = skipped, results, rest
 
 
 class Check(NamedTuple):
@@ -148,8 +158,16 @@ class Turn(Changes):
         self._origins_before = origins
         self._proposer = (0, 0)  # member and incarnation that the entry being applied came from
         self._large = False  # an entry is large, so there may be large values
+        self._spent = 0  # the cost of the records so far
+        self._entry_end = 0  # the cost at which the current entry ends
+        self._returned = 0  # stored bytes in the responses to the current entry
         self._ahead: Entry | None = None  # it was applied ahead, and `apply` was not called for it yet
         self._outcome: Outcome | None = None  # of that entry
+
+    @property
+    def full(self) -> bool:
+        """The turn holds much memory or has taken long, so it should be committed before the next entry."""
+        return self._spent >= FULL_BYTES
 
     def apply(self, index: int, term: int, data: bytes, *, answers: bool = True) -> Outcome:
         """Apply one log entry; `data` empty is a leader's opening entry. Without `answers`, for entries whose callers
@@ -177,10 +195,14 @@ class Turn(Changes):
         self._who = None
         self._large |= len(data) >= codec.FENCED_BYTES
         self._answers = answers
-        results = self._apply_batch(proposal.batch, answers)
+        batch = proposal.batch
+        self._limited = batch.startswith(limits.MARK)
+        self._entry_end = self._spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
+        self._returned = 0
+        outcome = self._apply_batch(batch[len(limits.MARK) :] if self._limited else batch, answers)
         if self._visits:
             self._record_visits()
-        return Outcome(False, results)
+        return outcome
 
     def look_ahead(self, batch: bytes) -> None:
         """Fetch what the store has of the keys of a batch that will probably be applied. Changes nothing."""
@@ -201,21 +223,25 @@ class Turn(Changes):
             return False
         return entry.index == own.index and entry.term == own.term and entry.data == own.data
 
-    def _apply_batch(self, batch: bytes, answers: bool) -> list[Result]:
+    def _apply_batch(self, batch: bytes, answers: bool) -> Outcome:
         if self._fast.scanner.take(batch):
             return self._apply_scanned(batch, answers)
         try:
             records = wire.decode(batch, bytes_max=len(batch))
         except wire.MalformedBatch:
-            return []
-        results = []
+            return Outcome(False, [])
+        results: list[Result] = []
+        start = 0
         for record in records:
+            if self._spent >= self._entry_end:
+                return Outcome(False, results, self._rest(batch, start))
+            start += _HEADER_BYTES + len(record.payload)
             request = _parsed(record.method, record.payload)
             if type(request) is pb.ActFor:
                 self._who = request
             else:
                 results.append(self._record(request))
-        return results
+        return Outcome(False, results)
 
     def _record_visits(self) -> None:
         """Add the `c` rows of an entry."""
@@ -253,7 +279,7 @@ class Turn(Changes):
 
     # ---- the records of an entry
 
-    def _apply_scanned(self, batch: bytes, answers: bool) -> list[Result]:
+    def _apply_scanned(self, batch: bytes, answers: bool) -> Outcome:
         """Apply the batch that the scanner has taken apart: what C can do in as few calls as possible, the rest one by
         one."""
         others = self._look_up(batch)
@@ -261,13 +287,16 @@ class Turn(Changes):
         results: list[Result] = []
         at, end = 0, self._fast.scanner.count
         while at < end:
+            if self._spent >= self._entry_end:
+                return Outcome(False, results, self._rest(batch, self._fast.scanner.payload(at)[0] - _HEADER_BYTES))
             request = others.get(at)
             if request is not None and type(request) is pb.ActFor:
                 self._who = request
                 at += scanner.HEAD_NUMBERS
                 continue
             # while an alarm stands, each request is judged
-            if request is None and not self.alarms.closed and (not self.auth.on or self._usual_allowed(batch, at)):
+            usual = request is None and not self.alarms.closed and self._may_return
+            if usual and (not self.auth.on or self._usual_allowed(batch, at)):
                 done = self._apply_usual(batch, at)
                 if done is not None:
                     self._take(batch, at, done, results, answers)
@@ -277,15 +306,28 @@ class Turn(Changes):
             found = _request(batch, numbers[at + 2], numbers[at + 3]) if request is None else request
             results.append(self._record(found))
             at = _next(numbers, at)
-        return results
+        return Outcome(False, results)
+
+    def _rest(self, batch: bytes, start: int) -> bytes:
+        """The records from byte `start` on, as a batch for the same users."""
+        if self._who is None:
+            return batch[start:]
+        return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, self._who.SerializeToString()) + batch[start:]
+
+    @property
+    def _may_return(self) -> bool:
+        """There is room for stored data in another response. An entry with limits ends before there is none."""
+        return self._limited or self._returned < limits.ENTRY_BYTES
 
     def _apply_usual(self, batch: bytes, at: int) -> Done | None:
         """Let C apply the records from number `at` on, as many as it can. None: not even one."""
-        done = self._fast.apply(batch, at, self.revision + 1)
+        main, budget = self.revision + 1, min(self._entry_end - self._spent, limits.ENTRY_BYTES)
+        cost_max = limits.RETURNED_BYTES_MAX  # no limit refuses a usual record that costs less
+        done = self._fast.apply(batch, at, main, b"", budget, cost_max)
         if done is None:
             values_hold = self._values_hold(batch, at)
             if values_hold:
-                done = self._fast.apply(batch, at, self.revision + 1, values_hold)
+                done = self._fast.apply(batch, at, main, values_hold, budget, cost_max)
         return done
 
     def _usual_allowed(self, batch: bytes, at: int) -> bool:
@@ -325,8 +367,8 @@ class Turn(Changes):
         return self._existing_keys(lease) if self._unclean else self.leases.keys(lease)
 
     def _look_up(self, batch: bytes) -> dict[int, Any]:
-        """Fetch together what the store has of the keys that the batch needs, and cache their metadata. Returns the
-        requests that aren't usual, by their places in the numbers."""
+        """Fetch together what the store has of the keys that the batch needs, as far as there is room, and cache their
+        metadata. Returns the requests that aren't usual, by their places in the numbers."""
         others: dict[int, Any] = {}
         wanted = self._fast.keys(batch, changed=self.tells_prev)
         scanner = self._fast.scanner
@@ -337,13 +379,13 @@ class Turn(Changes):
             overlay, cache = self._overlay, self._cache
             overlay.fetch(wanted)
             for key in wanted:
-                if key not in cache:
+                if key in overlay.kvs and key not in cache:
                     kv = overlay.get(key)
                     if kv is None:
                         cache.set(key, 0, 0, 0)
                     else:
                         was = pb.KeyValue.FromString(kv)
-                        cache.set(key, was.version, was.create_revision, was.mod_revision, was.lease != 0)
+                        cache.set(key, was.version, was.create_revision, was.mod_revision, was.lease != 0, len(kv))
         return others
 
     def _values_hold(self, batch: bytes, at: int) -> bytes:
@@ -370,19 +412,19 @@ class Turn(Changes):
         else:
             self._answer(batch, at, done, results)
         self.revision += done.revisions
+        self._spent += done.cost
 
     def _take_changes(self, done: Done, at: int, end: int) -> None:
         """Add changes to the turn: those whose ends stand from `at` to `end`."""
         batch, changes, overlay = self.batch, self.changes, self._overlay
         rows, ends, main = done.rows, done.ends, self.revision + 1
-        prev, begin, size = b"", ends[at - fast_path.ENDS + 3] if at else 0, 0
+        begin, size = ends[at - fast_path.ENDS + 3] if at else 0, 0
         for number in range((end - at) // fast_path.ENDS):
             i = at + number * fast_path.ENDS
             history, event, after = ends[i], ends[i + 1], ends[i + 3]
             latest, entry, kv = rows[begin:history], rows[history:event], rows[ends[i + 2] : after]
             key = latest[1:]
-            if self.tells_prev:
-                prev = overlay.get(key) or b""
+            prev = self._keep_prev(overlay.get(key) or b"") if self.tells_prev else b""
             if kv:
                 batch.put(latest, kv)
                 batch.put(entry, rows[event : ends[i + 2]])
@@ -425,6 +467,7 @@ class Turn(Changes):
                     if kv is not None:
                         changes = kind != scanner.GET
                         answer = b"\x10\x01" if changes else codec.one_key(kv)
+                        self._returned += len(answer)
                 if changes:
                     self._take_changes(done, row, row + fast_path.ENDS)
                     row += fast_path.ENDS
@@ -438,12 +481,18 @@ class Turn(Changes):
     # ---- one record, the general way
 
     def _record(self, request: object) -> Result:
+        cost = self._cost = Cost(self._limited, self._may_return)
         try:
             body = self._do(request)
         except errors.KvorumError as error:
             assert not self._sub, "a refused record has changed something"
+            self._spent += cost.total
             return refusal(error, self.revision)
+        self._spent += cost.total
         self._next_revision()
+        if cost.response_lost:
+            return refusal(errors.ResponseLost(), self.revision)
+        self._returned += cost.returned
         return Result(0, self.revision, body) if isinstance(body, bytes) else Result(0, self.revision, b"", body)
 
     def _do(self, request: object) -> Answer:
@@ -452,11 +501,13 @@ class Turn(Changes):
         if self.auth.on:
             self._check(request)
         if isinstance(request, pb.PutRequest):
+            Estimate(self).put(request)
             txn.check_put(self, request)
             return self.put(request)
         if isinstance(request, requests.Txn):
             return txn.write(self, request)
         if isinstance(request, pb.DeleteRangeRequest):
+            Estimate(self).delete(request)
             return self.delete(request)
         if isinstance(request, pb.CompactionRequest):
             return self._compact(request.revision)

@@ -1,11 +1,12 @@
 """Transactions, the general way: compare, choose, check, then execute.
 
     comparisons, nested ones too ──▶ the path: which branch each transaction takes     all against the state before
-    preconditions of the path    ──▶ the first failure refuses the whole transaction   nothing has changed yet
+    preconditions and cost of it ──▶ the first failure refuses the whole transaction   nothing has changed yet
     operations in order          ──▶ each sees what the ones before it wrote           nothing can fail any more
 
-Everything that can be refused is refused in the second step, so a transaction is never half done. native/fast_path.h
-does the usual transactions, with the same result.
+Everything that can be refused is refused in the first two steps, so a transaction is never half done.
+native/fast_path.h does the usual transactions, with the same result. Only the member whose client waits executes the
+reads and builds the response.
 
 The bodies built here are TxnResponse without its header. The headers of the answers inside hold the revision alone.
 Pure.
@@ -20,7 +21,8 @@ from typing import Any, Final, Protocol
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native import scanner
-from storage import codec
+from storage import codec, limits
+from storage.costs import Estimate, Store
 from storage.leases import Changes as LeaseChanges
 from storage.reads import KEY_COST, Answer, Entries, Meter, Steps, View, check_revision, drained, ranged, ranged_now
 from storage.requests import Op, Txn
@@ -28,11 +30,16 @@ from storage.requests import Op, Txn
 _RANGE, _PUT, _DELETE, _TXN = b"\x0a", b"\x12", b"\x1a", b"\x22"
 
 
-class Writer(View, Protocol):
+class Writer(Store, Protocol):
     """A view that can be changed. The changes of one transaction are one revision."""
 
     @property
     def leases(self) -> LeaseChanges: ...
+
+    @property
+    def responds(self) -> bool:
+        """Whether the response to the current request is built."""
+        ...
 
     def put(self, request: pb.PutRequest) -> bytes:
         """Returns the PutResponse without header. check_put has passed."""
@@ -75,12 +82,30 @@ def _compared(compare: pb.Compare, entries: Entries, meter: Meter) -> Steps[bool
     return not empty or _holds_without(compare)
 
 
-def _compared_now(view: View, compare: pb.Compare) -> bool:
-    """Like `compared`, all steps at once."""
-    if compare.range_end:
-        return drained(compared(view, compare, Meter()))
-    kv = view.latest.get(compare.key)
-    return _holds_without(compare) if kv is None else _holds(compare, pb.KeyValue.FromString(kv))
+def _all_hold(writer: Writer, compares: list[pb.Compare]) -> bool:
+    """Evaluate the comparisons of a write. Those of single keys count for its cost also behind one that is false."""
+    succeeded = True
+    for compare in compares:
+        if compare.range_end:
+            succeeded = succeeded and _range_holds(writer, compare)
+            continue
+        kv = writer.latest.get(compare.key)
+        writer.cost.examine(0 if kv is None else len(kv))
+        if succeeded:
+            succeeded = _holds_without(compare) if kv is None else _holds(compare, pb.KeyValue.FromString(kv))
+    return succeeded
+
+
+def _range_holds(writer: Writer, compare: pb.Compare) -> bool:
+    cost, empty = writer.cost, True
+    cost.examine(0, limits.SCAN_BYTES)
+    for entry in writer.latest.entries(compare.key, codec.span_end(compare.key, compare.range_end)):
+        if entry is not None:
+            empty = False
+            cost.examine(len(entry[1]))
+            if not _holds(compare, pb.KeyValue.FromString(entry[1])):
+                return False
+    return not empty or _holds_without(compare)
 
 
 def _holds_without(compare: pb.Compare) -> bool:
@@ -145,70 +170,88 @@ def _read(
     for steps in taken:
         if isinstance(steps, errors.KvorumError):
             raise steps
-    header, answers = _header(revision), []
+    header, size = _header(revision), 0
+    parts = [b"\x10\x01"] if succeeded else []
     for steps in taken:
         assert isinstance(steps, Generator)
-        answers.append((_RANGE, header + (yield from steps)))
-    return _body(succeeded, answers)
+        if size > limits.RETURNED_BYTES_MAX:  # the last range is as unlimited as a Range call
+            raise errors.ReturnsTooMuch
+        body = yield from steps
+        size += len(body)
+        _append(parts, _RANGE, header, body)
+    return b"".join(parts)
 
 
 # ---- writing
 
 
 def write(writer: Writer, txn: Txn) -> Answer:
-    """Do a transaction. Raises LeaseNotFound, KeyNotFound, FutureRevision or Compacted, having changed nothing."""
+    """Do a transaction. Raises LeaseNotFound, KeyNotFound, FutureRevision, Compacted or an error of storage.limits,
+    having changed nothing."""
     path: list[bool] = []
     _choose(writer, txn, path)
-    _check(writer, txn, iter(path))
+    _check(writer, txn, iter(path), Estimate(writer))
     return _execute(writer, txn, iter(path))
 
 
 def _choose(writer: Writer, txn: Txn, path: list[bool]) -> None:
     """Append to `path` which branch this transaction takes, then those of the transactions inside it, in order."""
-    succeeded = True
-    for compare in txn.compare:
-        if not _compared_now(writer, compare):
-            succeeded = False
-            break
+    succeeded = _all_hold(writer, txn.compare)
     path.append(succeeded)
     for op in txn.success if succeeded else txn.failure:
         if type(op) is Txn:
             _choose(writer, op, path)
 
 
-def _check(writer: Writer, txn: Txn, path: Iterator[bool]) -> None:
+def _check(writer: Writer, txn: Txn, path: Iterator[bool], estimate: Estimate) -> None:
     for op in txn.success if next(path) else txn.failure:
         if isinstance(op, pb.PutRequest):
+            estimate.put(op)
             check_put(writer, op)
         elif isinstance(op, pb.RangeRequest):
             check_revision(writer, op.revision)
-        elif isinstance(op, Txn):
-            _check(writer, op, path)
+            estimate.range(op)
+        elif isinstance(op, pb.DeleteRangeRequest):
+            estimate.delete(op)
+        else:
+            _check(writer, op, path, estimate)
 
 
 def _execute(writer: Writer, txn: Txn, path: Iterator[bool]) -> Answer:
-    succeeded, late = next(path), False
+    succeeded, late, responds = next(path), False, writer.responds
     answers: list[tuple[bytes, bytes, Answer]] = []
     for op in txn.success if succeeded else txn.failure:
         body: Answer
         if isinstance(op, pb.PutRequest):
             tag, body = _PUT, writer.put(op)
         elif isinstance(op, pb.RangeRequest):
-            tag, body = _RANGE, ranged_now(writer, op)
+            tag, body = _RANGE, ranged_now(writer, op) if responds else b""
         elif isinstance(op, pb.DeleteRangeRequest):
             tag, body = _DELETE, writer.delete(op)
         else:
             tag, body = _TXN, _execute(writer, op, path)
-        late = late or not isinstance(body, bytes)
-        answers.append((tag, _header(writer.head), body))
+        if responds:
+            late = late or not isinstance(body, bytes)
+            answers.append((tag, _header(writer.head), body))
+    if not responds:
+        return b""
     return _finished(succeeded, answers) if late else drained(_finished(succeeded, answers))
 
 
 def _finished(succeeded: bool, answers: list[tuple[bytes, bytes, Answer]]) -> Steps[bytes]:
-    whole = []
-    for tag, header, body in answers:
-        whole.append((tag, header + (body if isinstance(body, bytes) else (yield from body))))
-    return _body(succeeded, whole)
+    parts = [b"\x10\x01"] if succeeded else []
+    for tag, header, answer in answers:
+        body = answer if isinstance(answer, bytes) else (yield from answer)
+        _append(parts, tag, header, body)
+    return b"".join(parts)
+
+
+def _append(parts: list[bytes], tag: bytes, header: bytes, body: bytes) -> None:
+    """Add one of the responses in a TxnResponse, without a copy of its body."""
+    size = len(header) + len(body)
+    inner = tag + codec.varint(size)
+    parts.append(b"".join([b"\x1a", codec.varint(len(inner) + size), inner, header]))
+    parts.append(body)
 
 
 def answer(kind: int, revision: int, body: bytes) -> bytes:
@@ -222,9 +265,3 @@ _TAGS: Final = {scanner.GET: _RANGE, scanner.PUT: _PUT, scanner.DELETE: _DELETE}
 
 def _header(revision: int) -> bytes:
     return codec.field(b"\x0a", b"\x18" + codec.varint(revision))
-
-
-def _body(succeeded: bool, answers: list[tuple[bytes, bytes]]) -> bytes:
-    body = [b"\x10\x01"] if succeeded else []
-    body += [codec.field(b"\x1a", codec.field(tag, answer)) for tag, answer in answers]
-    return b"".join(body)

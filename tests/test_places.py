@@ -62,8 +62,8 @@ def test_the_client_library_can_send_it(method: Method) -> None:
 
 
 def test_every_method_of_a_log_entry_has_a_message() -> None:
-    """Methods from 64 up exist only in log entries, never on a client's connection."""
-    assert {method for method in Method if method >= 64} <= set(REQUESTS)
+    """Methods from 64 up exist only in log entries, never on a client's connection. LIMITED is only a mark."""
+    assert {method for method in Method if method >= 64} - {Method.LIMITED} <= set(REQUESTS)
 
 
 def test_every_call_has_a_rule_for_who_may_make_it() -> None:

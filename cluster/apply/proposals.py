@@ -4,6 +4,7 @@
               │  ▲
               │  └── sent again: there is a new leader or raft process, or no answer has come for long
               ├── a higher number was applied first: the batch can never be applied, and gets a new number
+              ├── only its first records were applied (storage/limits.py): the rest becomes a new batch
               ├── its only attempt was refused: certainly not done
               └── timed out: perhaps done; certainly not done if it was never sent
 
@@ -19,6 +20,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 
 from cluster.apply.callers import Caller
+from storage import limits
 from storage.codec import PROPOSAL_HEAD, pack_proposal
 
 
@@ -39,11 +41,19 @@ class Proposals:
     Args:
       send: sends (number, data) to the raft process. Returns False if there is no leader.
       retry_ticks: a batch is sent again after this time without an answer. The time doubles with each attempt.
+      limited: whether all members know the limits of storage/limits.py, so that entries may ask for them.
     """
 
-    def __init__(self, member: int, epoch: int, send: Callable[[int, bytes], bool], retry_ticks: int) -> None:
+    def __init__(
+        self,
+        member: int,
+        epoch: int,
+        send: Callable[[int, bytes], bool],
+        retry_ticks: int,
+        limited: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._member, self._epoch, self._retry_ticks = member, epoch, retry_ticks
-        self._propose = send
+        self._propose, self._limited = send, limited
         self._number = 0
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
@@ -59,7 +69,8 @@ class Proposals:
         been applied before it, or never will be.
         """
         self._number += 1
-        data = pack_proposal(self._member, self._epoch, self._number, *batches)
+        mark = limits.MARK if self._limited() else b""
+        data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
         pending = Pending(self._number, data, callers, now, once)
         self._pending[pending.number] = pending
         self.bytes += len(data)
@@ -73,11 +84,12 @@ class Proposals:
     def is_own(self, origin: int, incarnation: int) -> bool:
         return origin == self._member and incarnation == self._epoch
 
-    def complete(self, number: int, now: int) -> list[Caller]:
+    def complete(self, number: int, now: int, rest: bytes = b"", applied: int = 0) -> list[Caller]:
         """Batch `number` was applied. Returns its callers in the order of its records, or none if it has expired.
 
         Pending batches with lower numbers can no longer be applied. They get new numbers, except those that were
-        proposed `once`.
+        proposed `once`. With a `rest`, only the first `applied` records were applied, and only their callers are
+        returned. The others wait for a new batch.
         """
         while len(self._pending) > (number in self._pending):  # there are others
             first = next(iter(self._pending.values()))
@@ -85,13 +97,19 @@ class Proposals:
                 break
             self._remove(first)
             if not first.once:
-                self.add([first.data[PROPOSAL_HEAD:]], first.callers, now)
-                self._pending[self._number].arrived = first.arrived
+                self._add_again(first, first.data[PROPOSAL_HEAD:].removeprefix(limits.MARK), first.callers, now)
         pending = self._pending.get(number)
         if pending is None:
             return []
         self._remove(pending)
-        return pending.callers
+        if not rest:
+            return pending.callers
+        self._add_again(pending, rest, pending.callers[applied:], now)
+        return pending.callers[:applied]
+
+    def _add_again(self, earlier: Pending, batch: bytes, callers: list[Caller], now: int) -> None:
+        """Propose records of a batch that can never apply them. They keep its deadline."""
+        self._pending[self.add([batch], callers, now)].arrived = earlier.arrived
 
     def rejected(self, number: int, now: int, *, final: bool) -> list[Caller]:
         """An attempt to propose batch `number` was refused. If it was the only attempt, the batch is certainly not in

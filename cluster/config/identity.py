@@ -37,6 +37,7 @@ class Node:
             endpoint=self.endpoint,
             leader_priority=config.leader_priority,
             etcd_version=self.etcd_version,
+            feature_level=version.FEATURE_LEVEL,
         )
 
     def header(self, revision: int, term: int) -> bytes:

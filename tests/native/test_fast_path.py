@@ -112,7 +112,7 @@ def test_a_deletion_writes_what_protobuf_would() -> None:
 def test_changes_go_on_from_the_cached_numbers() -> None:
     """Each record has a revision, if it changes something; the operations of a transaction are changes of one."""
     cache = KeyCache()
-    for key in KEYS:
+    for key in (*KEYS, b"?"):
         cache.set(key, 0, 0, 0)
     cache.set(b"a", 5, 3, 90)
     alone = [put(b"a", b"1"), put(b"ab"), put(b"a", b"4")]
@@ -161,7 +161,7 @@ def test_a_transaction_compares_as_etcd_does() -> None:
                 assert (done.revisions, len(done.ends)) == ((0, 0) if holds(is_now, asked) else (1, ENDS))
                 both = pb.TxnRequest(compare=[compare, never], success=success, failure=failure)
                 fast, batch = scanned(cache, both)
-                assert (fast.apply(batch, 0, 100) is None) == holds(is_now, asked)
+                assert fast.apply(batch, 0, 100) is None, "every compared key counts for the cost"
 
 
 def test_the_caller_compares_the_values_of_the_first_record() -> None:
@@ -189,6 +189,7 @@ def test_the_caller_compares_the_values_of_the_first_record() -> None:
         pb.TxnRequest(success=[op(put(b"a")), delete(b"leased")]),
         pb.TxnRequest(compare=[pb.Compare(key=b"a", target="VALUE", value=b"")], success=[op(put(b"a"))]),
         pb.TxnRequest(success=[op(put(b"a")), op(put(b"b", bytes(ROWS_BYTES)))]),
+        pb.TxnRequest(success=[op(put(b"a")), op(pb.RangeRequest(key=b"not cached"))]),
         pb.PutRequest(key=b"a", lease=1),
     ],
 )
@@ -239,7 +240,7 @@ def test_a_transaction_is_right_though_its_keys_push_each_other_out_of_the_cache
                 assert [(kv.key, kv.version) for kv in told] == [(key, n + 1) for key in chosen]
 
 
-def test_keys_are_to_be_looked_up_where_they_are_compared_or_changed() -> None:
+def test_keys_are_to_be_looked_up_where_they_are_compared_read_or_changed() -> None:
     cache = KeyCache()
     for key in (b"cached", b"value"):
         cache.set(key, 1, 2, 2)
@@ -253,8 +254,8 @@ def test_keys_are_to_be_looked_up_where_they_are_compared_or_changed() -> None:
         failure=[delete(b"deleted"), op(put(b"cached"))],
     )
     fast, batch = scanned(cache, put(b"cached"), request, put(b"alone"))
-    assert fast.keys(batch, changed=False) == [b"value", b"new", b"put", b"deleted", b"alone"]
-    everything = [b"cached", b"value", b"new", b"put", b"deleted", b"cached", b"alone"]
+    assert fast.keys(batch, changed=False) == [b"value", b"new", b"read", b"put", b"deleted", b"alone"]
+    everything = [b"cached", b"value", b"new", b"read", b"put", b"deleted", b"cached", b"alone"]
     assert fast.keys(batch, changed=True) == everything
 
 

@@ -22,7 +22,7 @@ from tests.storage.support import complete, contents
 class NoFastPath(FastPath):
     """Leaves every record to the general way."""
 
-    def apply(self, batch: bytes, at: int, main: int, values_hold: bytes = b"") -> None:  # type: ignore[override]
+    def apply(self, *arguments) -> None:
         return None
 
 
@@ -31,8 +31,8 @@ class Counted(FastPath):
 
     done = 0
 
-    def apply(self, batch: bytes, at: int, main: int, values_hold: bytes = b"") -> Done | None:
-        done = super().apply(batch, at, main, values_hold)
+    def apply(self, *arguments) -> Done | None:
+        done = super().apply(*arguments)
         self.done += len(done.outcomes) if done else 0
         return done
 

@@ -1,0 +1,267 @@
+"""The bounds on what one entry of the log may cost (storage/limits.py)."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+import pytest
+
+import storage.changes
+import storage.history
+import storage.overlay
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from storage import codec, limits, requests, spans
+from storage.codec import pack_proposal
+from storage.keyspace import Keyspace
+from storage.memory import MemoryEngine
+from tests.native.batches import request as random_record
+from tests.storage.requests_at_random import Dice
+from tests.storage.support import (
+    Store,
+    answer,
+    batch,
+    complete,
+    contents,
+    delete_op,
+    exists,
+    put_op,
+    range_op,
+    singles,
+    txn_op,
+)
+from tests.storage.test_fast_path import Counted, NoFastPath
+
+VALUE = bytes(10_000)
+KEYS = [b"d/%02d" % n for n in range(40)]
+ALL = {"key": b"d/", "end": b"d0"}
+
+
+@pytest.fixture
+def filled(monkeypatch):
+    """400 kB of values under lease 7, and limits of 300, 100 and 50 kB."""
+    store = Store()
+    store.grant(7)
+    for key in KEYS:
+        store.put(key, VALUE, lease=7)
+    scaled = {"EXAMINED_BYTES_MAX": 300_000, "RETURNED_BYTES_MAX": 100_000, "COPIED_BYTES_MAX": 50_000}
+    for name, size in {**scaled, "ENTRY_BYTES": 100_000, "DELETION_BYTES": 50_000, "SCAN_BYTES": 100}.items():
+        monkeypatch.setattr(limits, name, size)
+    return store
+
+
+def apply(keyspace, records, *, mark=limits.MARK, answers=True, prev=False):
+    index = keyspace.applied[0] + 1
+    turn = keyspace.begin(prev=prev)
+    outcome = turn.apply(index, 1, pack_proposal(1, 1, index, mark, records), answers=answers)
+    turn.commit()
+    return outcome
+
+
+def write(store, request, **options):
+    (result,) = apply(store.keyspace, batch(request), **options).results
+    return answer(request, complete(store.keyspace, result))
+
+
+def txn(*ops, compare=()):
+    return pb.TxnRequest(compare=compare, success=[put_op(b"written"), *ops])
+
+
+SOME = {"key": b"d/00", "end": b"d/05"}
+BEYOND = {
+    "ranges": (txn(*[range_op(**SOME)] * 3), errors.ReturnsTooMuch),
+    "past ranges": (txn(*[range_op(**SOME, revision=30)] * 3), errors.ReturnsTooMuch),
+    "nested ranges": (txn(*[txn_op(success=[range_op(**SOME)])] * 3), errors.ReturnsTooMuch),
+    "gets": (txn(*[range_op(KEYS[0])] * 12), errors.ReturnsTooMuch),
+    "gets of its own put": (txn(put_op(b"new", VALUE), *[range_op(b"new")] * 12), errors.ReturnsTooMuch),
+    "ranges over its own put": (txn(put_op(b"new", VALUE), *[range_op(b"n", b"o")] * 12), errors.ReturnsTooMuch),
+    "puts with prev_kv": (txn(*[put_op(key, prev_kv=True) for key in KEYS[:12]]), errors.ReturnsTooMuch),
+    "deletes with prev_kv": (txn(*[delete_op(key, prev_kv=True) for key in KEYS[:12]]), errors.ReturnsTooMuch),
+    "range with prev_kv": (pb.DeleteRangeRequest(key=b"d/", range_end=b"d0", prev_kv=True), errors.ReturnsTooMuch),
+    "count": (txn(range_op(**ALL, count_only=True)), errors.ExaminesTooMuch),
+    "ignore_value": (txn(*[put_op(key, ignore_value=True) for key in KEYS[:7]]), errors.CopiesTooMuch),
+    "compares": (txn(compare=[exists(key) for key in KEYS]), errors.ExaminesTooMuch),
+    "range compare": (txn(compare=[pb.Compare(key=b"d/", range_end=b"d0", result="GREATER")]), errors.ExaminesTooMuch),
+}
+
+
+@pytest.mark.parametrize("answers", [True, False])
+@pytest.mark.parametrize("case", BEYOND)
+def test_request_beyond_a_limit_is_refused_on_every_member(filled, case, answers):
+    request, error = BEYOND[case]
+    revision = filled.keyspace.revision
+    with pytest.raises(error):
+        write(filled, request, answers=answers)
+    assert filled.keyspace.revision == revision
+
+
+@pytest.mark.parametrize("case", BEYOND)
+def test_entry_of_an_earlier_release_takes_effect_with_a_bounded_response(filled, case):
+    request, error = BEYOND[case]
+    revision = filled.keyspace.revision
+    if error is errors.ReturnsTooMuch or case == "count":
+        with pytest.raises(errors.ResponseLost):
+            write(filled, request, mark=b"")
+    else:
+        assert write(filled, request, mark=b"").succeeded
+    assert filled.keyspace.revision == revision + 1
+
+
+def test_responses_to_an_entry_of_an_earlier_release_are_bounded_together(filled):
+    results = apply(filled.keyspace, batch(*[txn(range_op(KEYS[0]))] * 100, txn()), mark=b"").results
+    assert sum(len(result.body) for result in results) < 2 * limits.ENTRY_BYTES + 2 * len(VALUE)
+    assert {result.status for result in results} == {0, errors.ResponseLost.code}
+    assert results[-1].status == 0
+    assert filled.range(b"written").kvs[0].version == 101
+
+
+def test_only_what_the_response_contains_counts_as_returned(filled):
+    twenty = {"key": b"d/00", "end": b"d/20"}
+    for options, count in ({"limit": 2}, 2), ({"keys_only": True}, 20), ({"min_mod_revision": 20}, 2):
+        assert len(write(filled, txn(range_op(**twenty, **options))).responses[1].response_range.kvs) == count
+
+
+def test_one_value_above_all_limits_can_be_read_copied_and_deleted(filled):
+    huge = bytes(400_000)
+    write(filled, pb.PutRequest(key=b"huge", value=huge))
+    assert write(filled, pb.PutRequest(key=b"huge", ignore_value=True, prev_kv=True)).prev_kv.value == huge
+    assert write(filled, txn(range_op(b"huge"))).responses[1].response_range.kvs[0].value == huge
+    assert write(filled, pb.DeleteRangeRequest(key=b"huge", prev_kv=True)).prev_kvs[0].value == huge
+
+
+def test_only_the_proposer_executes_the_reads_of_a_write(filled, monkeypatch):
+    monkeypatch.setattr("storage.txn.ranged_now", lambda *_: pytest.fail("a range was read"))
+    (result,) = apply(
+        filled.keyspace, batch(txn(range_op(**SOME), delete_op(KEYS[9], prev_kv=True))), answers=False
+    ).results
+    assert (result.status, result.body) == (0, b"")
+
+
+def test_read_only_transaction_is_limited_before_its_last_range(filled):
+    assert len(filled.read(pb.TxnRequest(success=[range_op(**ALL)])).responses[0].response_range.kvs) == len(KEYS)
+    with pytest.raises(errors.ReturnsTooMuch):
+        filled.read(pb.TxnRequest(success=[range_op(**SOME)] * 4))
+
+
+def test_deleting_many_bytes_becomes_a_span(filled):
+    assert write(filled, pb.DeleteRangeRequest(key=b"d/", range_end=b"d0")).deleted == len(KEYS)
+    assert len(filled.keyspace.spans.all) == 1
+    assert filled.keys() == []
+
+
+def test_end_of_a_lease_with_long_keys_becomes_a_span(filled):
+    filled.grant(8)
+    for key in KEYS[:6]:
+        filled.put(key + VALUE, lease=8)
+    write(filled, pb.LeaseRevokeRequest(ID=8))
+    assert len(filled.keyspace.spans.all) == 1
+    assert filled.keys() == KEYS
+
+
+def test_entry_ends_at_its_limit_and_returns_the_rest_for_the_same_user(filled):
+    who = pb.ActFor(user="alice")
+    outcome = apply(filled.keyspace, batch(who, *[pb.DeleteRangeRequest(key=key) for key in KEYS]))
+    assert len(outcome.results) == 10
+    assert filled.keys() == KEYS[10:]
+    first, *rest = [requests.parse(record.method, record.payload) for record in wire.decode(outcome.rest)]
+    assert (first, [request.key for request in rest]) == (who, KEYS[10:])
+
+
+def test_scan_of_the_past_counts_versions_but_not_compacted_ones(filled):
+    for _ in range(700):
+        filled.put(b"hot")
+    request = txn(range_op(b"h", b"i", revision=filled.keyspace.revision))
+    with pytest.raises(errors.ExaminesTooMuch):
+        write(filled, request)
+    filled.compact(filled.keyspace.revision)
+    assert write(filled, request).succeeded
+
+
+@pytest.mark.parametrize(
+    "request_", [pb.LeaseRevokeRequest(ID=7), txn(*[put_op(key) for key in KEYS[:20]])], ids=["lease", "puts"]
+)
+def test_large_previous_values_reach_watchers_in_slices(filled, monkeypatch, request_):
+    monkeypatch.setattr(storage.changes, "PREV_BYTES_MAX", 50_000)
+    monkeypatch.setattr(storage.history, "REVISION_BYTES_MAX", 50_000)
+    monkeypatch.setattr(storage.history, "STEP_BYTES", 20_000)
+    keyspace = filled.keyspace
+    turn = keyspace.begin(prev=True)
+    turn.apply(keyspace.applied[0] + 1, 1, pack_proposal(1, 1, 1000, limits.MARK, batch(request_)))
+    changes = turn.commit()
+    assert turn.prev_dropped
+    assert sum(len(change.prev) for change in changes) < 70_000
+    (whole,) = keyspace.history(keyspace.revision, keyspace.revision, 1000)
+    assert spans.span_of(whole.event, 0).start == storage.history.WHOLE_REVISION
+    slices = list(keyspace.revision_changes(keyspace.revision))
+    assert max(len(some) for some in slices) <= 3
+    read = [change for some in slices for change in some]
+    assert [change.event for change in read] == [change.event for change in changes]
+    assert all(codec.value_of(change.prev) == VALUE for change in read if codec.event_key(change.event) in KEYS)
+
+
+def random_entries(seed):
+    dice = Dice(seed)
+    for number in range(1, 80):
+        dice.revision = 2 * number
+        records = [random_record(dice) for _ in range(dice.random.randint(1, 12))]
+        yield b"".join(wire.encode(method, wire.Kind.CALL, 0, 0, payload) for method, payload in records)
+
+
+def test_members_agree_on_every_cost_and_the_rest_matches_a_store_without_limits(monkeypatch):
+    """Three members differ in all that is local: fast path, responses, previous values, batching and background work.
+    The model is a store without limits that gets only the requests which they have accepted."""
+    reached = Counter()
+    too_much = {
+        kind.text.encode(): kind for kind in (errors.ExaminesTooMuch, errors.ReturnsTooMuch, errors.CopiesTooMuch)
+    }
+    for seed in range(8):
+        dice = random.Random(seed)
+        scaled = {
+            "EXAMINED_BYTES_MAX": dice.choice([2500, 6000]),
+            "RETURNED_BYTES_MAX": dice.choice([10, 2500]),
+            "COPIED_BYTES_MAX": dice.choice([-10, 2500]),
+            "ENTRY_BYTES": dice.choice([1500, 5000]),
+            "DELETION_BYTES": dice.choice([3, 40]),
+            "SCAN_BYTES": 100,
+        }
+        members = fast, general, silent = [Keyspace(MemoryEngine()) for _ in range(3)]
+        model = Keyspace(MemoryEngine())
+        general._fast = NoFastPath(general._cache)
+        fast._fast = counted = Counted(fast._cache)
+        lagging = silent.begin(prev=False)
+        for records in random_entries(seed):
+            while records:
+                with monkeypatch.context() as patch:
+                    for name, size in scaled.items():
+                        patch.setattr(limits, name, size)
+                    patch.setattr(storage.overlay, "CACHE_BYTES", dice.choice([0, 50, 1 << 20]))
+                    outcome, other = apply(fast, records), apply(general, records, prev=True)
+                    results = [complete(fast, result) for result in outcome.results]
+                    assert [complete(general, result) for result in other.results] == results
+                    data = pack_proposal(1, 1, fast.applied[0], limits.MARK, records)
+                    assert lagging.apply(fast.applied[0], 1, data, answers=False).rest == other.rest == outcome.rest
+                    if dice.random() < 0.3:
+                        lagging.commit()
+                        lagging = silent.begin(prev=False)
+                fast.sweep()
+                for record, result in zip(wire.decode(records), results, strict=False):
+                    if result.status and result.body in too_much:
+                        reached[too_much[result.body]] += 1
+                    else:
+                        (expected,) = apply(model, wire.encode(*record), mark=b"").results
+                        assert complete(model, expected) == result
+                reached["rest"] += bool(outcome.rest)
+                reached["span"] += bool(fast.spans.unclean or general.spans.unclean)
+                records = outcome.rest
+        lagging.commit()
+        reached["fast path"] += counted.done
+        for keyspace in (*members, model):
+            while keyspace.sweep():
+                pass
+        assert contents(fast.engine) == contents(general.engine) == contents(silent.engine)
+        first = max(model.compacted + 1, 1)
+        events = [singles(one, one.history(first, one.revision, 1 << 30)) for one in (fast, model)]
+        assert [change.event for change in events[0]] == [change.event for change in events[1]]
+    assert len(reached) == 6, reached
+    assert min(reached.values()) >= 10, reached
