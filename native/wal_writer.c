@@ -234,8 +234,9 @@ static int recycle(struct wal *w, uint64_t until) {
         pthread_mutex_lock(&w->lock);
         int keep = wal_unclaimed(w) < SPARES_KEEP && w->ready < WAL_SPARES_MAX;
         pthread_mutex_unlock(&w->lock);
-        if (keep && is_whole(w, name)) {
-            error = wal_io_rename(w->dir, name, spare);
+        keep = keep && is_whole(w, name);
+        if (keep) error = wal_io_rename(w->dir, name, spare);
+        if (keep && !wal_is_no_space(error)) { /* a new name can take space; a removal frees some */
             if (!error) add_spare(w, w->next_spare++);
             w->tally.recycled++;
         } else {

@@ -177,7 +177,6 @@ class Journal:
             start.last_index, start.last_term = prev
             hard = HardState(term=prev[1], commit=prev[0])
         else:
-            _remove_leftovers(directory, names.segments, last.oldest)
             header, hard = last.header, HardState(*last.hard)
             start.log_id, start.sequence, start.last_capacity = header.log_id, header.sequence, header.capacity
             start.end, start.dirty, start.base, start.chain = last.end, last.dirty, last.base, last.chain
@@ -190,6 +189,11 @@ class Journal:
         if writer == ffi.NULL:
             kind = NoSpace if error[0] in (errno.ENOSPC, errno.EDQUOT) else JournalFailed
             raise kind(error[0], os.strerror(error[0]), str(directory))
+        try:
+            _remove_leftovers(directory, names.segments, start.oldest)
+        except OSError:
+            lib.wal_close(writer)
+            raise
         journal = cls(directory, lock, writer, places, start.log_id, last.oldest if last else 1, segment_bytes)
         return journal, Recovered(hard, places.prev, places.terms, places.last_index)
 
@@ -482,8 +486,13 @@ def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple
 
 
 def sync_names_above(directory: Path) -> None:
-    """Make the directory's name durable, and the names of the directories above it, which may be new, too."""
-    for above in directory.resolve().parents:
+    """Make the directory's name durable, and the names of the directories above it, which may be new, too.
+
+    It stops at the mount point: nothing above is new, and a read-only root file system may refuse fsync.
+    """
+    above = directory.resolve()
+    while not os.path.ismount(above):
+        above = above.parent
         try:
             fd = os.open(above, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except PermissionError:
@@ -515,7 +524,11 @@ def _usable_spares(directory: Path, numbers: list[int], segment_bytes: int) -> l
 
 
 def _remove_leftovers(directory: Path, sequences: list[int], oldest: int) -> None:
-    """Remove segments that the log has released, and whose recycling a crash has interrupted."""
+    """Remove segments that the log has released, and whose recycling a crash has interrupted.
+
+    Call it only after wal_open. Before that, the release may have been read from the page cache alone, and a power loss
+    would leave a log that needs the removed files.
+    """
     for sequence in sequences:
         if sequence < oldest:
             (directory / segments.segment_name(sequence)).unlink()
