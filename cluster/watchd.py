@@ -114,6 +114,8 @@ DETACH_TICKS = 50
 WAITING_REQUESTS_MAX = 10_000
 LAGGING_REQUESTS_MAX = 200_000
 """The limit for those that wait only for changes. That happens on a healthy node, to all requests of a turn."""
+WAITING_BYTES_MAX = 64 << 20
+"""The limit for the size of all waiting requests."""
 PARTS_AHEAD = 2
 """Parts of a revision that are requested before they are needed."""
 
@@ -188,11 +190,12 @@ class Watchd:
         self._history_requested = False
         self._revision_id = 0
         self._prev = False  # changes of this session come with the keys' previous state
-        self._prev_requested = self._prev_wanted = False
+        self._prev_wanted = False
         self._apply_ticked = False  # since the last tick
         self._undelivered: list[Change] = []
         self._undelivered_bytes = self._undelivered_revision = 0
         self._waiting_requests: list[tuple[Stream, bytes, int]] = []  # each with the revision that it needs
+        self._waiting_bytes = 0
         self._shown = 0  # when the requests of this turn had come
         self.lags = False
         """A request waits for changes that are on their way."""
@@ -266,15 +269,14 @@ class Watchd:
 
     def _attach(self) -> None:
         self._attaching = True
-        self._prev_requested = self._prev_wanted
         self.link.to_apply(WatchAttach(self.epoch, int(self._prev_wanted)))
 
     def _on_attached(self, item: WatchAttached) -> None:
         self._session, self._attaching = item.session, False
         self._sequence = self._acknowledged = 0
         self._history_requested = False
-        keep_ring = self._prev == self._prev_requested  # the ring's changes are still what watchers may ask for
-        self._prev = self._prev_requested
+        keep_ring = self._prev == bool(item.prev)  # the ring's changes are still what watchers may ask for
+        self._prev = bool(item.prev)  # several attach requests may be in flight, with different wishes
         self._guard.begin(guarded=bool(item.guarded))
         self._delivery.restart(item.revision, item.compacted, item.term, keep_ring=keep_ring)
         self._retry_waiting_requests()
@@ -448,10 +450,12 @@ class Watchd:
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             self._prev_wanted = True  # it makes writes dearer, so not for clients that may not watch
         lacks_prev = self._prev_wanted and not self._prev
-        lags = self._delivery.head < min(shown, self._shown)  # apply may have taken it back
+        lags = self._delivery.head < shown
         if early or lacks_prev or lags:
-            if len(self._waiting_requests) >= (WAITING_REQUESTS_MAX if early or lacks_prev else LAGGING_REQUESTS_MAX):
+            count_max = WAITING_REQUESTS_MAX if early or lacks_prev else LAGGING_REQUESTS_MAX
+            if len(self._waiting_requests) >= count_max or self._waiting_bytes + len(payload) > WAITING_BYTES_MAX:
                 raise errors.TooManyRequests
+            self._waiting_bytes += len(payload)
             self._waiting_requests.append((stream, payload, shown))
             self.lags |= lags
             if not self._attaching and (not self._session or lacks_prev):
@@ -469,6 +473,7 @@ class Watchd:
     def _retry_waiting_requests(self) -> None:
         self._retry_due = self.lags = False
         waiting, self._waiting_requests = self._waiting_requests, []  # those that must still wait are added again
+        self._waiting_bytes = 0
         for stream, payload, shown in waiting:
             if self._clients.streams.get(stream.key) is stream:
                 try:
@@ -541,6 +546,7 @@ class Watchd:
         self._idle_ticks = 0 if self._clients.streams or self._groups.subscribed else self._idle_ticks + 1
         if self._session and self._idle_ticks > DETACH_TICKS:
             self._detach()
+            self._groups.clear()  # none has a subscriber, and the next session may lack previous states that they want
         elif self._session:
             if not self._apply_ticked or self._acknowledged != self._sequence:
                 self._acknowledge()  # a new apply process answers that it does not know the session

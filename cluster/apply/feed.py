@@ -121,24 +121,26 @@ class Feed:
         if self._open and (on or self._guarded):
             self._guarded = on
             rules = auth.packed(self._keyspace.auth)
-            self._sequence += 1
-            self._unacknowledged.append((self._sequence, len(rules)))
-            self._unacknowledged_bytes += len(rules)
-            self._send(Rules(self._session, self._sequence, rules))
+            if self._count(len(rules)):
+                self._send(Rules(self._session, self._sequence, rules))
 
     def changed(self, changes: list[Change]) -> None:
         """Send all changes of a committed store batch, in order."""
         if not changes or not self._open:
             return
-        size = sum(len(change.event) + len(change.prev) for change in changes)
+        if self._count(sum(len(change.event) + len(change.prev) for change in changes)):
+            self._send(Changes(self._session, self._sequence, self._keyspace.revision, changes))
+
+    def _count(self, size: int) -> bool:
+        """Number the next message. If the window has no room for it, ends the session and returns False."""
         if self._unacknowledged_bytes + size > WINDOW_BYTES and self._unacknowledged:
             self._open = False
             self._send(WatchLost(self._session))
-            return
+            return False
         self._sequence += 1
         self._unacknowledged.append((self._sequence, size))
         self._unacknowledged_bytes += size
-        self._send(Changes(self._session, self._sequence, self._keyspace.revision, changes))
+        return True
 
     def tick(self, term: int) -> None:
         """Send the state of the store."""

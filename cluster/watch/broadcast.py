@@ -11,7 +11,8 @@ stream. Numbers of processes or connections aren't needed, and a restart is a ga
 events so far, from wherever, can continue with the next publication.
 
 An empty publication covers revisions without an event of the group. It is sent when a group has had no event for some
-time, so that clients also notice a gap at the end, or a publisher that is gone.
+time, so that clients also notice a gap at the end, or a publisher that is gone. Events that exceed
+PUBLICATION_BYTES_MAX together are not published. The subscribers are shown a gap instead, and get them from streams.
 
 Access: a client can subscribe to a group only if it knows the topic, 16 random bytes that are sent only in the answer
 to a WatchCreate, to a client that may read the whole range. A subscription to anything else receives nothing
@@ -49,6 +50,8 @@ ENDED = (1 << 64) - 1
 """`first` and `last` of a topic's last publication. No client has reached this revision, so all see a gap."""
 GROUPS_MAX = 10_000
 """Each group costs a publication every few seconds. Further watchers stay on their streams."""
+PUBLICATION_BYTES_MAX = 1 << 20
+"""libzmq limits the queue of a subscriber only in messages, so this limits the memory that a stopped one holds."""
 GRACE_TICKS = 100
 SILENCE_TICKS = 10
 """A group gets an empty publication when it has had no event for so many ticks after its last one ..."""
@@ -234,8 +237,12 @@ class Groups:
                         yield group.publication(last, b"", now)
         for group, events in found.items():
             if group.subscribed:
-                prev_kv = group.spec.prev_kv
-                yield group.publication(last, b"".join([header, *(event_field(one, prev_kv) for one in events)]), now)
+                fields = [event_field(one, group.spec.prev_kv) for one in events]
+                if sum([len(field) for field in fields]) <= PUBLICATION_BYTES_MAX:
+                    yield group.publication(last, b"".join([header, *fields]), now)
+                else:
+                    group.last_event = events[-1].revision
+                    yield group.publication(last, b"", now)
             group.last_event = events[-1].revision
 
     def tick(self, head: int, now: int) -> list[bytes]:
@@ -254,6 +261,12 @@ class Groups:
         if kept:
             self._due.setdefault(now + SILENCE_TICKS, []).extend(kept)
         return publications
+
+    def clear(self) -> None:
+        """Forget all groups."""
+        for group in list(self._by_spec.values()):
+            self._forget(group)
+        self._due.clear()
 
     def _forget(self, group: Group) -> None:
         spec = group.spec

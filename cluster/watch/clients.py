@@ -4,9 +4,12 @@
                  └─ unsent: answers, and the rest of a message that was begun; they leave before anything else
 
 Records of one stream are sent in order. ZeroMQ reports that a client is gone only when something is sent to it; the
-client is then removed with its streams and watchers. The same happens to a client that keeps sending requests and never
-reads the answers. After every call that sends, the stream and its watchers may therefore no longer exist. An idle
+client is then removed with its streams and watchers. A stream whose client keeps sending requests and never reads the
+answers is closed. After every call that sends, the stream and its watchers may therefore no longer exist. An idle
 client gets an empty batch now and then, so that its end is noticed.
+
+A client that is still connected is always told that a stream was closed, as soon as its queue has room. Otherwise it
+would wait for events for ever.
 
 cluster/watch/delivery.py decides where a watcher stands and what it is sent. The sets of watchers that are behind are
 kept here only so that a removed watcher leaves them. No I/O but by `send`.
@@ -17,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from zlib import crc32
 
-from cluster.ipc.transport import frames_of
+from cluster.runtime import log
 from cluster.watch.broadcast import WatchSpec
 from cluster.watch.guard import Login
 from cluster.watch.range_index import RangeIndex
@@ -29,7 +32,10 @@ from kvorum.wire import Kind, Method
 STREAMS_MAX = 200_000
 PROBE_TICKS = 100
 """How often an idle client is sent an empty batch."""
-UNSENT_MAX = 1000
+UNSENT_MAX, ALL_UNSENT_MAX = 50_000, 250_000
+"""Limits for the answers that wait for room in a queue: of one stream, and of all streams."""
+CLOSES_MAX = 2 * STREAMS_MAX
+"""The limit for waiting records that close a stream. Beyond it, those of the client with the most are dropped."""
 FLUSH_BYTES = 8 << 20
 """More at a time would hold up others: the fragments of a revision with a million events have 40 MB."""
 
@@ -54,6 +60,9 @@ class WatchClients:
         self._streams_of: dict[bytes, dict[int, Stream]] = {}  # by the client's identity
         self._probes: list[dict[bytes, None]] = [{} for _ in range(PROBE_TICKS)]  # clients by the tick of their probe
         self._unsent: dict[Stream, None] = {}  # streams with records that wait
+        self._unsent_answers = 0
+        self._closes: dict[bytes, dict[int, bytes]] = {}  # records that wait, by client and stream
+        self._close_count = 0
         self._count_by_spec: dict[WatchSpec, int] = {}
 
     # ---- streams and watchers
@@ -64,6 +73,8 @@ class WatchClients:
             raise errors.Refused(f"kvorum: stream {key.id} is open", errors.Code.ALREADY_EXISTS)
         if len(self.streams) >= STREAMS_MAX:
             raise errors.TooManyRequests
+        if self._closes.get(key.identity, {}).pop(key.id, None) is not None:  # of an earlier stream with this id
+            self._close_count -= 1
         if key.identity not in self._streams_of:
             self._streams_of[key.identity] = {}
             self._probes[crc32(key.identity) % PROBE_TICKS][key.identity] = None
@@ -114,7 +125,7 @@ class WatchClients:
         for watcher in list(stream.watchers.values()):
             self.remove(watcher)
         self.streams.pop(stream.key, None)
-        self._unsent.pop(stream, None)
+        self._forget_unsent(stream)
         streams = self._streams_of.get(stream.key.identity)
         if streams is not None:
             streams.pop(stream.key.id, None)
@@ -129,18 +140,17 @@ class WatchClients:
     # ---- sending
 
     def send(self, stream: Stream, responses: list[Response]) -> bool:
-        """Send `responses` in order, after the records that still wait. False: none of them was sent; try again later.
+        """Send `responses` in order, unless records still wait. False: none of them was sent; try again later.
 
         Once the first has been sent the others count as sent: if the queue fills up in between, they wait in `unsent`.
         """
-        if stream.paused or (stream.unsent and not self.flush(stream)):
+        if stream.paused or stream.unsent:
             return False
-        records = [wire.join(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream.key.id, parts) for parts in responses]
-        sent = self._send(stream.key.identity, records[0])
+        sent = self._send(stream.key.identity, _record(stream, responses[0]))
         if sent is None:
             self.remove_client(stream.key.identity)
-        elif sent and len(records) > 1:
-            stream.unsent += records[1:]
+        elif sent and len(responses) > 1:
+            stream.unsent += responses[1:]
             self.flush(stream)
         return bool(sent)
 
@@ -151,40 +161,73 @@ class WatchClients:
             self.remove_client(identity)
         return sent
 
-    def flush(self, stream: Stream) -> bool:
-        """Send the records that wait, but only FLUSH_BYTES now and the rest in later ticks. True if none is left."""
-        if stream.paused and stream.unsent:
-            return False
-        if stream.unsent:
-            frame, count = next(frames_of(stream.unsent, FLUSH_BYTES))
-            sent = self._send(stream.key.identity, frame)
+    def flush(self, stream: Stream) -> None:
+        """Send the records that wait, but only FLUSH_BYTES now and the rest in later ticks."""
+        if stream.unsent and not stream.paused:
+            records: list[bytes] = []
+            size = 0
+            for response in stream.unsent:
+                size += wire.HEADER.size + sum([len(part) for part in response])
+                if records and size > FLUSH_BYTES:
+                    break
+                records.append(_record(stream, response))
+            sent = self._send(stream.key.identity, b"".join(records))
             if sent is None:
                 self.remove_client(stream.key.identity)
-                return False
+                return
             if sent:
-                del stream.unsent[:count]
+                del stream.unsent[: len(records)]
         if stream.unsent:
             self._unsent[stream] = None
-            return False
+        else:
+            self._forget_unsent(stream)
+
+    def _forget_unsent(self, stream: Stream) -> None:
         self._unsent.pop(stream, None)
-        return True
+        self._unsent_answers -= stream.unsent_answers
+        stream.unsent, stream.unsent_answers = [], 0
 
     def answer(self, stream: Stream, response: pb.WatchResponse) -> None:
         """Answer a request. Answers are sent in order, and before the events that follow them."""
-        payload = response.SerializeToString()
-        stream.unsent.append(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream.key.id, payload))
-        if not self.flush(stream) and len(stream.unsent) > UNSENT_MAX:  # the client sends requests and never reads
-            if stream.paused:
-                self.refuse(stream.key, Method.WATCH, errors.TooManyRequests())
-            else:
-                self.remove_client(stream.key.identity)
+        if self.streams.get(stream.key) is not stream:
+            return
+        stream.unsent.append([response.SerializeToString()])
+        if len(stream.unsent) == 1:
+            self.flush(stream)
+        elif stream.unsent_answers >= UNSENT_MAX or self._unsent_answers >= ALL_UNSENT_MAX:
+            self.refuse(stream.key, Method.WATCH, errors.TooManyRequests())
+        else:  # the next tick tries again
+            stream.unsent_answers += 1
+            self._unsent_answers += 1
 
     def refuse(self, key: StreamKey, method: int, error: errors.KvorumError) -> None:
         """Close the stream and send the client the reason."""
         stream = self.streams.get(key)
         if stream is not None:
             self.close(stream)
-        self._send(key.identity, wire.encode(method, Kind.STREAM_CLOSE, error.code, key.id, error.text.encode()))
+        if key.id in self._closes.get(key.identity, {}):
+            return  # the first reason counts
+        record = wire.encode(method, Kind.STREAM_CLOSE, error.code, key.id, error.text.encode())
+        if self._send(key.identity, record) is False:
+            self._closes.setdefault(key.identity, {})[key.id] = record
+            self._close_count += 1
+            if self._close_count > CLOSES_MAX:
+                dropped = len(self._closes.pop(max(self._closes, key=lambda identity: len(self._closes[identity]))))
+                self._close_count -= dropped
+                log.warn(f"a watch client does not read: it is not told that {dropped} of its streams were closed")
+
+    def _send_closes(self, identity: bytes) -> None:
+        """Each in a frame of its own, as the gateway expects."""
+        closes, done = self._closes[identity], list[int]()
+        for id, record in closes.items():
+            if self._send(identity, record) is False:
+                break
+            done.append(id)
+        for id in done:
+            del closes[id]
+        self._close_count -= len(done)
+        if not closes:
+            del self._closes[identity]
 
     def tick(self, now: int) -> None:
         """Probe the idle clients whose turn it is, and send again what waits. `now` counts ticks."""
@@ -193,5 +236,11 @@ class WatchClients:
         for identity in list(self._probes[now % PROBE_TICKS]):
             if self._send(identity, b"") is None:
                 self.remove_client(identity)
+        for identity in list(self._closes):
+            self._send_closes(identity)
         for stream in list(self._unsent):
             self.flush(stream)
+
+
+def _record(stream: Stream, response: Response) -> bytes:
+    return wire.join(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream.key.id, response)

@@ -180,10 +180,14 @@ class Delivery:
 
     def cancel_compacted(self, watcher: Watcher) -> None:
         """The next revision of this watcher no longer exists: the client is told the compaction revision."""
-        self.clients.remove(watcher)
-        response = pb.WatchResponse(header=self.header(0), watch_id=watcher.id, canceled=True)
-        response.compact_revision = self.compacted
-        self.clients.answer(watcher.stream, response)
+        self._cancel(watcher, pb.WatchResponse(header=self.header(0), compact_revision=self.compacted))
+
+    def _cancel(self, watcher: Watcher, response: pb.WatchResponse) -> None:
+        """Does nothing if the watcher has ended meanwhile: its id may belong to another one."""
+        if watcher.stream.watchers.get(watcher.id) is watcher:
+            self.clients.remove(watcher)
+            response.watch_id, response.canceled = watcher.id, True
+            self.clients.answer(watcher.stream, response)
 
     # ---- sending
 
@@ -216,7 +220,8 @@ class Delivery:
 
     def take_part(self, item: RevisionPart) -> None:
         """The next changes of the revision that is being fetched."""
-        self.large.take(self.readable(parse_changes(item.changes)), self.response_bytes_max)
+        for watcher, reason in self.large.take(self.readable(parse_changes(item.changes)), self.response_bytes_max):
+            self._cancel(watcher, pb.WatchResponse(header=self.header(), cancel_reason=reason))
         if item.more:
             return
         watchers = self.large.end()

@@ -7,7 +7,9 @@ were none. A watcher of its keys stops before its revision, and gets all events 
                                          other watchers are served in between
 
 Then it is behind like any other, and catches up. Only one revision is fetched at a time, for all that wait for it.
-Pure.
+
+The events are held in memory, once for each WatchSpec, and at most REVISION_BYTES_MAX of them. Beyond that the largest
+WatchSpec is given up. Its watchers wait for another fetch, or are cancelled if it exceeds the limit alone. Pure.
 """
 
 from __future__ import annotations
@@ -21,6 +23,9 @@ from cluster.watch.range_index import RangeIndex
 from cluster.watch.streams import Response, Watcher, encode_response
 from storage import codec
 from storage.spans import Span
+
+REVISION_BYTES_MAX = 128 << 20
+"""The limit for the events of one revision. A response is copied twice on its way, so it takes three times as much."""
 
 
 class Ready(NamedTuple):
@@ -64,6 +69,7 @@ class LargeRevisions:
         self._specs: RangeIndex[WatchSpec] = RangeIndex()
         self._events: dict[WatchSpec, list[bytes]] = {}
         self._counts: dict[WatchSpec, int] = {}
+        self._bytes: dict[WatchSpec, int] = {}
 
     def learn(self, spans: Sequence[Span], oldest: int) -> None:
         """`oldest`: changes of older revisions will not be sent again."""
@@ -83,7 +89,7 @@ class LargeRevisions:
     def restart(self) -> None:
         """The session with apply has ended. All watchers that are behind will come again."""
         self.waiting.clear()
-        self.fetching, self._for = 0, []
+        self.fetching, self._for, self._events = 0, [], {}
 
     def begin(self) -> int:
         """Choose the revision to fetch next. 0: no watcher waits."""
@@ -97,13 +103,14 @@ class LargeRevisions:
         self.waiting = {watcher: revision for watcher, revision in waiting.items() if revision != self.fetching}
         self._specs = RangeIndex()
         self._events = {watcher.spec: [] for watcher in self._for}
-        self._counts = dict.fromkeys(self._events, 0)
+        self._counts, self._bytes = dict.fromkeys(self._events, 0), dict.fromkeys(self._events, 0)
         for spec in self._events:
             self._specs.add(spec.key, spec.end, spec)
         return self.fetching
 
-    def take(self, changes: Sequence[ParsedChange], bytes_max: int) -> None:
-        """The next changes of the revision. `bytes_max`: of a response, if it can be split."""
+    def take(self, changes: Sequence[ParsedChange], bytes_max: int) -> list[tuple[Watcher, str]]:
+        """The next changes of the revision. `bytes_max`: of a response, if it can be split. Returns the watchers that
+        must be cancelled, each with the reason."""
         found: dict[WatchSpec, list[bytes]] = {}
         for change in changes:
             for interval in self._specs.containing(change.key):
@@ -113,6 +120,31 @@ class LargeRevisions:
         for spec, events in found.items():
             self._events[spec] += _joined(events, bytes_max)
             self._counts[spec] += len(events)
+            self._bytes[spec] += sum([len(event) for event in events])
+        return self._shrink() if sum(self._bytes.values()) > REVISION_BYTES_MAX else []
+
+    def _shrink(self) -> list[tuple[Watcher, str]]:
+        sizes, total = self._bytes, sum(self._bytes.values())
+        given_up: dict[WatchSpec, int] = {}
+        for spec in sorted(sizes, key=lambda one: sizes[one], reverse=True):
+            if total <= REVISION_BYTES_MAX:
+                break
+            given_up[spec] = sizes.pop(spec)
+            total -= given_up[spec]
+            del self._events[spec]
+            self._specs.remove(spec.key, spec.end, spec)
+        reason = (
+            f"kvorum: the events of revision {self.fetching} exceed {REVISION_BYTES_MAX} bytes: "
+            "watch fewer keys, or without prev_kv, or from a later revision"
+        )
+        cancelled: list[tuple[Watcher, str]] = []
+        for watcher in self._for:
+            if given_up.get(watcher.spec, 0) > REVISION_BYTES_MAX:
+                cancelled.append((watcher, reason))
+            elif watcher.spec in given_up:
+                self.waiting[watcher] = self.fetching
+        self._for = [watcher for watcher in self._for if watcher.spec not in given_up]
+        return cancelled
 
     def end(self) -> list[Watcher]:
         """The revision is complete, or can't be had. Returns the watchers that it was fetched for."""

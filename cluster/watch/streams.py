@@ -70,14 +70,15 @@ class Watcher:
 class Stream:
     """One watch stream of a client: its watchers by id, and the records that its queue has no room for yet."""
 
-    __slots__ = ("accepts_shared", "key", "login", "next_id", "paused", "unsent", "watchers")
+    __slots__ = ("accepts_shared", "key", "login", "next_id", "paused", "unsent", "unsent_answers", "watchers")
 
     def __init__(self, key: StreamKey, accepts_shared: bool = False, login: Login | None = None) -> None:
         self.key, self.accepts_shared, self.login = key, accepts_shared, login
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.paused = False  # by the client: nothing is sent until it resumes the stream
-        self.unsent: list[bytes] = []
+        self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
+        self.unsent_answers = 0  # answers to requests since `unsent` was last empty
 
 
 def parse_changes(changes: Sequence[Change], spans: list[Span] | None = None) -> list[ParsedChange]:

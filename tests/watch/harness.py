@@ -54,7 +54,7 @@ class Link:
         self._world.to_apply.append(message)
 
     def shown(self) -> int:
-        return self._world.keyspace.revision + self._world.lost_revisions
+        return self._world.keyspace.revision
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self._world.send(identity, frame)
@@ -81,7 +81,6 @@ class World:
         self.prompt = True  # apply answers the watch process at once
         self.events: list[tuple[int, bytes]] = []  # (revision, event) as the store gave them out
         self.asked_history = 0
-        self.lost_revisions = 0  # shown by an earlier apply process, and not replayed
         self.restart_watch()
 
     def restart_watch(self) -> None:

@@ -178,7 +178,10 @@ def test_a_paused_stream_gets_nothing_and_continues_where_it_was(world: World) -
     assert heard() == {1: [2, 3, 4, 5], 2: [2, 3, 4, 5]}
 
 
-def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(world: World) -> None:
+def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.watch.clients.UNSENT_MAX", 1000)
     world.watch(b"c", key=b"k")
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 2, b""))
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_PAUSE, 0, 2, b""))
@@ -366,7 +369,8 @@ def test_a_client_that_is_gone_is_removed_completely(world: World) -> None:
     assert not clients.ranges.containing(b"k")
 
 
-def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World) -> None:
+def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.watch.clients.UNSENT_MAX", 1000)
     world.watch(b"c", key=b"k")
     world.stalled.add(b"c")
     cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)).SerializeToString()
@@ -503,17 +507,6 @@ def test_a_request_does_not_wait_for_changes_that_came_after_it(world: World) ->
     world.watch(b"c", key=b"a")
     world.put(b"a", b"still on its way")
     world.to_watch[0] = late
-    world.watchd.turn()
-    assert [response.created for response in world.responses(b"c")] == [True]
-
-
-def test_a_request_does_not_wait_for_a_revision_that_apply_has_taken_back(world: World) -> None:
-    world.lost_revisions = 1
-    world.watch(b"c", key=b"a")
-    world.settle(3)
-    assert world.responses(b"c") == []
-    world.lost_revisions = 0
-    world.feed.tick(1)
     world.watchd.turn()
     assert [response.created for response in world.responses(b"c")] == [True]
 
