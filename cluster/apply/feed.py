@@ -134,13 +134,18 @@ class Feed:
     def _count(self, size: int) -> bool:
         """Number the next message. If the window has no room for it, ends the session and returns False."""
         if self._unacknowledged_bytes + size > WINDOW_BYTES and self._unacknowledged:
-            self._open = False
-            self._send(WatchLost(self._session))
+            self.end_session()
             return False
         self._sequence += 1
         self._unacknowledged.append((self._sequence, size))
         self._unacknowledged_bytes += size
         return True
+
+    def end_session(self) -> None:
+        """Send no more changes. The watch process begins another session, and requests what it has missed."""
+        if self._open:
+            self._open = False
+            self._send(WatchLost(self._session))
 
     def tick(self, term: int) -> None:
         """Send the state of the store."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from google.protobuf.message import Message as Protobuf
 
 from cluster.apply.callers import Caller
+from cluster.apply.features import Features
 from cluster.apply.high_water import HighWater
 from cluster.apply.proposals import Proposals
 from cluster.ipc.messages import (
@@ -62,7 +63,8 @@ class RaftClient:
         self.status = Status(0, 0, 0, 0)
         self.first_status: Status | None = None
         self.high_water = high_water or HighWater()
-        self.proposals = Proposals(member_id, epoch, self._send_proposal, election_ticks)
+        self.features = Features(keyspace, member_id)
+        self.proposals = Proposals(member_id, epoch, self._send_proposal, election_ticks, self.features.limits)
         self._alone_since = NEVER  # the entry, as soon as raft has said that this member is the whole cluster
         self._asked_for_change = False
         self._heard = 0  # the tick of the last status
