@@ -28,16 +28,10 @@ gets a snapshot of the store (cluster/raft/snapshots.py).
 
 from __future__ import annotations
 
-import random
 from collections import deque
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Protocol
 
-from cluster.config.data_dir import UnusableDataDir
-from cluster.config.join import Inquiry
-from cluster.config.node import NodeConfig
-from cluster.config.peer_logs import PeerLogs
 from cluster.ipc.messages import (
     REPORT_TICKS,
     Answer,
@@ -51,6 +45,7 @@ from cluster.ipc.messages import (
     ChangeRefused,
     Fenced,
     Floor,
+    FromOutsider,
     FromRemoved,
     Introduced,
     Introduction,
@@ -76,32 +71,29 @@ from cluster.ipc.messages import (
     Status,
     Tick,
 )
-from cluster.ipc.raft_link import RaftLink
 from cluster.raft import message as peer
 from cluster.raft.change_request import unpack
-from cluster.raft.core import Append, Config, ProposalDropped, Raft, SnapshotMetadata
-from cluster.raft.feeding import SLICE_BYTES, Feeding
+from cluster.raft.core import Append, ProposalDropped, Raft, SnapshotMetadata
+from cluster.raft.divergence import is_foreign, proves_lost_log
+from cluster.raft.feeding import Feeding
 from cluster.raft.links import FromPeer, Link
-from cluster.raft.log import Log
-from cluster.raft.member_changes import MemberChanges, MemberRemoved
-from cluster.raft.participation import LogLost, Participation, PeerNotes, check_log
-from cluster.raft.peers import Peers
+from cluster.raft.listening import Listening
+from cluster.raft.member_changes import MemberChanges
+from cluster.raft.participation import Participation, PeerNotes, already_bootstrapped, check_log
+from cluster.raft.peers import Peers, read_membership
 from cluster.raft.plausible import objection
 from cluster.raft.release import Release
 from cluster.raft.request_ids import RequestIds
 from cluster.raft.snapshots import Snapshots
 from cluster.raft.succession import ROOM_BYTES, Succession
 from cluster.runtime import log as lines
-from cluster.runtime import metrics
 from cluster.runtime.cluster_log import ClusterLog
-from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import RaftBoard
-from cluster.runtime.process import Process, exit_for
 from cluster.runtime.raft_reporter import VOTES_BYTES, RaftReporter
 from storage.configuration import decode
-from storage.entry import Entry, EntryKind, HardState
+from storage.entry import Entry, HardState
 from storage.failpoint import hit
-from storage.journal import Damaged, Journal, JournalFailed, JournalStats, NoSpace, Recovered
+from storage.journal import JournalStats
 
 FLOOR_TICKS = 10
 LOG_BYTES_MAX = 128 << 20
@@ -159,12 +151,14 @@ class Raftd:
         strict_reconfig: bool = True,
         members_unknown: bool = False,
         tick_seconds: float = 0.1,
+        listening: Listening | None = None,
     ) -> None:
         self.core, self.wal, self.link, self.board = core, wal, link, board
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
         # The store has not all entries before the log, so its membership may be an old one. This member must not lead.
         self._members_unknown = members_unknown
-        self._election_ticks = election_ticks
+        self._election_ticks, self._listening = election_ticks, listening
+        self._store_ends = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
         # Session numbers must differ from all earlier ones, also from those of earlier processes. So the first one,
         # `session`, comes from the epoch.
@@ -176,8 +170,9 @@ class Raftd:
             peer_logs,
             lines,
             log_id=wal.log_id,
-            peers=self._peers.present,
+            peers=self._peers,
             election_ticks=election_ticks,
+            listening=listening,
         )
         self._changes = MemberChanges(
             core, link, self._peers, lines, strict=strict_reconfig, election_ticks=election_ticks
@@ -205,7 +200,7 @@ class Raftd:
         for item in self.link.receive():
             if isinstance(item, peer.Message):
                 self._peers.heard(item.sender, self._ticks)
-                if self._participation.begun:
+                if self._participation.begun and item.sender not in self._participation.unconfirmed:
                     self._step(item)
             else:
                 self.handle(item)
@@ -296,9 +291,10 @@ class Raftd:
             case Introduced(sender, log_id, verdict, held):
                 if log_id == self.wal.log_id:  # else it answers for an earlier log of this member
                     self._participation.answered(sender, verdict, held)
-            case Members(_, base, data):
-                if self._peers.told(base, data):
-                    self._use_members()
+            case Members(sender, base, data):
+                self._on_members(sender, base, data)
+            case FromOutsider(sender):
+                self._participation.heard_outsider(sender)
             case Attach():
                 self._attach(*item)
             case Replay(session, index, term):
@@ -366,8 +362,8 @@ class Raftd:
             self.link.reply(Fenced(self._epoch))
             return
         log = self.core.log
-        alone = self._peers.newest.voters == {self.core.id}
-        check_log(log.first_index, log.last_index, applied, snapshot, alone=alone)
+        self._store_ends = (applied, snapshot)
+        self._check_log()
         if self._members_unknown and applied >= log.first_index - 1:
             raise MembersFound(
                 "the store has caught up with the log: restarting raft to read the members from the store"
@@ -385,6 +381,14 @@ class Raftd:
         self._participation.compared()
         self.core.eligible = self._participation.begun and not self.store_lacks_log
 
+    def _check_log(self) -> None:
+        """Raises LogLost. A lost store names only the first members. If that is this member alone, the cluster may have
+        grown since and have a snapshot for it, so it listens for the others before it gives up."""
+        log, listening = self.core.log, self._listening
+        listens = self._members_unknown and listening is not None and not listening.is_over(self._ticks, 0)
+        alone = self._peers.newest.voters == {self.core.id} and not listens
+        check_log(log.first_index, log.last_index, self._store_ends[0], self._store_ends[1], alone=alone)
+
     @property
     def session(self) -> int:
         """Of the conversation with apply; 0 while none is attached."""
@@ -397,10 +401,25 @@ class Raftd:
 
     # ---- membership
 
+    def _on_members(self, sender: int, base: int, data: bytes) -> None:
+        """A peer has sent its newest membership. Raises LogLost."""
+        core, peers = self.core, self._peers
+        if base == peers.newest.base and data == peers.newest.data:
+            return
+        told = read_membership(base, data)
+        if self._members_unknown or not is_foreign(core, peers.store, told):
+            if peers.told(told):
+                self._use_members()
+        elif proves_lost_log(core, peers.store, told):
+            evidence = f"member {sender:x} has it in a cluster with members that this log has never had"
+            raise already_bootstrapped(core.id, evidence, has_served=self._participation.begun)
+        else:
+            self._implausible.warn(f"ignored member {sender:x}: its membership of entry {base} is of another history")
+
     def _use_members(self) -> None:
         """Talk to the members that are known now."""
         peers = self._peers
-        self._participation.use_peers(peers.present)
+        self._participation.members_changed()
         self.board.keep(peers.urls)
         self.link.connect(peers.urls, peers.removed)
         self._changes.changed()
@@ -436,6 +455,8 @@ class Raftd:
     def _tick(self) -> None:
         self._ticks += 1
         self._silent_ticks += 1
+        if self._members_unknown and self._attached and self._peers.up_to_date:
+            self._check_log()
         self._changes.tick(self._ticks)
         self._judge_itself()
         self.core.tick()
@@ -491,6 +512,10 @@ class Raftd:
             self.link.to_apply(self._status)
 
     @property
+    def takes_part(self) -> bool:
+        return self._participation.begun
+
+    @property
     def waits_for_peers(self) -> bool:
         """They have not admitted this member for an election timeout."""
         return self._participation.waits
@@ -501,122 +526,8 @@ class Raftd:
         return not self.core.has_ready and not self._feeding.due
 
 
-def _first_attach(process: Process, link: RaftLink) -> Attach | None:
-    """Wait for the apply process. Only the store knows who belongs to the cluster. None: the process shall end."""
-    while not process.stopping:
-        link.wait(idle=True, disk=False)
-        for item in link.receive():
-            if isinstance(item, Attach):
-                return item
-            if isinstance(item, Applied):  # of a session with the process before this one
-                link.reply(Fenced(0))
-    return None
-
-
-def build(
-    node: NodeConfig,
-    journal: Journal,
-    found: Recovered,
-    link: RaftLink,
-    board: RaftBoard,
-    peer_logs: PeerLogs,
-    attach: Attach,
-    epoch: int,
-) -> Raftd:
-    """The process for the log that was found, and the store that has attached. Raises LogLost."""
-    _, applied, snapshot, base, data = attach
-    configuration, _ = decode(data, joins=True)
-    first = found.prev[0] + 1
-    check_log(first, found.last_index, applied, snapshot, alone=configuration.voters == (node.member_id,))
-    log = Log(
-        journal,
-        prev=found.prev,
-        terms=found.terms,
-        last_index=found.last_index,
-        configuration=configuration,
-        configured_at=base,
-        changes=_changes(journal, max(first, applied + 1), found.last_index),
-    )
-    election_ticks = node.election_ms // node.heartbeat_ms
-    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=RESERVE_BYTES)
-    core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
-    raftd = Raftd(
-        core,
-        journal,
-        link,
-        board,
-        peer_logs,
-        membership=(base, data),
-        election_ticks=election_ticks,
-        session=epoch << 32,
-        catch_up_entries=node.snapshot_catchup_entries,
-        strict_reconfig=node.strict_reconfig_check,
-        members_unknown=applied < first - 1,
-        tick_seconds=node.heartbeat_ms / 1000,
-    )
-    raftd.handle(attach)
-    return raftd
-
-
-def _changes(journal: Journal, first: int, last: int) -> list[Entry]:
-    """The entries of kind CONFIG that the store has not applied yet."""
-    found: list[Entry] = []
-    while first <= last:
-        entries = journal.read(first, last, SLICE_BYTES)
-        found += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
-        first = entries[-1].index + 1
-    return found
-
-
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
-    process = Process("raft")
-    node, epoch = NodeConfig.load(argv[0]), int(argv[1])
-    lines.inherit(f"{node.name}/raft")
-    board = metrics.RaftBoard()
-    board.open(f"{metrics.directory(node.run_dir)}/raft")
-    try:
-        peer_logs = PeerLogs(node.data_dir)
-        journal, found = Journal.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
-    except UnusableDataDir as refused:
-        return process.fatal(refused.code, str(refused))
-    except Damaged as damage:
-        return process.fatal(Exit.DAMAGED, str(damage))
-    except OSError as error:
-        return process.fatal(exit_for(error), f"cannot open the log in {node.wal_dir}: {error}")
-    try:
-        link = RaftLink(node, board, journal.fileno())
-    except OSError as error:
-        return process.fatal(Exit.USAGE, str(error))
-    try:
-        attach = _first_attach(process, link)
-        if attach is None:
-            return 0
-        raftd = build(node, journal, found, link, board, peer_logs, attach, epoch)
-    except LogLost as lost:
-        return process.fatal(Exit.DAMAGED, str(lost))
-    process.freeze_heap()
-    inquiry = Inquiry(node)
-    try:
-        while not process.stopping:
-            link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
-            raftd.turn()
-            board.last_turn.set_to_current_time()
-            if raftd.waits_for_peers:
-                inquiry.begin()
-                if inquiry.mistake:
-                    return process.fatal(Exit.USAGE, inquiry.mistake)
-    except NoSpace as full:
-        return process.fatal(Exit.NO_SPACE, f"no space left for the log in {node.wal_dir}: {full}")
-    except JournalFailed as failed:
-        return process.fatal(Exit.DISK_FAILED, f"writing the log in {node.wal_dir} failed: {failed}")
-    except UnusableDataDir as failed_note:
-        return process.fatal(failed_note.code, str(failed_note))
-    except LogLost as lost:
-        return process.fatal(Exit.DAMAGED, str(lost))
-    except MembersFound as found_members:
-        lines.info(str(found_members))
-    except MemberRemoved as removed:
-        return process.fatal(Exit.REMOVED, str(removed))
-    journal.close()
-    return 0
+    from cluster.runtime import raft_main
+
+    return raft_main.main(argv)

@@ -7,6 +7,8 @@
                          snapshot that it was restored from
       epoch              how many processes have been started since the directory was made
       peers.json         the log that each peer has (cluster/config/peer_logs.py)
+      log.json           the log that this member has (cluster/config/own_log.py)
+      refused.json       a log that the peers have refused, if there is one
       pids.json          the processes that run now, for people and tests; nothing depends on it
       wal/  store/       the log and the keyspace, which have checks of their own
       store.*            a snapshot of another member on its way into the place of store/ (storage/replacement.py)

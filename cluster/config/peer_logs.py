@@ -34,6 +34,9 @@ class PeerLogs:
         except (ValueError, AttributeError, TypeError, OSError) as error:
             raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error}") from error
 
+    def __len__(self) -> int:
+        return len(self._ids)
+
     def note(self, peer: int, log_id: int) -> int | None:
         """The id that is written down for `peer`. If there is none, `log_id` becomes it, durably.
 

@@ -144,6 +144,12 @@ class FromRemoved(NamedTuple):
     sender: int
 
 
+class FromOutsider(NamedTuple):
+    """Some message of a running member that this one does not know, perhaps of another cluster."""
+
+    sender: int
+
+
 class Members(NamedTuple):
     """Between raft processes, now and then: the newest membership that `sender` knows (see MembershipApplied). A member
     that was away for long, or is new, may know only members that have left. The present ones know its address."""

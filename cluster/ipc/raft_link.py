@@ -8,12 +8,16 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from cluster.config.join import FETCH, HEAD, JOIN, VERSION
 from cluster.config.node import NodeConfig, peer_address
+from cluster.config.settings import ConfigError
 from cluster.ipc import sockets
 from cluster.ipc.messages import (
     Attached,
     Floor,
+    FromOutsider,
     FromRemoved,
     Introduced,
     Introduction,
@@ -36,6 +40,7 @@ from cluster.raft.change_request import is_request
 from cluster.raft.links import FromPeer, Input
 from cluster.runtime import log
 from cluster.runtime.metrics import RaftBoard
+from kvorum import etcd_pb2 as pb
 from storage.configuration import decode, is_configuration
 
 PING_SECONDS = 5.0
@@ -97,6 +102,17 @@ _KNOWN = struct.Struct("<BQ")
 _CANNOT_LEAD = b"\1"
 """The body of a floor whose sender can't lead."""
 _VERDICTS = tuple(Verdict)
+
+
+def _is_membership(data: bytes) -> bool:
+    """Can cluster/raft/peers.py read it, and has each member a valid peer URL?"""
+    if not is_configuration(data):
+        return False
+    try:
+        who = pb.Membership.FromString(decode(data, joins=True)[1])
+        return all(one.peerURLs and peer_address(one.peerURLs[0]) for one in [*who.members, *who.removed])
+    except (DecodeError, ConfigError):
+        return False
 
 
 class _Peer:
@@ -173,6 +189,8 @@ class RaftLink:
             elif item is None:
                 self._board.malformed_frames.add()
                 self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
+                if outsider := self._outsider(frames):
+                    yield FromOutsider(outsider)
             elif isinstance(item, FromRemoved | Removed | Members):
                 yield item
             elif isinstance(item, SnapshotCall):
@@ -198,6 +216,24 @@ class RaftLink:
             if time.monotonic() >= self._ping_at:
                 self._ping()
             yield Tick()
+
+    def connections(self) -> int:
+        """The number of connections at the peer port."""
+        return self._sockets.poller.connections(self._listener)
+
+    def _outsider(self, frames: list[bytes]) -> int:
+        """The sender of a dropped message, if that shows a cluster with members which this one does not know; else 0.
+
+        Another history counts only by messages that a member sends after it has begun. It does not count for a restored
+        member: the members of the cluster that it replaces may still run.
+        """
+        if len(frames) < 2 or len(frames[1]) < _HEAD_BYTES:
+            return 0
+        version, what, history, sender, _ = _unpack_head(frames[1])
+        if version != VERSION or sender in self._peers or sender == self._id:
+            return 0
+        has_begun = what in (_RAFT, _FLOOR, _MEMBERS)
+        return sender if history == self._history or (has_begun and not self._node.snapshot_id) else 0
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
         self._peers[sender].received += sum(len(frame) for frame in frames) - len(frames[0])
@@ -303,7 +339,7 @@ class RaftLink:
             return Removed(sender, number)
         if what == _SNAPSHOT:
             return SnapshotNeeded(sender, number, body)
-        if what == _MEMBERS and is_configuration(body):
+        if what == _MEMBERS and _is_membership(body):
             return Members(sender, number, body)
         if what == _INTRODUCED and len(body) == _KNOWN.size and body[0] < len(_VERDICTS):
             verdict, held = _KNOWN.unpack(body)

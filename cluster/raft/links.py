@@ -7,6 +7,7 @@ from typing import Protocol
 
 from cluster.ipc.messages import (
     Floor,
+    FromOutsider,
     FromRemoved,
     Introduced,
     Introduction,
@@ -35,6 +36,7 @@ FromPeer = (
     | PeerRefusal
     | Removed
     | FromRemoved
+    | FromOutsider
     | SnapshotNeeded
 )
 Input = Tick | FromPeer | peer.Message | Message | JoinRequest

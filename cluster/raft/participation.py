@@ -6,17 +6,23 @@
 
 Until then the core gets no messages of peers: a member that has lost its log would vote and acknowledge as if it had
 never promised anything. A member introduces itself until all peers have answered, also when it has begun: they may know
-that this log is not the last one that it had. Pure.
+that this log is not the last one that it had.
+
+Founders that have lost their disks may have begun again before any later member could reach them. So a member believes
+a peer that its store does not know only after that peer has responded to its introduction, and stops if the response
+is REPLACED. Otherwise it could acknowledge that peer's entries by its own, different ones. Pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.core import Raft
 from cluster.raft.links import Lines, Link
+from cluster.raft.listening import Listening
+from cluster.raft.peers import Peers
 from storage.entry import RESTORED
 
 PATIENCE_ELECTIONS = 3
@@ -28,7 +34,27 @@ REMEDY = (
 
 
 class LogLost(Exception):
-    """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one."""
+    """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one.
+
+    `by_peers`: only the peers could tell, so the refusal must be recorded for later starts (cluster/config/own_log.py).
+    """
+
+    def __init__(self, reason: str, by_peers: bool = False) -> None:
+        super().__init__(reason)
+        self.by_peers = by_peers
+
+
+def already_bootstrapped(own: int, evidence: str, *, has_served: bool) -> LogLost:
+    """The error for a member that its peers have known with another log."""
+    if has_served:
+        harm = "This member has begun a second history: the cluster lacks the writes that it has acknowledged since"
+    else:
+        harm = "Without that log this member could help to undo acknowledged writes"
+    return LogLost(
+        f"member {own:x} has already been bootstrapped: {evidence}. {harm}. {REMEDY}. To begin again with an empty "
+        "cluster, stop all members and remove their data directories",
+        True,
+    )
 
 
 def check_log(first: int, last: int, applied: int, snapshot: int, *, alone: bool) -> None:
@@ -49,7 +75,7 @@ class PeerNotes(Protocol):
 
 
 class Participation:
-    """`log_id`: of this member's log. `peers`: the ids of the other members."""
+    """`log_id`: of this member's log. `listening`: None if a new cluster may begin without listening."""
 
     def __init__(
         self,
@@ -59,12 +85,17 @@ class Participation:
         lines: Lines,
         *,
         log_id: int,
-        peers: Iterable[int],
+        peers: Peers,
         election_ticks: int,
+        listening: Listening | None,
     ) -> None:
         self._core, self._link, self._notes, self._lines = core, link, notes, lines
         self._log_id, self._election_ticks = log_id, election_ticks
-        self._bootstrap = Bootstrap(core.config.id, peers, PATIENCE_ELECTIONS * election_ticks)
+        self._peers, self._listening = peers, listening
+        self._bootstrap = Bootstrap(core.config.id, peers.present, PATIENCE_ELECTIONS * election_ticks)
+        self._outsider_ticks = 0  # for so many more ticks, a member of another cluster counts as heard
+        self.unconfirmed: set[int] = set()
+        """Peers that the store does not know and that have not responded. The core must not get their messages."""
         self._compared = False
         self._greeted: set[int] = set()  # peers whose introduction was answered with one since the last tick
         # An empty log, to which nothing was written, begins at 0 or after RESTORED. Every write raises the term.
@@ -76,8 +107,21 @@ class Participation:
         self.campaigns = False
         """It shall campaign at the next tick, because a new cluster has no leader to wait for."""
 
-    def use_peers(self, peers: Iterable[int]) -> None:
-        self._bootstrap.peers = sorted(peers)
+    def members_changed(self) -> None:
+        peers, bootstrap = self._peers, self._bootstrap
+        bootstrap.use_members(peers.present, peers.newest.voters, changed=peers.newest.base > 0)
+        self.unconfirmed = set(bootstrap.silent) - peers.store.ids
+
+    def heard_outsider(self, sender: int) -> None:
+        """A member that this one does not know takes this address for one of its peers. Raises LogLost."""
+        if self.begun or self._bootstrap.cluster_exists:
+            return
+        evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
+        if not self._bootstrap.peers:
+            raise already_bootstrapped(self._core.id, evidence, has_served=False)
+        if not self._outsider_ticks:
+            self._lines.warn(f"the log is empty, and {evidence}: no new cluster begins while that member runs")
+        self._outsider_ticks = PATIENCE_ELECTIONS * self._election_ticks
 
     def compared(self) -> None:
         """The log continues the store."""
@@ -95,12 +139,16 @@ class Participation:
         self._greeted.clear()
         if self._compared and not self.begun:
             self._wait_for_peers()
+        elif self.begun:
+            for peer in sorted(self.unconfirmed):
+                self._link.send_introduction(peer, self._log_id)
 
     def _wait_for_peers(self) -> None:
         self.introduce()
         self._bootstrap.tick()
+        self._outsider_ticks = max(0, self._outsider_ticks - 1)
         self._begin()
-        if self._bootstrap.ticks == self._election_ticks and not self.begun:
+        if self._bootstrap.ticks == self._election_ticks and not self.begun and self._bootstrap.silent:
             silent = _names(self._bootstrap.silent)
             self._lines.info(f"the log is empty: waiting for {silent}, to learn whether it was lost")
 
@@ -128,15 +176,16 @@ class Participation:
     def answered(self, sender: int, verdict: Verdict, held: int) -> None:
         """A peer has answered. Raises LogLost."""
         self._bootstrap.answered(sender, verdict)
+        self.unconfirmed.discard(sender)
         own, last = self._core.config.id, self._core.log.last_index
         if verdict is Verdict.REPLACED:
-            known = f"member {own:x} has already been bootstrapped: member {sender:x} knows another log of it"
-            if self._is_empty:
-                raise LogLost(
-                    f"{known}. Without that log this member could help to undo acknowledged writes. {REMEDY}. To begin "
-                    "anew with an empty cluster, remove the data directories of all members"
-                )
-            self._lines.error(f"{known}. Writes that were acknowledged with that log may be lost")
+            evidence = f"member {sender:x} knows another log of it"
+            if self._is_empty or sender not in self._peers.store.ids:
+                raise already_bootstrapped(own, evidence, has_served=not self._is_empty)
+            self._lines.error(
+                f"member {own:x} has already been bootstrapped: {evidence}. Writes that were acknowledged with that "
+                "log may be lost"
+            )
         elif held > last:
             raise LogLost(
                 f"the log ends at entry {last}, and member {sender:x} knows that this member had entry {held}: this is "
@@ -149,10 +198,16 @@ class Participation:
         """By its log, this member has never voted or acknowledged anything."""
         return self._core.term == self._empty_term
 
+    def _may_found(self) -> bool:
+        """No sign of an existing cluster has come while this member listened."""
+        bootstrap, listening = self._bootstrap, self._listening
+        responded = len(bootstrap.peers) - len(bootstrap.silent)
+        return not self._outsider_ticks and (listening is None or listening.is_over(bootstrap.ticks, responded))
+
     def _begin(self) -> None:
         """Take part, unless this member's log may have been lost."""
         bootstrap = self._bootstrap
-        if self.begun or (self._is_empty and not bootstrap.admitted()):
+        if self.begun or (self._is_empty and not bootstrap.admitted(may_found=self._may_found())):
             return
         self.begun = True
         self.campaigns = self._is_empty and bootstrap.first_of_new_cluster()

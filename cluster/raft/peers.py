@@ -22,7 +22,7 @@ from kvorum import etcd_pb2 as pb
 from storage.configuration import decode
 
 
-class _Known(NamedTuple):
+class KnownMembership(NamedTuple):
     """A membership: the entry that has brought it, and its members' URLs."""
 
     base: int
@@ -31,12 +31,17 @@ class _Known(NamedTuple):
     urls: dict[int, str]
     removed: dict[int, str]
 
+    @property
+    def ids(self) -> set[int]:
+        """All members that the cluster has had up to this membership."""
+        return {*self.urls, *self.removed}
 
-def _read(base: int, data: bytes) -> _Known:
+
+def read_membership(base: int, data: bytes) -> KnownMembership:
     configuration, context = decode(data, joins=True)
     who = pb.Membership.FromString(context)
     urls, removed = ({one.ID: one.peerURLs[0] for one in members} for members in (who.members, who.removed))
-    return _Known(base, data, frozenset(configuration.voters), urls, removed)
+    return KnownMembership(base, data, frozenset(configuration.voters), urls, removed)
 
 
 class Peers:
@@ -45,29 +50,29 @@ class Peers:
     def __init__(self, own: int, base: int, data: bytes, *, reach_ticks: int) -> None:
         self._own, self._reach_ticks = own, reach_ticks
         self._heard: dict[int, int] = {}
-        self._store = self.newest = _read(base, data)
+        self.store = self.newest = read_membership(base, data)
         self._merge()
 
     def applied(self, base: int, data: bytes) -> None:
         """The store has this membership. It may be older than before, if the store has lost what was not on disk."""
-        self._store = _read(base, data)
+        self.store = read_membership(base, data)
         if base >= self.newest.base:
-            self.newest = self._store
+            self.newest = self.store
         self._merge()
 
-    def told(self, base: int, data: bytes) -> bool:
+    def told(self, membership: KnownMembership) -> bool:
         """A peer knows this membership. Returns whether it is news."""
-        if base <= self.newest.base:
+        if membership.base <= self.newest.base:
             return False
-        self.newest = _read(base, data)
+        self.newest = membership
         self._merge()
         return True
 
     def _merge(self) -> None:
-        both = self._store.urls | self.newest.urls
+        both = self.store.urls | self.newest.urls
         self.urls = {id: url for id, url in both.items() if id != self._own}
         """The other members, by what this member's store knows and by what it has heard."""
-        self.removed = {id: url for id, url in self._store.removed.items() if id not in self.newest.urls}
+        self.removed = {id: url for id, url in self.store.removed.items() if id not in self.newest.urls}
         self._heard = {peer: tick for peer, tick in self._heard.items() if peer in self.urls}
 
     @property
@@ -82,7 +87,7 @@ class Peers:
     @property
     def up_to_date(self) -> bool:
         """The store has the newest membership."""
-        return self._store.base == self.newest.base
+        return self.store.base == self.newest.base
 
     def heard(self, peer: int, tick: int) -> None:
         self._heard[peer] = tick

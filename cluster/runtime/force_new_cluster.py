@@ -23,9 +23,11 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
+from cluster.config.data_dir import UnusableDataDir
 from cluster.config.identity import first_members
 from cluster.config.join import is_running
 from cluster.config.node import NodeConfig, peer_address
+from cluster.config.own_log import OwnLog
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
@@ -82,8 +84,8 @@ def force(config: NodeConfig, journal: Journal, found: Recovered, keyspace: Keys
     own, applied = config.member_id, keyspace.applied[0]
     if not found.prev[0] <= applied <= found.last_index:
         log.error(
-            f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} to "
-            f"{found.last_index}: one of the two is incomplete, so this member can't continue alone"
+            f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} "
+            f"to {found.last_index}: one of the two is incomplete, so this member can't continue alone"
         )
         return Exit.DAMAGED
     memberships = open_memberships(journal, found, keyspace)
@@ -113,8 +115,9 @@ def main(argv: list[str]) -> int:
     try:
         journal, found = Journal.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
         with closing(journal), closing(open_store(Path(config.store_dir), found.prev[0])) as engine:
+            OwnLog(config.data_dir, journal.log_id, is_new=not found.last_index)  # raises if the log was refused
             return force(config, journal, found, Keyspace(engine, first_members(config)))
-    except (Damaged, UnknownFormat) as damage:
+    except (Damaged, UnknownFormat, UnusableDataDir) as damage:
         log.error(str(damage))
         return Exit.DAMAGED
     except OSError as error:

@@ -13,17 +13,18 @@ from cluster.ipc.messages import Attach, Attached, Introduced, Message, Tick
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
+from cluster.raft.listening import Listening
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType
 from cluster.raftd import Raftd
 from cluster.runtime.metrics import RaftBoard
 from kvorum import etcd_pb2 as pb
-from storage.configuration import Configuration
 from storage.entry import Entry, HardState
 from storage.journal import JournalFailed, JournalStats
 from storage.membership import first
 
 ELECTION, CATCH_UP = 10, 2
+LISTEN, LISTEN_MAX = 7, 30
 ROOM, RESERVE = 1 << 30, 1000
 LOG = 77
 """The id of the process's own log."""
@@ -83,9 +84,22 @@ class Wal:
 
 
 class RaftdHarness:
-    """Member 1 of `members`. Its log begins with an entry for each of `terms`."""
+    """Member 1 of `members`. Its log begins with an entry for each of `terms`.
 
-    def __init__(self, members: int = 3, terms: Sequence[int] = (), hard_state: HardState | None = None) -> None:
+    `joins`: it was added to a running cluster. `listens`: it listens for LISTEN to LISTEN_MAX ticks before it begins a
+    new cluster, by the number in `connections`.
+    """
+
+    def __init__(
+        self,
+        members: int = 3,
+        terms: Sequence[int] = (),
+        hard_state: HardState | None = None,
+        *,
+        joins: bool = False,
+        listens: bool = False,
+    ) -> None:
+        self.connections = 0
         self.wal = Wal(terms, hard_state)
         self.journal_readable = False
         self.peer_messages: list[peer.Message] = []
@@ -105,12 +119,12 @@ class RaftdHarness:
         self._incoming: list[object] = []
         runs = [(index, term) for index, term in enumerate(terms, 1) if index == 1 or terms[index - 2] != term]
         config = Config(id=1, election_ticks=ELECTION, reserve_bytes=RESERVE)
-        voters = Configuration(tuple(range(1, members + 1)))
-        log = Log(self.wal, terms=runs, last_index=len(terms), configuration=voters)
+        named = [pb.Member(ID=id, peerURLs=[f"http://m{id}:2380"]) for id in range(1, members + 1)]
+        self.membership = first(named, joins=joins)
+        log = Log(self.wal, terms=runs, last_index=len(terms), configuration=self.membership.configuration)
         self.core = Raft(config, log, self.wal.hard_state, random.Random(1))
         self.board = RaftBoard()
         self.board.open(None)
-        self.membership = first(pb.Member(ID=id, peerURLs=[f"http://m{id}:2380"]) for id in voters.voters)
         self.raft = Raftd(
             self.core,
             self.wal,
@@ -121,6 +135,7 @@ class RaftdHarness:
             election_ticks=ELECTION,
             catch_up_entries=CATCH_UP,
             session=7 << 32,
+            listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
         )
 
     # cluster.raftd.Link

@@ -1,0 +1,74 @@
+"""What the data directory records about this member's own log, outside the WAL.
+
+    DATA-DIR/log.json       the id of the log with which the member has taken part
+    DATA-DIR/refused.json   the id of a log that the peers have refused, and why
+
+log.json detects a lost WAL without any peer, also when the store has nothing on disk yet. It is written when the member
+has been admitted, never before, so a start with a wrong --wal-dir does not lock the right one out. A crash before the
+file is durable leaves only the other checks, and the next start writes it.
+
+refused.json keeps a refused member stopped, although the peers that refused it may be down at its next start. It
+applies to that log and to any new one. After a crash before the file is durable, the next start asks the peers again.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+
+from cluster.config.data_dir import UnusableDataDir, replace_file
+from cluster.runtime import log
+from cluster.runtime.exits import Exit
+
+ADMITTED, REFUSED = "log.json", "refused.json"
+
+
+class OwnLog:
+    """The log `log_id` of the member in `directory`. `is_new`: nothing has ever been written to it.
+
+    Raises UnusableDataDir if the log was refused at an earlier start, or a file can't be read.
+    """
+
+    def __init__(self, directory: str, log_id: int, *, is_new: bool) -> None:
+        self._directory, self._log_id, self._is_new = directory, log_id, is_new
+        refused_id, reason = self._read(REFUSED)
+        if refused_id is not None and (is_new or refused_id == log_id):
+            path = os.path.join(directory, REFUSED)
+            raise UnusableDataDir(Exit.DAMAGED, f"an earlier start was refused ({path}): {reason}")
+        self._admitted_id, _ = self._read(ADMITTED)
+
+    @property
+    def replaces_another(self) -> bool:
+        """The log is new, and the member has taken part with another one."""
+        return self._is_new and self._admitted_id not in (None, self._log_id)
+
+    def record_admission(self) -> None:
+        """Raises UnusableDataDir if the disk fails."""
+        if self._admitted_id != self._log_id:
+            self._write(ADMITTED, {})
+
+    def record_refusal(self, reason: str) -> None:
+        """Raises UnusableDataDir if the disk fails."""
+        self._write(REFUSED, {"reason": reason})
+
+    def _read(self, name: str) -> tuple[int | None, str]:
+        path = os.path.join(self._directory, name)
+        try:
+            with open(path, encoding="ascii") as file:
+                found = json.load(file)
+            return int(found["log_id"], 16), str(found.get("reason", ""))
+        except FileNotFoundError:
+            return None, ""
+        except (ValueError, KeyError, TypeError, OSError) as error:
+            raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error!r}") from error
+
+    def _write(self, name: str, fields: dict[str, str]) -> None:
+        """A full disk is only logged: a member must be able to start on one."""
+        try:
+            replace_file(self._directory, name, json.dumps({"log_id": f"{self._log_id:x}", **fields}) + "\n")
+        except OSError as error:
+            problem = f"cannot write {os.path.join(self._directory, name)}: {error.strerror}"
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise UnusableDataDir(Exit.DISK_FAILED, problem) from error
+            log.warn(problem)

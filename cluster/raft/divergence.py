@@ -1,0 +1,39 @@
+"""Detects that a peer's membership comes from another history than this member's log.
+
+Two histories have the same cluster id if a founder has lost its disk and has begun again before any other member could
+reach it. Members tell each other their newest committed membership, with the index of its entry (peers.py). It is
+foreign if one of these holds:
+
+  - this member's store has reached that index, and has never had one of its members. Ids are never reused, and a
+    membership lists all removed members;
+  - this member has committed that index, and has no change of the membership there;
+  - this member is the only voter, so nothing is committed without it, and its log has no later change.
+
+A foreign membership is never adopted. If it has members that this one has never known, then their cluster counts on a
+log that this member does not have, and the member must stop. The exception is the survivor of --force-new-cluster,
+which has left that cluster on purpose. It is recognized by having removed one of that cluster's members. Pure.
+"""
+
+from __future__ import annotations
+
+from cluster.raft.core import Raft
+from cluster.raft.membership import NEVER
+from cluster.raft.peers import KnownMembership
+
+
+def is_foreign(core: Raft, store: KnownMembership, told: KnownMembership) -> bool:
+    """Whether `told` can't be part of this member's history. The core must know all changes after `store`."""
+    configurations = core.log.configurations
+    if told.base <= store.base:
+        return told.base > 0 and bool(told.ids - store.ids)
+    if told.base <= configurations.since:
+        return False
+    is_only_voter = [*core.voters] == [core.id] and configurations.next == NEVER
+    return told.base <= core.commit or is_only_voter
+
+
+def proves_lost_log(core: Raft, store: KnownMembership, told: KnownMembership) -> bool:
+    """Whether the foreign membership `told` shows that this member had a log which it has lost."""
+    knows_its_removals = store.base >= core.log.configurations.since
+    was_forced = not knows_its_removals or not told.ids.isdisjoint(store.removed)
+    return core.id in told.urls and bool(told.ids - store.ids) and not was_forced

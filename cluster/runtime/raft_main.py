@@ -1,0 +1,190 @@
+"""Start and end of the raft process: opens the log and the sockets, runs cluster/raftd.py, picks the exit code."""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from cluster.config.data_dir import UnusableDataDir
+from cluster.config.join import Inquiry
+from cluster.config.node import NodeConfig
+from cluster.config.own_log import OwnLog
+from cluster.config.peer_logs import PeerLogs
+from cluster.ipc.messages import Applied, Attach, Fenced
+from cluster.ipc.raft_link import RaftLink
+from cluster.raft.core import Config, Raft
+from cluster.raft.feeding import SLICE_BYTES
+from cluster.raft.listening import LISTEN_SECONDS, Listening
+from cluster.raft.log import Log
+from cluster.raft.member_changes import MemberRemoved
+from cluster.raft.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
+from cluster.raftd import RESERVE_BYTES, MembersFound, Raftd
+from cluster.runtime import log as lines
+from cluster.runtime import metrics
+from cluster.runtime.exits import Exit
+from cluster.runtime.metrics import RaftBoard
+from cluster.runtime.process import Process, exit_for
+from storage.configuration import Configuration, decode
+from storage.entry import Entry, EntryKind
+from storage.journal import Damaged, Journal, JournalFailed, NoSpace, Recovered
+
+
+def _first_attach(process: Process, link: RaftLink) -> Attach | None:
+    """Wait for the apply process. Only the store knows who belongs to the cluster. None: the process shall end."""
+    while not process.stopping:
+        link.wait(idle=True, disk=False)
+        for item in link.receive():
+            if isinstance(item, Attach):
+                return item
+            if isinstance(item, Applied):  # of a session with the process before this one
+                link.reply(Fenced(0))
+    return None
+
+
+def build(
+    node: NodeConfig,
+    journal: Journal,
+    found: Recovered,
+    link: RaftLink,
+    board: RaftBoard,
+    peer_logs: PeerLogs,
+    attach: Attach,
+    epoch: int,
+    listened_seconds: float,
+) -> Raftd:
+    """The process for the log that was found, and the store that has attached. The peer port has been open for
+    `listened_seconds`. Raises LogLost."""
+    _, applied, _, base, data = attach
+    configuration, _ = decode(data, joins=True)
+    first = found.prev[0] + 1
+    if applied < first - 1 and configuration.voters == (node.member_id,):
+        configuration = Configuration()  # perhaps outdated, and the core of an only voter follows no leader
+    log = Log(
+        journal,
+        prev=found.prev,
+        terms=found.terms,
+        last_index=found.last_index,
+        configuration=configuration,
+        configured_at=base,
+        changes=_changes(journal, max(first, applied + 1), found.last_index),
+    )
+    election_ticks = node.election_ms // node.heartbeat_ms
+    listen_ticks = math.ceil((LISTEN_SECONDS - listened_seconds) * 1000 / node.heartbeat_ms)
+    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=RESERVE_BYTES)
+    core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
+    raftd = Raftd(
+        core,
+        journal,
+        link,
+        board,
+        peer_logs,
+        membership=(base, data),
+        election_ticks=election_ticks,
+        session=epoch << 32,
+        catch_up_entries=node.snapshot_catchup_entries,
+        strict_reconfig=node.strict_reconfig_check,
+        members_unknown=applied < first - 1,
+        tick_seconds=node.heartbeat_ms / 1000,
+        listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
+    )
+    raftd.handle(attach)
+    return raftd
+
+
+def _changes(journal: Journal, first: int, last: int) -> list[Entry]:
+    """The entries of kind CONFIG that the store has not applied yet."""
+    found: list[Entry] = []
+    while first <= last:
+        entries = journal.read(first, last, SLICE_BYTES)
+        found += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
+        first = entries[-1].index + 1
+    return found
+
+
+def _is_new(found: Recovered) -> bool:
+    """Nothing has ever been written to this log."""
+    return not found.last_index and not found.hard_state.term
+
+
+def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log: OwnLog, peer_logs: PeerLogs) -> None:
+    """Raises LogLost if the rest of the data directory shows that the log was lost."""
+    check_log(found.prev[0] + 1, found.last_index, attach.applied, attach.snapshot, alone=False)
+    has_grown = not node.peers and len(peer_logs) > 0  # shows it in a directory of 89e0005, which has no log.json
+    if own_log.replaces_another or (_is_new(found) and has_grown):
+        raise LogLost(
+            f"member {node.member_id:x} has already been bootstrapped: {node.wal_dir} is empty, and {node.data_dir} "
+            f"knows another log of it. {REMEDY}"
+        )
+
+
+def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
+    """Returns the exit code."""
+    if lost.by_peers:
+        try:
+            own_log.record_refusal(str(lost))
+        except UnusableDataDir as failed:
+            lines.error(str(failed))
+    return process.fatal(Exit.DAMAGED, str(lost))
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    process = Process("raft")
+    node, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    lines.inherit(f"{node.name}/raft")
+    board = metrics.RaftBoard()
+    board.open(f"{metrics.directory(node.run_dir)}/raft")
+    try:
+        peer_logs = PeerLogs(node.data_dir)
+        journal, found = Journal.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
+        own_log = OwnLog(node.data_dir, journal.log_id, is_new=_is_new(found))
+    except UnusableDataDir as refused:
+        return process.fatal(refused.code, str(refused))
+    except Damaged as damage:
+        return process.fatal(Exit.DAMAGED, str(damage))
+    except OSError as error:
+        return process.fatal(exit_for(error), f"cannot open the log in {node.wal_dir}: {error}")
+    try:
+        link = RaftLink(node, board, journal.fileno())
+    except OSError as error:
+        return process.fatal(Exit.USAGE, str(error))
+    opened = time.monotonic()
+    try:
+        attach = _first_attach(process, link)
+        if attach is None:
+            return 0
+        _check_data_dir(node, found, attach, own_log, peer_logs)
+        raftd = build(node, journal, found, link, board, peer_logs, attach, epoch, time.monotonic() - opened)
+    except LogLost as lost:
+        return process.fatal(Exit.DAMAGED, str(lost))
+    process.freeze_heap()
+    inquiry, admitted = Inquiry(node), False
+    try:
+        while not process.stopping:
+            if not admitted and raftd.takes_part:
+                admitted = True
+                own_log.record_admission()
+            link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
+            raftd.turn()
+            board.last_turn.set_to_current_time()
+            if raftd.waits_for_peers:
+                inquiry.begin()
+                if inquiry.mistake:
+                    return process.fatal(Exit.USAGE, inquiry.mistake)
+    except NoSpace as full:
+        return process.fatal(Exit.NO_SPACE, f"no space left for the log in {node.wal_dir}: {full}")
+    except JournalFailed as failed:
+        return process.fatal(Exit.DISK_FAILED, f"writing the log in {node.wal_dir} failed: {failed}")
+    except UnusableDataDir as failed_note:
+        return process.fatal(failed_note.code, str(failed_note))
+    except LogLost as lost:
+        return _refuse(process, own_log, lost)
+    except MembersFound as found_members:
+        lines.info(str(found_members))
+    except MemberRemoved as removed:
+        return process.fatal(Exit.REMOVED, str(removed))
+    journal.close()
+    return 0

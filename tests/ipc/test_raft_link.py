@@ -1,0 +1,101 @@
+"""What the raft process's link reports about callers that are not its peers."""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import zmq
+
+from cluster.config.join import HEAD, JOIN, VERSION
+from cluster.config.node import NodeConfig, resolve
+from cluster.ipc.messages import FromOutsider, JoinRequest, Members, Tick
+from cluster.ipc.raft_link import RaftLink
+from cluster.runtime.metrics import RaftBoard
+from kvorum import etcd_pb2 as pb
+from storage.configuration import Configuration, encode
+from tests.conftest import PortBlock
+from tests.system.cluster import eventually
+
+FLOOR, INTRODUCTION, MEMBERS = 1, 4, 11
+PEER, UNKNOWN = 2, 7
+
+
+class Port:
+    """The link of a member whose only peer is PEER, and a caller at its peer port."""
+
+    def __init__(self, config: NodeConfig, wal_fd: int, caller: zmq.Socket[bytes]) -> None:
+        board = RaftBoard()
+        board.open(None)
+        self.config, self.caller, self.link = config, caller, RaftLink(config, board, wal_fd)
+
+    def poll(self) -> list[object]:
+        self.link.wait(idle=False, disk=False)
+        return [item for item in self.link.receive() if not isinstance(item, Tick)]
+
+    def deliver(self, what: int, sender: int, *, same_history: bool = True, body: bytes = b"") -> list[object]:
+        """What the link makes of this message. A request to join follows it, to mark the end."""
+        history = self.config.history_id ^ (not same_history)
+        head = HEAD.pack(VERSION, what, history, sender, self.config.member_id) + struct.pack("<Q", 9)
+        self.caller.connect(self.config.listen_peer)
+        self.caller.send_multipart([head, body] if body else [head])
+        self.caller.send(HEAD.pack(VERSION, JOIN, 0, 0, 0))
+        items: list[object] = []
+
+        def is_complete() -> bool:
+            items.extend(self.poll())
+            return bool(items) and isinstance(items[-1], JoinRequest)
+
+        eventually(is_complete)
+        return items[:-1]
+
+
+@pytest.fixture
+def port(tmp_path: Path, ports: PortBlock, request: pytest.FixtureRequest) -> Iterator[Port]:
+    """Its parameter is the id of the snapshot that the member was restored from."""
+    config = resolve({"listen-peer-urls": f"http://127.0.0.1:{ports.base}"})
+    config = config._replace(run_dir=str(tmp_path), snapshot_id=getattr(request, "param", 0))
+    reader, writer = os.pipe()
+    with zmq.Context() as context, context.socket(zmq.DEALER) as caller:
+        caller.linger = 0
+        made = Port(config, reader, caller)
+        made.link.connect({PEER: f"http://127.0.0.1:{ports.base + 1}"}, {})
+        yield made
+    del made.link  # closes its sockets
+    os.close(reader)
+    os.close(writer)
+
+
+@pytest.mark.parametrize(
+    ("port", "what", "sender", "same_history", "reported"),
+    [
+        (0, INTRODUCTION, UNKNOWN, True, True),
+        (0, FLOOR, UNKNOWN, False, True),
+        (0, INTRODUCTION, UNKNOWN, False, False),
+        (0, FLOOR, PEER, False, False),
+        (5, FLOOR, UNKNOWN, True, True),
+        (5, FLOOR, UNKNOWN, False, False),
+    ],
+    indirect=["port"],
+    ids=["grown", "restored and grown", "not begun", "a peer's mistake", "restored twice", "the replaced cluster"],
+)
+def test_outsider_is_reported(port: Port, what: int, sender: int, same_history: bool, reported: bool) -> None:
+    assert port.deliver(what, sender, same_history=same_history) == [FromOutsider(sender)] * reported
+
+
+@pytest.mark.parametrize("urls", [["http://m:1"], [], ["m"], None], ids=["valid", "no URL", "bad URL", "no protobuf"])
+def test_membership_that_cannot_be_read_is_dropped(port: Port, urls: list[str] | None) -> None:
+    who = b"\xff" if urls is None else pb.Membership(members=[pb.Member(ID=PEER, peerURLs=urls)]).SerializeToString()
+    data = encode(Configuration((PEER,)), who)
+    assert port.deliver(MEMBERS, PEER, body=data) == [Members(PEER, 9, data)] * (urls == ["http://m:1"])
+
+
+def test_connection_counts_before_its_first_message(port: Port) -> None:
+    assert port.link.connections() == 0
+    port.caller.connect(port.config.listen_peer)
+    eventually(lambda: not port.poll() and port.link.connections() == 1)
+    port.caller.close()
+    eventually(lambda: not port.poll() and port.link.connections() == 0)
