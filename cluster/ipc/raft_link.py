@@ -47,7 +47,7 @@ PING_SECONDS = 5.0
 """How often the round trip to each peer is measured."""
 ECHO_SECONDS_MAX = 600.0
 TOLD_MAX = 8
-"""Connections to removed members. With those to MEMBERS_MAX others, FETCHERS_MAX of the snapshot relay, and three of
+"""Connections to removed members. With those to LINKS_MAX others, FETCHERS_MAX of the snapshot relay, and three of
 the process's own, they fit into a Poller."""
 
 
@@ -211,6 +211,7 @@ class RaftLink:
             self._report_bytes()
             if self._ticker.late and self._board.is_leader.value:
                 self._board.heartbeat_send_failures.add()
+            self._snapshots.forget_closed(lambda identity: self._sockets.address(self._listener, identity) is None)
             for question in self._snapshots.questions():
                 self._ask_member(question)
             if time.monotonic() >= self._ping_at:
