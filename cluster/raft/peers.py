@@ -19,7 +19,10 @@ from typing import NamedTuple
 from cluster.raft.change_request import ChangeRequest, Refusal
 from cluster.raft.membership import ChangeKind
 from kvorum import etcd_pb2 as pb
-from storage.configuration import decode
+from storage.configuration import MEMBERS_MAX, decode
+
+LINKS_MAX = MEMBERS_MAX + 8
+"""The raft process has sockets for so many members. All members of the newest membership are among them."""
 
 
 class KnownMembership(NamedTuple):
@@ -70,7 +73,9 @@ class Peers:
 
     def _merge(self) -> None:
         both = self.store.urls | self.newest.urls
-        self.urls = {id: url for id, url in both.items() if id != self._own}
+        departed = [id for id in both if id not in self.newest.urls]
+        unlinked = {self._own, *departed[LINKS_MAX - len(self.newest.urls) :]}
+        self.urls = {id: url for id, url in both.items() if id not in unlinked}
         """The other members, by what this member's store knows and by what it has heard."""
         self.removed = {id: url for id, url in self.store.removed.items() if id not in self.newest.urls}
         self._heard = {peer: tick for peer, tick in self._heard.items() if peer in self.urls}

@@ -19,9 +19,9 @@ from cluster.raft.change_request import ChangeRequest, Refusal, is_request, unpa
 from cluster.raft.member_changes import LEADERLESS_ELECTIONS, MemberRemoved
 from cluster.raft.membership import ChangeKind
 from cluster.raft.message import Message, MessageType
-from cluster.raft.peers import Peers
+from cluster.raft.peers import LINKS_MAX, Peers, read_membership
 from kvorum import etcd_pb2 as pb
-from storage.configuration import Configuration, encode
+from storage.configuration import MEMBERS_MAX, Configuration, encode
 from storage.membership import first
 from tests.raft.raftd_harness import ELECTION, RaftdHarness
 
@@ -40,6 +40,14 @@ def peers(voters: int, heard: set[int]) -> Peers:
     for id in heard:
         made.heard(id, 100)
     return made
+
+
+def test_members_that_have_left_yield_their_links_to_the_present_ones() -> None:
+    """All other members of the largest cluster were replaced while this one was down."""
+    made, present = peers(MEMBERS_MAX, set()), range(101, 100 + MEMBERS_MAX)
+    made.told(read_membership(500, membership((1, *present))))
+    assert made.urls.keys() >= {*present}
+    assert len(made.urls) == LINKS_MAX - 1
 
 
 @pytest.mark.parametrize(("heard", "refused"), [({2, 3}, False), ({2}, True)])
