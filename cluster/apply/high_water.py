@@ -65,8 +65,12 @@ class HighWater:
 
     def settle(self, index: int, entry_term: int, revision: int) -> None:
         """The store, which is at this entry and revision, is known to have all that this member has shown. A mark
-        beyond it was left by another log, and is replaced."""
+        beyond it means that the log was cut or replaced. That is logged, and the mark starts again."""
         if index < self.index:
+            log.error(
+                f"this member had applied entry {self.index} (revision {self.revision}), and its log now ends at entry "
+                f"{index} (revision {revision}): the log was cut or replaced, and acknowledged writes may be lost"
+            )
             self._cells[_TERM] = self.term = entry_term
         self._set_entry(index, entry_term)
         self._cells[_REVISION] = self.revision = revision

@@ -127,7 +127,7 @@ def test_new_member_responds_as_soon_as_raft_reports_an_empty_log() -> None:
     assert revisions(harness) == {2: 1}
 
 
-def test_mark_of_another_log_is_replaced_after_a_read_index() -> None:
+def test_mark_of_another_log_is_replaced_after_a_read_index(capfd: pytest.CaptureFixture[str]) -> None:
     before = Predecessor()
     harness = before.successor()
     harness.turn(REQUESTS)
@@ -136,6 +136,7 @@ def test_mark_of_another_log_is_replaced_after_a_read_index() -> None:
     harness.turn()
     assert revisions(harness) == dict.fromkeys((1, 2, 3, 4), 1)
     assert HighWater(before.memory).index == 0
+    assert capfd.readouterr().err.count("had applied entry 3 (revision 4), and its log now ends at entry 0") == 1
 
 
 def test_held_requests_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
