@@ -138,10 +138,13 @@ MARK = "TESTS_OF_KVORUM"
 os.environ[MARK] = str(os.getpid())  # all processes that are started from here inherit it
 
 
+SLOWNESS_MAX = 4
+
+
 def slowness() -> float:
-    """How many threads want each core now, at least 1. Tests multiply their timeouts by it, but not the times that
-    kvorum promises."""
-    return max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0)))
+    """How many threads want each core now, from 1 to SLOWNESS_MAX. Tests multiply their timeouts by it. For a time that
+    kvorum promises, see tests/system/promises.py."""
+    return min(max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0))), SLOWNESS_MAX)
 
 
 def environment(**more: str) -> dict[str, str]:

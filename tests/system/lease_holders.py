@@ -7,7 +7,7 @@ is gone. It measures with its own clock and allows for every delay of the cluste
     ended early   an answer without the key, or "no such lease", came before (the call of the last answered grant or
                   renewal) + TTL
     ended late    the key was still there in a read that began after (the last renewal, or the end of the last fault) +
-                  TTL + LATE_SECONDS + the delay of the machine
+                  TTL + LEASE_LATE_SECONDS + the delay of the machine
 
 A fault ends when a later write is acknowledged. A change of leader without a fault shows by the term in an answer. The
 delay of the machine is the time of the slowest call since then.
@@ -24,11 +24,10 @@ from typing import TypeVar
 
 import kvorum
 from kvorum import errors
+from tests.system.promises import LEASE_LATE_SECONDS
 
 T = TypeVar("T")
 
-LATE_SECONDS = 3.0
-"""How long after its TTL a lease may still exist under a leader (L2)."""
 NO_ANSWER = (errors.Unavailable, errors.Ambiguous)
 """Errors after which the outcome of a call is unknown."""
 
@@ -166,9 +165,9 @@ class LeaseHolder:
         if settled is None:
             return
         begun = max(touched, settled)
-        late = asked - begun - ttl - LATE_SECONDS
+        late = asked - begun - ttl - LEASE_LATE_SECONDS
         if late > 0 and late > self._clock.lateness(begun) and self._clock.since == settled:
-            self.wrong.append(f"{key} is still there, {late + LATE_SECONDS:.2f} s late")
+            self.wrong.append(f"{key} is still there, {late + LEASE_LATE_SECONDS:.2f} s late")
 
     def _look_at(self, id: int, ttl: int) -> None:
         """L8: after any change of leader, the remaining time is at most the granted one."""

@@ -13,21 +13,27 @@ import tempfile
 import threading
 import time
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
 from tests.system.cluster import Cluster
 
 STEP_SECONDS = 0.05
 STALL_SECONDS = 0.25
 """A longer step is a stall. This is half of the tests' election timeout."""
+CAUSE_ELECTIONS = 4
+"""Election timeouts from a stall to the new term: up to two until the leader steps down, and two until a candidacy."""
 
 
 class Stalls:
     """The stalls while `measure` runs."""
 
-    def __init__(self) -> None:
-        self._steps: list[float] = []  # when each began
-        self._ended: float | None = None
+    def __init__(self, steps: Sequence[float] = (), ended: float | None = None) -> None:
+        self._steps = list(steps)  # when each began
+        self._ended = ended
 
     def measure(self, over: threading.Event) -> None:
         """For a thread. Returns when `over` is set."""
@@ -45,20 +51,47 @@ class Stalls:
         return sum(max(0.0, min(end, until) - max(start, since)) for start, end in steps if end - start > STALL_SECONDS)
 
 
+class Election(NamedTuple):
+    """The term rose between these times."""
+
+    after: float
+    before: float
+
+    def is_explained(self, stalls: Stalls, timeout: float) -> bool:
+        """Whether the machine stalled for half an election timeout just before."""
+        return stalls.seconds(self.after - CAUSE_ELECTIONS * timeout, self.before) >= timeout / 2
+
+
+def _term(cluster: Cluster) -> int:
+    nodes = range(len(cluster.places))
+    return max(cluster.request(node, Method.STATUS, pb.StatusRequest()).raftTerm for node in nodes)
+
+
+def _elections(cluster: Cluster, term: int, asked: float, over: threading.Event) -> list[Election]:
+    """Poll the term, which was `term` at time `asked`, until `over` is set and once more."""
+    found, last = [], False
+    while not last:
+        last, began = over.wait(0.2), time.monotonic()
+        if (now := _term(cluster)) != term:
+            found.append(Election(asked, time.monotonic()))
+        term, asked = now, began
+    return found
+
+
 @contextlib.contextmanager
 def no_election(cluster: Cluster) -> Iterator[None]:
-    """Fail if the term changes during the block. If the machine stalled, an election is right, and only a warning."""
-    nodes = range(len(cluster.places))
+    """Fail if the term changes during the block. An election right after a stall of the machine is only a warning."""
     stalls, over = Stalls(), threading.Event()
-    thread = threading.Thread(target=stalls.measure, args=(over,), daemon=True)
-    thread.start()
-    try:
-        before = max(cluster.metric(node, "kvorum_raft_term") for node in nodes)
-        yield
-        after = max(cluster.metric(node, "kvorum_raft_term") for node in nodes)
-    finally:
-        over.set()
-        thread.join()
-    if after != before:
-        assert stalls.seconds(), "an election:\n" + "\n".join(cluster.log(node)[-1000:] for node in nodes)
-        warnings.warn(f"an election while the machine stalled for {stalls.seconds():.2f} s", stacklevel=3)
+    with ThreadPoolExecutor(2) as threads:
+        try:
+            measuring, began = threads.submit(stalls.measure, over), time.monotonic()
+            elections = threads.submit(_elections, cluster, _term(cluster), began, over)
+            yield
+        finally:
+            over.set()
+    measuring.result()
+    timeout = int(cluster.settings["election-timeout"]) / 1000
+    for election in elections.result():
+        logs = [cluster.log(node)[-1000:] for node in range(len(cluster.places))]
+        assert election.is_explained(stalls, timeout), "\n".join(["an election without a stall before it:", *logs])
+        warnings.warn("an election right after the machine stalled", stacklevel=3)

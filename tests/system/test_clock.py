@@ -13,9 +13,9 @@ import pytest
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.system.cluster import Cluster, eventually
 from tests.system.disk import compiled
+from tests.system.promises import LEASE_LATE_SECONDS, allowed
 from tests.system.stalls import no_election
 
 HOUR, YEAR = 3600, 365 * 86400
@@ -60,7 +60,7 @@ def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> 
                 cluster.step(node, ahead)
                 eventually(lambda node=node, ahead=ahead: abs(cluster.ahead(node) - ahead) < 60, what="the step")
             while client.get("left")[0] is not None:
-                assert time.monotonic() - began < (TTL + 5) * slowness(), "the lease does not end"
+                assert time.monotonic() - began < TTL + allowed(LEASE_LATE_SECONDS), "the lease does not end"
                 time.sleep(0.1)
             assert time.monotonic() - began >= TTL
             assert not held.lost

@@ -24,12 +24,13 @@ from kvorum import etcd_pb2 as pb
 from tests.checkers.history import revision_of
 from tests.system.cluster import PROCESSES, Cluster, alive, eventually
 from tests.system.load import Load
+from tests.system.promises import FAILOVER_ELECTIONS, SPLIT_VOTE_ELECTIONS
 from tests.system.verdict import Judge, head
 
 ELECTION_SECONDS = 1.0
-SILENT_SECONDS_MAX = 3 * ELECTION_SECONDS
+SILENT_SECONDS_MAX = FAILOVER_ELECTIONS * ELECTION_SECONDS
 """The time until the other nodes must acknowledge writes again. An election begins after one to two timeouts."""
-SPLIT_SECONDS = 2 * ELECTION_SECONDS
+SPLIT_SECONDS = SPLIT_VOTE_ELECTIONS * ELECTION_SECONDS
 """The additional time of a split vote (Raft paper 5.2)."""
 RESTART_SECONDS_MAX = 20.0
 """The time until the node itself must serve again. This includes two starts of Python, on a busy machine."""

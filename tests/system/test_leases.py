@@ -14,7 +14,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.cluster import ELECTION_MS, Cluster, eventually
-from tests.system.lease_holders import LATE_SECONDS, FaultClock, LeaseHolder
+from tests.system.lease_holders import FaultClock, LeaseHolder
+from tests.system.promises import LEASE_LATE_SECONDS, allowed
 from tests.system.verdict import retry
 
 
@@ -114,7 +115,7 @@ def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, proc
         retry(lambda: client.put("serves", "v"), 60.0)
         led = time.monotonic()
         eventually(lambda: gone(client, "left"), 60.0, "the end of the lease")
-        assert time.monotonic() - led < left.TTL + LATE_SECONDS + 30
+        assert time.monotonic() - led < left.TTL + allowed(LEASE_LATE_SECONDS)
         assert not gone(client, "kept"), "its owner has renewed it all the time"
         assert not kept.lost
         kept.revoke()

@@ -31,8 +31,8 @@ from native import segments
 from storage.keyspace import Keyspace
 from storage.memory import MemoryEngine
 from storage.rocks import RocksEngine
-from tests.conftest import slowness
 from tests.system.cluster import PROCESSES, ROOT, Cluster, alive, clean_environment, eventually
+from tests.system.promises import FAILOVER_ELECTIONS, allowed
 from tests.system.stalls import no_election
 from tests.system.test_failpoints import FailpointCluster
 from tests.system.test_kill import kill_cluster
@@ -205,8 +205,8 @@ def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -
 
 
 def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluster) -> None:
-    """T9, DESIGN 10: it could replicate, but not answer. Another member leads within about two election timeouts, and
-    clients of the other nodes do not wait longer."""
+    """T9, DESIGN 10: it could replicate, but not answer. Another member leads within the time of D5, and clients of
+    the other nodes wait for less than an election timeout."""
     for _ in range(3):
         leader = trio.leader()
         other = (leader + 1) % 3
@@ -216,11 +216,11 @@ def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluste
             try:
                 slowest = 0.0
                 while trio.metric(leader, "etcd_server_is_leader") == 1:
-                    assert time.monotonic() - since < (2 * ELECTION_SECONDS + 1.0) * slowness(), "it leads on"
+                    assert time.monotonic() - since < allowed(FAILOVER_ELECTIONS * ELECTION_SECONDS), "it leads on"
                     began = time.monotonic()
                     client.put("handed", "over")
                     slowest = max(slowest, time.monotonic() - began)
-                assert slowest < ELECTION_SECONDS * slowness()
+                assert slowest < allowed(ELECTION_SECONDS)
                 assert trio.leader() != leader
                 client.put("handed", "over")
             finally:
@@ -353,7 +353,7 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> No
         for thread in threads:
             thread.join()
         assert min(read) >= 2
-        assert slowest < 2 * ELECTION_SECONDS * slowness()
+        assert slowest < allowed(2 * ELECTION_SECONDS)
         client.delete_prefix("big/")
 
 

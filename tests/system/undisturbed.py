@@ -21,6 +21,7 @@ from kvorum import errors
 from kvorum.core.watch import Watch
 from tests.conftest import slowness
 from tests.system.cluster import PROCESSES, Cluster, eventually
+from tests.system.promises import allowed
 from tests.system.stalls import Stalls
 
 SERVED_SECONDS_MAX = 2.0
@@ -74,7 +75,7 @@ def undisturbed(
         for thread in threads:
             thread.join()
     assert not meter.errors, meter.errors[:5]
-    assert meter.slowest <= seconds_max * slowness(), f"a normal client waited {meter.slowest:.2f} s"
+    assert meter.slowest <= allowed(seconds_max), f"a normal client waited {meter.slowest:.2f} s"
     after = {(node, name): cluster.pids(node)[name] for node in nodes for name in PROCESSES}
     assert after == before, "a process was restarted"
     assert meter.biggest <= rss_bytes_max, {name: f"{size >> 20} MiB" for name, size in meter.rss.items()}

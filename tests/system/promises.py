@@ -1,0 +1,18 @@
+"""The times that DESIGN.md promises (section 15), and how much more a test may allow on a busy machine."""
+
+from __future__ import annotations
+
+from tests.conftest import slowness
+
+FAILOVER_ELECTIONS = 3
+"""D5: election timeouts from the loss of a leader until writes are acknowledged again."""
+SPLIT_VOTE_ELECTIONS = 2
+"""D5: what each split vote adds (Raft paper 5.2)."""
+LEASE_LATE_SECONDS = 3
+"""L2: how long after its TTL a lease may still exist under one leader."""
+BUSY_FACTOR_MAX = 2
+
+
+def allowed(seconds: float) -> float:
+    """A promised time, for a check on this machine as busy as it is."""
+    return seconds * min(slowness(), BUSY_FACTOR_MAX)
