@@ -97,7 +97,7 @@ from kvorum.wire import Method
 from storage.codec import origin_of
 from storage.entry import Entry
 from storage.failpoint import hit
-from storage.keyspace import Change, Keyspace, Result
+from storage.keyspace import Change, Keyspace, Outcome
 from storage.requests import Limits
 
 REPORT_BYTES: Final = 1 << 20
@@ -271,6 +271,7 @@ class Applyd:
         self._sweeper = Sweeper(keyspace, replies, clock)
         self._identifying: list[tuple[Identify, float]] = []  # and until when they may wait
         self._unreported = 0  # bytes applied since the last report to raft
+        self._backlog: list[Committed] = []  # entries for which the last turn had no room
 
     def _gone(self, identity: bytes) -> None:
         self._ranges.gone(identity)
@@ -289,7 +290,8 @@ class Applyd:
                 committed.append(item)
             else:
                 self._handle(item)
-        if committed:
+        applies = bool(committed or self._backlog)
+        if applies:
             changes = self._apply(committed)
             if not frames:
                 self._outbox.flush()  # no other answers will join these
@@ -315,14 +317,15 @@ class Applyd:
         self._ranges.turn()
         self._corruption.turn()
         self._outbox.flush()
-        if self._sweeper.turn(served=bool(committed or frames)):
+        if self._sweeper.turn(served=applies or bool(frames)):
             self._outbox.flush()
 
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
         serves = self._logins.exhausted or self._reader.busy or self._outbox.busy or self._ranges.busy
-        return not (serves or self._lessor.busy or self._corruption.busy or self._sweeper.busy or self._recovery.busy)
+        works = self._lessor.busy or self._corruption.busy or self._sweeper.busy or self._recovery.busy
+        return not (serves or works or self._backlog)
 
     @property
     def retry(self) -> bool:
@@ -396,25 +399,28 @@ class Applyd:
     # ---- committed entries
 
     def _apply(self, committed: list[Committed]) -> list[Change]:
-        """Apply the entries, and answer this member's own callers. Returns the changes."""
-        raft, before = self.raft, self.keyspace.state.applied
-        entries = [entry for message in committed if message.session == raft.session for entry in message.entries]
-        changes = self._apply_batch(entries, len(committed))
-        while (done := self.keyspace.state.applied - before) < len(entries):
-            changes += self._apply_batch(entries[done:], 0)
-        size = sum(len(entry.data) for message in committed for entry in message.entries)
+        """Apply the entries, and answer this member's own callers. Returns the changes. After a full store batch, the
+        remaining entries wait for the next turn, so that responses and changes leave before more are made."""
+        raft, before, waiting = self.raft, self.keyspace.state.applied, self._backlog + committed
+        entries = [entry for message in waiting if message.session == raft.session for entry in message.entries]
+        changes, full = self._apply_batch(entries, len(committed))
+        while (done := self.keyspace.state.applied - before) < len(entries) and not full:
+            more, full = self._apply_batch(entries[done:], 0)
+            changes += more
+        self._backlog = [Committed(raft.session, entries[done:])] if done < len(entries) else []
+        size = sum(len(entry.data) for entry in entries[:done])
         self._flushes.applied(size)
         self._unreported += size
         if self._unreported > REPORT_BYTES and raft.session:
             self._report()
         return changes
 
-    def _apply_batch(self, entries: list[Entry], messages: int) -> list[Change]:
+    def _apply_batch(self, entries: list[Entry], messages: int) -> tuple[list[Change], bool]:
         """Apply entries in one store batch. It ends after a corruption check, which must see the store exactly as of
-        its entry. `messages`: how many brought the entries."""
+        its entry. `messages`: how many brought the entries. Returns the changes, and whether the batch was full."""
         raft, began_turn = self.raft, self._clock()
         turn = self.keyspace.begin(prev=self.feed.wants_prev, first=entries[0] if entries else None)
-        own: list[tuple[int, list[Result]]] = []
+        own: list[tuple[int, Outcome]] = []
         for entry in entries:
             if entry.kind:  # CONFIG is the only kind beside NORMAL, which is 0
                 turn.configure(entry.index, entry.term, entry.data)
@@ -423,8 +429,8 @@ class Applyd:
             is_own = raft.proposals.is_own(origin, incarnation)
             outcome = turn.apply(entry.index, entry.term, entry.data, answers=is_own)
             if is_own and not outcome.skipped:
-                own.append((number, outcome.results))
-            if turn.checks:
+                own.append((number, outcome))
+            if turn.checks or turn.full:
                 break
         hit("applyBeforeCommit")
         compacted, users = self.keyspace.compacted, self.keyspace.auth
@@ -449,15 +455,18 @@ class Applyd:
         self._sweeper.applied(len(changes))
         if self.keyspace.compacted != compacted:
             self.feed.tick(raft.high_water.term)  # before the answer, so that its client cannot watch compacted history
-        for number, results in own:
-            self._answer_writes(number, results)
+        if turn.prev_dropped:
+            self.feed.end_session()  # the watch process reads these changes from the history, in slices
+        for number, outcome in own:
+            self._answer_writes(number, outcome)
         if self.keyspace.auth is not users:
             self.feed.rules_changed()
-        return changes
+        return changes, turn.full
 
-    def _answer_writes(self, number: int, results: list[Result]) -> None:
-        """Batch `number` of this process was applied, with these results."""
-        callers = self.raft.proposals.complete(number, self.raft.ticks)
+    def _answer_writes(self, number: int, outcome: Outcome) -> None:
+        """Batch `number` of this process was applied, perhaps in part."""
+        results = outcome.results
+        callers = self.raft.proposals.complete(number, self.raft.ticks, outcome.rest, len(results))
         if callers and len(callers) != len(results):  # not our batch: another process has used the number
             for caller in callers:
                 self._replies.fail(caller, errors.TimedOut())

@@ -42,6 +42,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.alarms import NOSPACE
+from storage.costs import newest_size
 from storage.keyspace import Keyspace
 
 DISK_RESERVE_BYTES = 64 << 20
@@ -85,6 +86,10 @@ class Quota:
         if self.quota_bytes:
             return min(self._disk_room, self.quota_bytes - self._keyspace.size_bytes - 1)
         return self._disk_room
+
+    def stored_size(self, key: bytes) -> int:
+        """About how much a put adds that keeps this key's value."""
+        return newest_size(self._keyspace.engine, key)
 
     def admits(self, caller: Caller, growth: int) -> bool:
         """Whether a request that adds this many bytes may be proposed. If not, its caller gets the error now or
