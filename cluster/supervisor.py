@@ -40,7 +40,7 @@ from cluster.runtime.run_dir import RunDir
 from storage.failpoint import hit
 
 CHILDREN = {
-    "raft": "cluster.raftd",
+    "raft": "cluster.runtime.raft_main",
     "apply": "cluster.apply.main",
     "watch": "cluster.watchd",
     "gateway": "cluster.gatewayd",

@@ -74,9 +74,9 @@ MODULES = {
         "cluster.ipc.messages",
         "cluster.raftd",
         "storage.journal",
-        *_in("cluster.runtime", "cells raft_reporter"),
+        *_in("cluster.runtime", "cells raft_main raft_reporter"),
         *_in("cluster.raft", "bootstrap config core elections feeding leadership log membership message participation"),
-        *_in("cluster.raft", "plausible progress quorum reads ready release snapshots writes"),
+        *_in("cluster.raft", "plausible progress quorum reads ready release request_ids snapshots writes"),
     ],
     "node": [
         *_in("cluster", "applyd gatewayd watchd config.identity"),
