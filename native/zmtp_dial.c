@@ -25,7 +25,8 @@ struct dial {
     int wanted, ending; /* eventfds */
     int found[2];       /* a pipe of file descriptors */
     atomic_bool good;
-    bool runs;
+    atomic_bool looking_up, freed; /* each side sets its own flag and then reads the other's, so one of them sees both */
+    atomic_int users;              /* the owner and the thread; the last one to leave frees everything */
     pthread_t thread;
 };
 
@@ -42,38 +43,57 @@ static bool await(const struct dial *d, int fd, short events, int timeout_ms) {
     return !polled[0].revents;
 }
 
+/* Whether the socket has a connection with another one. If nobody listens at a port of this machine, the kernel may give
+ * that port to the caller, which then reaches itself. Such a connection is reset, so that the port is free at once. */
+static bool is_connected(int fd) {
+    struct sockaddr_storage own = {0}, peer = {0};
+    socklen_t own_size = sizeof own, peer_size = sizeof peer;
+    if (getsockname(fd, (struct sockaddr *)&own, &own_size) || getpeername(fd, (struct sockaddr *)&peer, &peer_size))
+        return false;
+    if (memcmp(&own, &peer, sizeof own)) return true;
+    struct linger reset = {.l_onoff = 1};
+    setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
+    return false;
+}
+
 static int connect_to(const struct dial *d, const struct sockaddr *address, socklen_t size) {
     int fd = socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) return -1;
-    if (!connect(fd, address, size)) return fd;
-    int error = errno;
-    socklen_t length = sizeof error;
-    if (error == EINPROGRESS && await(d, fd, POLLOUT, ZMTP_CONNECT_MS)) {
-        struct sockaddr_storage peer;
-        socklen_t room = sizeof peer;
-        getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &length);
-        if (!error && !getpeername(fd, (struct sockaddr *)&peer, &room)) return fd;
-    }
+    bool has_result = !connect(fd, address, size) || (errno == EINPROGRESS && await(d, fd, POLLOUT, ZMTP_CONNECT_MS));
+    if (has_result && is_connected(fd)) return fd;
     close(fd);
     return -1;
 }
 
-static int attempt(const struct dial *d) {
+static int attempt(struct dial *d) {
     if (!d->port) {
         struct sockaddr_un path = {.sun_family = AF_UNIX};
         memcpy(path.sun_path, d->host, strlen(d->host)); /* dial_new has checked its length */
         return connect_to(d, (struct sockaddr *)&path, sizeof path);
     }
-    struct addrinfo wish = {.ai_socktype = SOCK_STREAM}, *found;
-    if (getaddrinfo(d->host, d->port, &wish, &found)) return -1;
+    struct addrinfo wish = {.ai_socktype = SOCK_STREAM}, *found = NULL;
+    atomic_store(&d->looking_up, true);
+    bool is_found = !atomic_load(&d->freed) && !getaddrinfo(d->host, d->port, &wish, &found);
+    atomic_store(&d->looking_up, false);
+    if (!is_found) return -1;
     int fd = -1;
     for (struct addrinfo *a = found; a && fd < 0; a = a->ai_next) fd = connect_to(d, a->ai_addr, a->ai_addrlen);
     freeaddrinfo(found);
     return fd;
 }
 
-static void *run(void *argument) {
-    struct dial *d = argument;
+static void leave(struct dial *d) {
+    if (atomic_fetch_sub(&d->users, 1) > 1) return;
+    for (int fd = dial_take(d); fd >= 0; fd = dial_take(d)) close(fd);
+    const int all[] = {d->wanted, d->ending, d->found[0], d->found[1]};
+    for (size_t i = 0; i < sizeof all / sizeof *all; i++)
+        if (all[i] >= 0) close(all[i]);
+    free(d->host);
+    free(d->port);
+    free(d);
+}
+
+static void connect_when_wanted(struct dial *d) {
     uint32_t pause = 0;
     while (await(d, d->wanted, POLLIN, -1)) {
         uint64_t wishes;
@@ -81,13 +101,18 @@ static void *run(void *argument) {
         (void)got;
         if (atomic_exchange(&d->good, false)) pause = d->pause_ms;
         for (int fd = -1; fd < 0;) {
-            if (pause && !await(d, -1, 0, (int)pause)) return NULL;
+            if (pause && !await(d, -1, 0, (int)pause)) return;
             pause = pause ? 2 * pause : d->pause_ms;
             if (pause > d->pause_ms_max) pause = d->pause_ms_max;
             fd = attempt(d);
             if (fd >= 0 && write(d->found[1], &fd, sizeof fd) != sizeof fd) close(fd); /* the pipe is never full */
         }
     }
+}
+
+static void *run(void *argument) {
+    connect_when_wanted(argument);
+    leave(argument);
     return NULL;
 }
 
@@ -106,29 +131,26 @@ struct dial *dial_new(const char *host, const char *port, uint32_t pause_ms, uin
         sigset_t all, before; /* the owner's thread handles signals */
         sigfillset(&all);
         pthread_sigmask(SIG_SETMASK, &all, &before);
+        atomic_store(&d->users, 2);
         error = pthread_create(&d->thread, NULL, run, d);
         pthread_sigmask(SIG_SETMASK, &before, NULL);
-        d->runs = !error;
     }
     if (!error) return d;
-    dial_free(d);
+    atomic_store(&d->users, 1);
+    leave(d);
     errno = error;
     return NULL;
 }
 
 void dial_free(struct dial *d) {
     if (!d) return;
-    if (d->runs) {
-        ring(d->ending);
+    atomic_store(&d->freed, true);
+    ring(d->ending);
+    if (atomic_load(&d->looking_up))
+        pthread_detach(d->thread);
+    else
         pthread_join(d->thread, NULL);
-        for (int fd = dial_take(d); fd >= 0; fd = dial_take(d)) close(fd);
-    }
-    const int all[] = {d->wanted, d->ending, d->found[0], d->found[1]};
-    for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        if (all[i] >= 0) close(all[i]);
-    free(d->host);
-    free(d->port);
-    free(d);
+    leave(d);
 }
 
 int dial_fd(const struct dial *d) {

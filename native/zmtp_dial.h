@@ -10,7 +10,7 @@ struct dial;
 /* Begin to connect. `port` NULL: `host` is a path. Pauses between attempts begin with pause_ms and double up to
  * pause_ms_max. NULL with errno. */
 struct dial *dial_new(const char *host, const char *port, uint32_t pause_ms, uint32_t pause_ms_max);
-/* Wait for the thread to end: up to a second, or longer while it looks a name up. */
+/* End the thread. A lookup cannot be interrupted, so a thread that is in one is not waited for: it frees the rest later. */
 void dial_free(struct dial *d);
 
 /* Readable when there is a connection. */

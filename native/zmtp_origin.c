@@ -16,7 +16,6 @@
 
 enum {
     THREADS_MAX = 16, /* DNS may take long, and each holds a thread so long */
-    NAMES_MAX = 16,   /* more names of a certificate are ignored */
     NAME_BYTES = 256,
 };
 
@@ -24,7 +23,7 @@ struct question {
     int answer; /* the write end of the pipe */
     int count;
     char address[NAME_BYTES];
-    char names[NAMES_MAX][NAME_BYTES];
+    char names[][NAME_BYTES]; /* room for all of a certificate, whose size OpenSSL limits */
 };
 
 static atomic_int threads;
@@ -109,7 +108,7 @@ static bool collect(const GENERAL_NAMES *all, struct question *q) {
     for (int i = 0; i < sk_GENERAL_NAME_num(all); i++) {
         const GENERAL_NAME *name = sk_GENERAL_NAME_value(all, i);
         has_addresses = has_addresses || name->type == GEN_IPADD;
-        if (name->type != GEN_DNS || q->count == NAMES_MAX) continue;
+        if (name->type != GEN_DNS) continue;
         int length = ASN1_STRING_length(name->d.dNSName);
         const unsigned char *text = ASN1_STRING_get0_data(name->d.dNSName);
         if (length <= 0 || length >= NAME_BYTES || memchr(text, 0, (size_t)length)) continue;
@@ -122,7 +121,7 @@ int origin_check(const SSL *tls, const char *address) {
     X509 *certificate = SSL_get0_peer_certificate(tls);
     if (!certificate || X509_check_ip_asc(certificate, address, 0) == 1) return ORIGIN_GOOD;
     GENERAL_NAMES *all = X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL, NULL);
-    struct question *q = calloc(1, sizeof *q);
+    struct question *q = calloc(1, sizeof *q + (all ? (size_t)sk_GENERAL_NAME_num(all) : 0) * NAME_BYTES);
     if (!q) {
         GENERAL_NAMES_free(all);
         return ORIGIN_UNKNOWN;
