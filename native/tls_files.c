@@ -65,6 +65,11 @@ static bool is_named(const X509 *certificate, const char *name) {
 static int judge(int well, X509_STORE_CTX *chain) {
     const SSL *ssl = X509_STORE_CTX_get_ex_data(chain, SSL_get_ex_data_X509_STORE_CTX_idx());
     const struct tls_config *c = &((struct tls_files *)SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl)))->config;
+    int found = X509_STORE_CTX_get_error(chain);
+    if (!well && (found == X509_V_ERR_CRL_HAS_EXPIRED || found == X509_V_ERR_CRL_NOT_YET_VALID)) {
+        X509_STORE_CTX_set_error(chain, X509_V_OK); /* as in etcd: the list still revokes what it names, and no more */
+        return 1;
+    }
     if (!well || X509_STORE_CTX_get_error_depth(chain)) return well;
     X509 *certificate = X509_STORE_CTX_get_current_cert(chain);
     int error = c->hosts && !is_for(certificate, c->hosts)    ? X509_V_ERR_HOSTNAME_MISMATCH

@@ -9,7 +9,7 @@
  * certificates.
  *
  * TLS 1.2 or newer, without renegotiation and compression. Sessions are not resumed, so every new connection is checked
- * against the current CA and CRL. */
+ * against the current CA and CRL. The dates of the CRL are not checked. */
 #ifndef KVORUM_TLS_FILES_H
 #define KVORUM_TLS_FILES_H
 

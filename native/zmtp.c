@@ -138,8 +138,9 @@ static bool begin(struct zmtp *z, int fd) {
     return true;
 }
 
-static void accept_all(struct zmtp *z, int listening) {
-    for (;;) {
+/* Accept a bounded number of connections; epoll reports the others again. With TLS, each may have the files read. */
+static void accept_some(struct zmtp *z, int listening) {
+    for (int left = z->tls ? STEPS_MAX : EVENTS_MAX; left; left--) {
         int fd = accept4(listening, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
         if (fd >= 0) {
             begin(z, fd);
@@ -176,7 +177,10 @@ static void check_deadlines(struct zmtp *z) {
     struct connection *first = TAILQ_FIRST(&z->handshaking.all);
     if (!first && !z->accept_paused_until) return;
     int64_t now = zmtp_milliseconds();
-    for (; first && first->since + ZMTP_HANDSHAKE_MS <= now; first = TAILQ_FIRST(&z->handshaking.all)) zmtp_end(z, first);
+    for (; first && first->since + ZMTP_HANDSHAKE_MS <= now; first = TAILQ_FIRST(&z->handshaking.all)) {
+        if (z->dial) zmtp_refuse(z, first, "it did not finish the handshake in time");
+        zmtp_end(z, first);
+    }
     if (z->accept_paused_until && z->accept_paused_until <= now) {
         z->accept_paused_until = 0;
         accept_more(z, true);
@@ -192,7 +196,7 @@ bool zmtp_serve(struct zmtp *z) {
         uint32_t index = (uint32_t)events[i].data.u64;
         switch ((enum kind)(events[i].data.u64 >> 32)) {
         case LISTENING:
-            accept_all(z, z->listening[index]);
+            accept_some(z, z->listening[index]);
             break;
         case DIALLED: {
             int fd = dial_take(z->dial);

@@ -2,6 +2,8 @@
 #define _GNU_SOURCE
 #include <endian.h>
 #include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -44,6 +46,14 @@ static bool command(struct zmtp *z, struct connection *c, unsigned char *body, s
     return true;
 }
 
+static bool refuse_size(struct zmtp *z, const struct connection *c) {
+    char reason[80];
+    uint64_t limit = z->limits.message_max - (z->curve ? CURVE_HEAD_BYTES : 0);
+    snprintf(reason, sizeof reason, "it sent a message of more than %" PRIu64 " bytes", limit);
+    zmtp_refuse(z, c, reason);
+    return false;
+}
+
 /* Find the ends of messages. False: the bytes are not ZMTP, or exceed a limit. */
 static bool scan(struct zmtp *z, struct connection *c) {
     if (!c->greeted && !zmtp_greet(z, c)) return false;
@@ -60,7 +70,8 @@ static bool scan(struct zmtp *z, struct connection *c) {
         }
         bool is_command = frame[0] & COMMAND, is_sealed = c->curve && c->open;
         if (!is_sealed && (is_command ? size > COMMAND_BYTES_MAX || frame[0] & MORE : !c->open)) return false;
-        if (c->message_bytes > z->limits.message_max || size > z->limits.message_max - c->message_bytes) return false;
+        if (c->message_bytes > z->limits.message_max || size > z->limits.message_max - c->message_bytes)
+            return refuse_size(z, c);
         if (have - head < size) return true;
         int flags = frame[0];
         size_t before = head; /* the data */
@@ -85,12 +96,24 @@ static bool scan(struct zmtp *z, struct connection *c) {
     }
 }
 
+static bool is_over_limit(const struct zmtp *z) {
+    return z->limits.message_max < ZMTP_UNLIMITED && z->input_bytes > INPUT_BYTES_MAX;
+}
+
+/* Whether a connection that is not local has complete messages. Its buffer becomes free when the owner takes them. */
+static bool has_remote_messages(const struct zmtp *z) {
+    const struct connection *c;
+    TAILQ_FOREACH(c, &z->ready, ready)
+        if (*c->address) return true;
+    return false;
+}
+
 /* End the connection with the largest buffer, which is perhaps one that sends a large message for ever. */
 static void shed(struct zmtp *z, const struct connection *but) {
     struct connection *largest = NULL;
     for (uint32_t i = 0; i < z->slots_count; i++) {
         struct connection *c = z->slots[i];
-        bool may_end = c && c != but && *c->address && !c->messages && !c->is_emptied; /* no process of this node */
+        bool may_end = c && c != but && *c->address && c->size && !c->messages && !c->is_emptied; /* none of this node */
         if (may_end && (!largest || c->size > largest->size)) largest = c;
     }
     if (!largest) return;
@@ -99,9 +122,10 @@ static void shed(struct zmtp *z, const struct connection *but) {
 }
 
 /* Make room at the end of the buffer. Taken messages are removed first. Where the length of messages is limited, so is
- * the memory of all buffers: strangers may send any number of unfinished messages. */
+ * the memory of all buffers: strangers may send any number of unfinished messages. While complete ones wait for the owner,
+ * no connection ends: zmtp_read leaves the others unread instead. */
 static bool make_room(struct zmtp *z, struct connection *c) {
-    if (z->limits.message_max < ZMTP_UNLIMITED && z->input_bytes > INPUT_BYTES_MAX) shed(z, c);
+    if (is_over_limit(z) && !has_remote_messages(z)) shed(z, c);
     if (!c->in) {
         c->in = z->spare ? z->spare : malloc(READ_BYTES);
         z->spare = NULL;
@@ -128,6 +152,7 @@ static bool make_room(struct zmtp *z, struct connection *c) {
 void zmtp_read(struct zmtp *z, struct connection *c) {
     if (c->messages) return; /* the owner must take them first */
     if (c->refused) return zmtp_end(z, c);
+    if (is_over_limit(z) && c->open && *c->address && has_remote_messages(z)) return; /* epoll reports it again */
     for (size_t decrypted = 0;;) {
         bool fits = make_room(z, c);
         size_t room = c->size - c->to;

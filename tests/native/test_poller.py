@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from native.poller import MESSAGES_MAX, Poller
+from native.poller import MESSAGES_MAX, Poller, Router
 
 LONG = 20_000
 """Milliseconds that no wait of these tests takes, unless it misses something."""
@@ -161,6 +161,12 @@ def test_there_is_room_for_so_many(context: zmq.Context[zmq.Socket[bytes]]) -> N
     assert [ends.add(0) for _ in range(64)] == list(range(64))
     with pytest.raises(OSError, match="Too many open files"):
         ends.add(0)
+
+
+def test_an_error_does_not_show_the_secret_key() -> None:
+    with pytest.raises(OSError, match="Bad file descriptor") as raised:
+        Poller().add(Router([-1], curve=b"secret".ljust(32)))
+    assert "secret" not in str(raised.value)
 
 
 def test_a_closed_socket_is_an_error(context: zmq.Context[zmq.Socket[bytes]]) -> None:

@@ -153,6 +153,37 @@ def test_unfinished_messages_take_a_bounded_amount_of_memory(ports: PortBlock) -
         connection.close()
 
 
+def test_complete_messages_beyond_the_memory_limit_end_no_connection(ports: PortBlock) -> None:
+    """The clients wait until the owner has taken what is there. Each message takes a buffer of 4 MiB."""
+    port = Place("127.0.0.1", str(ports.base))
+    listener, message = port.listener(message_max=8 << 20), memoryview(frame(bytes(2 << 20)))
+    idle, clients = port.connect(), [port.connect() for _ in range(70)]
+    unsent, taken = dict.fromkeys(clients, message), list[int]()
+
+    def send(client: socket.socket) -> int:
+        with contextlib.suppress(BlockingIOError):
+            unsent[client] = unsent[client][client.send(unsent[client], socket.MSG_DONTWAIT) :]
+        return len(unsent[client])
+
+    for client in clients:
+        for _ in range(100):  # or until the listener does not read it
+            send(client)
+            listener.turn()
+    assert listener.refusal() == ""
+
+    def all_arrived() -> bool:
+        taken.extend(len(body) for _, body in listener.taken())
+        return not sum(map(send, clients)) and len(taken) == len(clients)
+
+    taken.extend(len(body) for _, body in listener.taken())
+    assert len(taken) < len(clients)
+    until(all_arrived, listener)
+    assert set(taken) == {2 << 20}
+    assert not any(map(is_closed, [idle, *clients]))
+    for connection in (idle, *clients):
+        connection.close()
+
+
 @pytest.fixture
 def few_descriptors() -> Iterator[None]:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)

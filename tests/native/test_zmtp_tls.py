@@ -189,9 +189,11 @@ def test_a_caller_must_connect_from_a_host_that_its_certificate_names(place: Pla
         assert server.taken() == []
 
 
-def test_a_revoked_certificate_is_refused(place: Place, files: TlsFiles) -> None:
+@pytest.mark.parametrize("days_ago", [0, 30, -30])
+def test_a_revoked_certificate_is_refused(place: Place, files: TlsFiles, days_ago: int) -> None:
+    """The dates of the list do not matter, as in etcd: members must be able to reconnect after its nextUpdate."""
     certificate, key = files.issue("127.0.0.1", name="revoked")
-    server = listener(place, mutual(files)._replace(crl=files.revoke(certificate)))
+    server = listener(place, mutual(files)._replace(crl=files.revoke(certificate, days_ago)))
     assert refusals(caller(place, TlsConfig(certificate, key, files.ca_file)), server)[1] == (
         "127.0.0.1: certificate revoked"
     )
@@ -254,6 +256,23 @@ def test_missing_files_are_used_when_they_come(place: Place, files: TlsFiles, tm
     assert said.endswith("late.pem: No such file or directory; until that is fixed, there are no connections")
     shutil.copy(files.certificate, late)
     assert is_served(client, server)
+
+
+def test_one_round_reads_unusable_files_only_a_few_times(place: Place, files: TlsFiles) -> None:
+    """Each new connection has them read again, which takes milliseconds in which the owner serves nobody."""
+    server = listener(place, mutual(files)._replace(key=files.ca_file))
+    callers = [place.connect(b"") for _ in range(50)]
+    server.turn()
+    assert 0 < server.refusals() <= 8
+    until(lambda: server.refusals() == len(callers), server)
+    for connection in callers:
+        connection.close()
+
+
+def test_a_caller_reports_a_peer_that_never_answers(place: Place, files: TlsFiles) -> None:
+    with place.listen():
+        client = caller(place, mutual(files))
+        assert first_refusal(client, client) == "it did not finish the handshake in time"
 
 
 # ---- those who mean harm
@@ -321,3 +340,4 @@ def test_a_message_beyond_the_limit_ends_the_connection(place: Place, files: Tls
     assert client.send(b"x" * 200_000) == 0
     until(client.disconnected, client, server)
     assert [message for _, message in server.taken()] == [b"small"]
+    assert server.refusal() == "127.0.0.1: it sent a message of more than 100000 bytes"

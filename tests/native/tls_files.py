@@ -50,10 +50,10 @@ class TlsFiles:
         assert isinstance(key, ec.EllipticCurvePrivateKey)
         return x509.load_pem_x509_certificate(Path(self.ca_file).read_bytes()), key
 
-    def revoke(self, certificate: str) -> str:
-        """A file of a CRL that names it."""
+    def revoke(self, certificate: str, days_ago: int = 0) -> str:
+        """A file of a CRL that names it. The CRL is valid from a day before that time until a day after it."""
         signer, key = self._signer()
-        now = datetime.now(UTC)
+        now = datetime.now(UTC) - timedelta(days_ago)
         serial = x509.load_pem_x509_certificate(Path(certificate).read_bytes()).serial_number
         revoked = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(now).build()
         builder = x509.CertificateRevocationListBuilder().issuer_name(signer.subject)
