@@ -26,6 +26,7 @@ from cluster.runtime.metrics import WatchBoard
 from native.poller import Poller
 
 CHECK_SECONDS = 1.0
+_Stamp = tuple[int, ...]
 
 
 class ClientKeys:
@@ -39,15 +40,16 @@ class ClientKeys:
         if not self.own.secret or zmq.curve_public(z85.encode(self.own.secret)) != z85.encode(self.own.public):
             raise OSError(f"{config.secret_key}: it needs a secret key, and the public key that belongs to it")
         self._directory = config.allowed_keys
-        self._files = self._found()
+        self._known: dict[str, tuple[_Stamp, curve.KeyFile]] = {}  # by path
+        self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
         self._failure = ""
-        self.users = self._read()
+        self.users = self._read(self._found())
         """The allowed keys, and for each the user that it names, or "". The cluster's own is one of them: health checks
         and the pages of other members use it."""
 
     def refresh(self) -> bool:
-        """Read the keys again if the directory has changed. Returns whether it has."""
+        """Read the files that have changed or were unusable. Returns whether `users` has changed."""
         now = time.monotonic()
         if now < self._check_at:
             return False
@@ -59,15 +61,12 @@ class ClientKeys:
                 self._failure = str(error)
                 log.warn(f"{error}; until that is fixed, the same keys as before are allowed")
             return False
-        if found == self._files:
-            return False
-        self._files, before = found, self.users
-        self.users = self._read()
+        before, self.users = self.users, self._read(found)
         return self.users != before
 
-    def _found(self) -> dict[str, tuple[int, ...]]:
+    def _found(self) -> dict[str, _Stamp]:
         """The files with keys, and what shows that one has changed."""
-        found: dict[str, tuple[int, ...]] = {}
+        found: dict[str, _Stamp] = {}
         try:
             for entry in os.scandir(self._directory):
                 if entry.name.endswith(curve.PUBLIC):
@@ -78,16 +77,19 @@ class ClientKeys:
             raise OSError(f"{self._directory}, the directory with clients' keys: {error.strerror}") from error
         return found
 
-    def _read(self) -> dict[bytes, str]:
-        users = {}
-        for path in sorted(self._files):
+    def _read(self, found: dict[str, _Stamp]) -> dict[bytes, str]:
+        """An unusable file is tried again although it has not changed: the process may have had no free descriptor."""
+        known, unusable = {}, {}
+        for path, stamp in sorted(found.items()):
+            before = self._known.get(path)
             try:
-                key = curve.read(path)
+                known[path] = before if before and before[0] == stamp else (stamp, curve.read(path))
             except OSError as error:
-                log.warn(f"{error}; the client is not let in")
-            else:
-                users[key.public] = key.user
-        return users | {self.own.public: ""}
+                unusable[path] = str(error)
+                if unusable[path] != self._unusable.get(path):
+                    log.warn(f"{error}; the client is not let in")
+        self._known, self._unusable = known, unusable
+        return {key.public: key.user for _, key in known.values()} | {self.own.public: ""}
 
 
 class GuardedPort:

@@ -6,6 +6,7 @@ import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import zmq
@@ -67,6 +68,23 @@ def test_a_faulty_file_lets_nobody_in_and_harms_no_other(
     (directory.allowed / "README").write_text("not a key")
     assert ClientKeys(directory.config).users == {ada: "", directory.server: ""}
     assert "bob.key: it has no valid key" in capfd.readouterr().err
+
+
+def test_a_key_that_could_not_be_read_is_read_again(
+    directory: Directory, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """The file does not change when the process has free descriptors again."""
+    ada = directory.allow("ada")
+    keys = ClientKeys(directory.config)
+    bob = directory.allow("bob")
+    with monkeypatch.context() as patched:
+        patched.setattr(curve, "read", Mock(side_effect=OSError("Too many open files")))
+        keys.refresh()
+        assert not keys.refresh()
+    assert keys.users == {ada: "", directory.server: ""}
+    assert capfd.readouterr().err.count("Too many open files") == 1
+    assert keys.refresh()
+    assert keys.users == {ada: "", bob: "", directory.server: ""}
 
 
 def test_without_the_directory_the_keys_stay_and_the_log_says_so_once(
