@@ -40,6 +40,9 @@ from storage.membership import Membership, after
 
 METHODS: tuple[int, ...] = (Method.MEMBER_ADD, Method.MEMBER_REMOVE, Method.MEMBER_UPDATE, Method.MEMBER_PROMOTE)
 
+URL_BYTES_MAX = 512
+"""Twice the longest host name. A membership keeps the URLs of removed members, and must fit into a message."""
+
 _REFUSALS: dict[int, type[errors.KvorumError]] = {
     Refusal.UNHEALTHY: errors.Unhealthy,
     Refusal.LEARNER_NOT_READY: errors.LearnerNotReady,
@@ -301,6 +304,8 @@ def check_urls(urls: Sequence[str]) -> None:
     """Raises MemberBadURLs."""
     if len(urls) > 1:
         raise errors.MemberBadURLs("kvorum: a member has one peer URL")
+    if urls and len(urls[0].encode()) > URL_BYTES_MAX:
+        raise errors.MemberBadURLs(f"kvorum: a peer URL has at most {URL_BYTES_MAX} bytes")
     try:
         peer_address(urls[0] if urls else "")
     except ConfigError:

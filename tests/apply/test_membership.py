@@ -126,6 +126,14 @@ def test_only_a_learner_is_promoted() -> None:
     assert not any(member.isLearner for member in plan.who.members)
 
 
+@pytest.mark.parametrize("long", [f"http://{'m' * 100_000}:2380", f"http://m4:{'0' * 5000}1"], ids=["host", "port"])
+def test_a_url_has_a_limited_length(long: str) -> None:
+    """Every later membership contains it, even after the member's removal, and members send these to each other."""
+    harness = attached()
+    harness.turn(call(Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=[long])))
+    assert harness.answers() == {1: (Code.INVALID_ARGUMENT, b"kvorum: a peer URL has at most 512 bytes")}
+
+
 @pytest.mark.parametrize("urls", [[], [""], ["m4:2380"], ["ftp://m4:2380"], ["http://m4"], ["http://m4:2380/path"]])
 def test_a_malformed_url_is_refused_at_once(urls: list[str]) -> None:
     harness = attached()
