@@ -68,7 +68,7 @@ class Checkpoint:
     @classmethod
     def take(cls, store: Path, mark: int) -> Checkpoint:
         """Of the running store in `store`, which has flushed entry `mark`. Raises OSError."""
-        copy = store.with_name(f"{store.name}.copy.{os.getpid()}")
+        copy = copy_path(store, str(os.getpid()))
         for left in reversed(range(TRIES)):
             try:
                 return cls._take(store, copy, mark)
@@ -147,9 +147,14 @@ def table_tag(fd: int) -> str:
     return hashlib.sha256(size.to_bytes(8, "little") + tail).hexdigest()[:16]
 
 
-def remove_copies(store: Path, pid: str = "*") -> None:
-    """Remove the links that a killed process has left, or all such processes."""
-    for copy in store.parent.glob(f"{store.name}.copy.{pid}"):
+def copy_path(store: Path, suffix: str) -> Path:
+    """A temporary directory beside the store. The suffix of a checkpoint's is the id of its process."""
+    return store.with_name(f"{store.name}.copy.{suffix}")
+
+
+def remove_copies(store: Path, suffix: str = "*") -> None:
+    """Remove the temporary directory with this suffix, or all of them."""
+    for copy in store.parent.glob(copy_path(store, suffix).name):
         shutil.rmtree(copy, ignore_errors=True)
 
 

@@ -23,6 +23,9 @@ from storage.keyspace import Keyspace
 from storage.membership import Contents, unpack
 
 REPEAT_TICKS = 10
+UNNEEDED_TICKS = 10 * REPEAT_TICKS
+"""A leader repeats every REPEAT_TICKS that a member needs a snapshot. After so many ticks without that, the member gets
+the entries from a log, and what an interrupted transfer has left is removed."""
 
 
 class Source(NamedTuple):
@@ -58,6 +61,10 @@ class Fetcher(Protocol):
         """Remove that one."""
         ...
 
+    def abandon(self) -> None:
+        """Remove the files of an interrupted transfer, if there are any. No transfer runs."""
+        ...
+
 
 class NoFetcher:
     """For an apply process that cannot fetch snapshots."""
@@ -74,6 +81,8 @@ class NoFetcher:
 
     def discard(self) -> None: ...
 
+    def abandon(self) -> None: ...
+
 
 class Replaced(Exception):
     """A snapshot shall take the place of the store: this process must close the store, install the snapshot and end."""
@@ -87,6 +96,7 @@ class CatchUp:
         self._fetching = False
         self._ready = fetcher.ready()
         self._ticks = 0
+        self._unneeded_ticks = 0
 
     def handle(self, message: SnapshotWanted | Fetch | Install | Discard) -> None:
         """Raises Replaced."""
@@ -97,6 +107,7 @@ class CatchUp:
                 sources = encode_sources(self._sources_for(member, source))
                 self._raft.send(SnapshotOffer(session, member, index, sources))
             case Fetch(_, index, sources):
+                self._unneeded_ticks = 0
                 if not self._fetching and self._ready is None:
                     self._index, self._sources = index, decode_sources(sources)
                     self._start()
@@ -115,6 +126,9 @@ class CatchUp:
 
     def tick(self) -> None:
         self._ticks += 1
+        self._unneeded_ticks = self._unneeded_ticks + 1 if self._raft.status.leader and not self._fetching else 0
+        if self._unneeded_ticks == UNNEEDED_TICKS:
+            self._fetcher.abandon()
         if self._fetching and not self._fetcher.running():
             self._fetching = False
             self._ready = self._fetcher.ready()

@@ -5,7 +5,7 @@
 
 The fetcher has a process of its own, with low priority, so neither raft nor apply waits for the disk or the checksums.
 `--snapshot-transfer-rate-bytes` bounds how many bytes a second it asks for. If it fails, what it has received stays,
-and the next one continues from there.
+and the next one continues from there. It is removed if the member catches up without a snapshot.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Poller
 from storage import replacement
+from storage.checkpoint import copy_path, remove_copies
 from storage.failpoint import hit
 from storage.membership import Contents
 from storage.replacement import Incoming, Rejected
@@ -108,6 +109,20 @@ class FetcherProcess:
         """The files are removed in a thread, because that takes long for large ones."""
         replacement.discard(self._store)
         threading.Thread(target=replacement.remove_old, args=(self._store,), daemon=True).start()
+
+    def abandon(self) -> None:
+        """The files get the name of a copy first, so a new transfer cannot meet the thread that removes them. After a
+        crash, `replacement.recover` removes all copies."""
+        suffix = f"abandoned{time.monotonic_ns()}"
+        try:
+            self._store.with_name(f"{self._store.name}.next").rename(copy_path(self._store, suffix))
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            log.warn(f"cannot remove the files of an interrupted snapshot transfer: {error}")
+            return
+        log.info("this member needs no snapshot: removing the files of an interrupted transfer")
+        threading.Thread(target=remove_copies, args=(self._store, suffix), daemon=True).start()
 
 
 class Broken(Exception):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.catch_up import CatchUp, Progress, Replaced, Source, decode_sources, encode_sources
-from cluster.ipc.messages import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted
+from cluster.apply.catch_up import UNNEEDED_TICKS, CatchUp, Progress, Replaced, Source, decode_sources, encode_sources
+from cluster.ipc.messages import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted, Status
 from kvorum import etcd_pb2 as pb
 from storage.membership import Contents, first, pack
 from tests.apply.harness import MEMBERS, ApplydHarness
@@ -21,6 +21,7 @@ class Fetcher:
         self.started: list[tuple[Source, int]] = []
         self.progress = Progress(0, 0)
         self.going = False
+        self.abandoned = 0
         self.found: Contents | None = None
 
     def start(self, source: Source, index: int) -> None:
@@ -35,6 +36,9 @@ class Fetcher:
 
     def discard(self) -> None:
         self.found = None
+
+    def abandon(self) -> None:
+        self.abandoned += 1
 
 
 class Member:
@@ -87,6 +91,22 @@ def test_when_all_sources_fail_raft_may_ask_again() -> None:
         member.fetcher.going = False
         member.tick()
     assert member.fetcher.started == [(SOURCES[0], 40)] * 2
+
+
+def test_partial_files_are_removed_when_the_leader_no_longer_asks_for_a_snapshot() -> None:
+    member = Member()
+    raft = member.harness.apply.raft
+    raft.status = Status(member.session, 2, 0, 0)
+    member.tick(2 * UNNEEDED_TICKS)  # without a leader nobody can ask
+    raft.status = Status(member.session, 2, 2, 0)
+    for _ in range(3):
+        member.tick(UNNEEDED_TICKS - 2)
+        member.harness.turn(Fetch(member.session, 40, encode_sources(SOURCES[:1])))
+        member.tick(2 * UNNEEDED_TICKS)  # a long transfer
+        member.fetcher.going = False
+    assert member.fetcher.abandoned == 0
+    member.tick(3 * UNNEEDED_TICKS)
+    assert member.fetcher.abandoned == 1
 
 
 def test_a_snapshot_from_before_the_restart_is_reported() -> None:

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,8 +18,10 @@ from cluster.config.node import NodeConfig, resolve
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from storage.replacement import Incoming
 from tests.conftest import PortBlock
 from tests.native.talks import Place
+from tests.system.cluster import eventually
 
 
 class ReleasedSource:
@@ -78,6 +81,18 @@ def test_a_released_source_learns_of_any_number_of_tables(
     assert reader.read(100) == b"piece"
     assert source.begun == [pb.SnapshotRequest(member=config.member_id, applied=40, have=have[:HAVE_MAX])]
     assert ("are fetched again" in capfd.readouterr().err) == (count > HAVE_MAX)
+
+
+def test_abandoning_a_transfer_removes_only_its_files(config: NodeConfig) -> None:
+    store = Path(config.store_dir)
+    store.mkdir()
+    (store / "000007.sst").write_bytes(b"table")
+    assert Incoming(store).have
+    process = fetcher.FetcherProcess(config, Mock())
+    for _ in range(2):
+        process.abandon()
+        eventually(lambda: [*store.parent.iterdir()] == [store])
+    assert (store / "000007.sst").read_bytes() == b"table"
 
 
 def test_a_source_may_be_silent_for_an_election_timeout(

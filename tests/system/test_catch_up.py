@@ -177,13 +177,34 @@ def test_a_process_that_is_killed_during_the_transfer_only_delays_it(tmp_path: P
                 cluster.kill(node, "apply")
         elif process == "everything":
             kill_cluster(cluster)
-            for node in range(3):
+            others = {0, 1, 2} - {away}
+            for node in others:
                 cluster.start(node, wait=False)
             cluster.await_ready()
+            shorten_logs(cluster, *others)  # after a restart a log has all entries of its oldest segment again
+            cluster.start(away)
         else:
             cluster.kill(away, process)
         expect_same_contents(cluster)
         assert received(cluster, away) == 1
+        eventually(lambda: not list(cluster.data_dir(away).glob("store.*")), what="an end without leftovers")
+
+
+@pytest.mark.soak
+def test_an_interrupted_transfer_leaves_no_files_if_the_log_suffices_later(tmp_path: Path) -> None:
+    """The others restart, and keep all entries that their WAL files still contain."""
+    settings = {**SETTINGS, "snapshot-transfer-rate-bytes": str(1 << 20)}
+    with Cluster(tmp_path, nodes=3, settings=settings) as cluster:
+        away = leave_behind(cluster, size=100_000)
+        cluster.start(away, wait=False)
+        eventually(lambda: "10 % of" in cluster.log(away), what="a running transfer")
+        kill_cluster(cluster)
+        assert (cluster.data_dir(away) / "store.next").exists()
+        for node in range(3):
+            cluster.start(node, wait=False, settings={"snapshot-catchup-entries": "5000"})
+        cluster.await_ready()
+        expect_same_contents(cluster)
+        assert received(cluster, away) == 0
         eventually(lambda: not list(cluster.data_dir(away).glob("store.*")), what="an end without leftovers")
 
 
