@@ -11,6 +11,7 @@
 void queue_drop_first(struct queue *q) {
     struct piece *p = STAILQ_FIRST(&q->pieces);
     q->messages -= p->ends_message;
+    q->bytes -= p->size;
     STAILQ_REMOVE_HEAD(&q->pieces, next);
     free(p);
 }
@@ -22,7 +23,9 @@ void queue_clear(struct queue *q) {
 void queue_move(struct queue *from, struct queue *to) {
     STAILQ_CONCAT(&to->pieces, &from->pieces);
     to->messages += from->messages;
+    to->bytes += from->bytes;
     from->messages = 0;
+    from->bytes = 0;
 }
 
 /* The first touch of a page costs more than the copying of its bytes: 40 MB took 55 ms. */
@@ -49,5 +52,6 @@ int queue_add(struct queue *q, const struct iovec *parts, int count, size_t skip
     }
     STAILQ_INSERT_TAIL(&q->pieces, p, next);
     q->messages += ends_message;
+    q->bytes += p->size;
     return 0;
 }

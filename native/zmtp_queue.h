@@ -19,6 +19,7 @@ struct piece {
 struct queue {
     STAILQ_HEAD(, piece) pieces;
     uint32_t messages;
+    size_t bytes;
 };
 
 void queue_drop_first(struct queue *q);

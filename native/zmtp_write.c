@@ -10,6 +10,7 @@
 #include "zmtp_inside.h"
 
 enum { PIECES_MAX = 16 }; /* of the queue, in one write */
+enum { ROUTER_QUEUE_BYTES = 16 << 20 }; /* with queue_max, a ROUTER's queue is also full at this size */
 
 void zmtp_want(struct zmtp *z, struct connection *c, bool writable) {
     if (c->writable_wanted == writable) return;
@@ -131,7 +132,8 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
         if (!c) return EHOSTUNREACH;
         q = &c->out;
     }
-    if (z->limits.queue_max && q->messages >= z->limits.queue_max) {
+    bool is_large = !z->dial && q->bytes >= ROUTER_QUEUE_BYTES;
+    if (z->limits.queue_max && (q->messages >= z->limits.queue_max || is_large)) {
         if (!z->dial) c->room_wanted = true;
         return EAGAIN;
     }
