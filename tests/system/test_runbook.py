@@ -38,7 +38,7 @@ class Machine:
     """One that has the runbook's settings."""
 
     def __init__(self, number: int, root: Path) -> None:
-        self.address, self.root = f"{NET}{number}", root
+        self.number, self.address, self.root = number, f"{NET}{number}", root
         self.services = {"kvorum": contextlib.ExitStack(), "etcd": contextlib.ExitStack()}
         for directory in ("etc/kvorum", "var/backups", "var/lib/kvorum"):
             (root / directory).mkdir(parents=True)
@@ -114,9 +114,14 @@ def steps(title: str) -> Iterator[tuple[bool, str]]:
 
 
 def follow(title: str, machines: list[Machine]) -> dict[str, list[str]]:
-    """Run a procedure. Returns what each command has printed, on each machine where it ran."""
+    """Run a procedure. Returns what each command has printed, on each machine where it ran.
+
+    Where a command lists the members, the reader lists these machines.
+    """
     printed = {}
-    for every, command in steps(title):
+    members = ",".join(f"n{machine.number}=http://10.0.0.{machine.number}:2380" for machine in machines)
+    for every, written in steps(title):
+        command = re.sub(r"(?<=--initial-cluster )\S+", members, written)
         printed[command] = [machine.run(command) for machine in (machines if every else machines[:1])]
         if re.search("(start|enable --now) --no-block kvorum", command):
             for machine in machines:
@@ -243,6 +248,28 @@ def test_members_are_replaced_removed_and_added(machines: list[Machine]) -> None
     assert settings == expected
     with kvorum.client(f"{members.new.address}:2381", timeout=30) as client:
         eventually(lambda: {member.name for member in client.members} == {"n1", "n2", "n4"}, what="n4 has started")
+
+
+@pytest.mark.soak
+def test_a_backup_is_restored_after_a_replacement(machines: list[Machine]) -> None:
+    for machine in machines[:3]:
+        machine.run("systemctl start kvorum")
+    for machine in machines[:3]:
+        eventually(machine.healthy, what=f"{machine.address} healthy")
+    one = machines[0]
+    Members(machines).replace_working("n3")
+    machines = [*machines[:2], machines[3]]
+    one.run("kvorumctl --endpoints=10.0.0.1:2381 put k v")
+    one.run("kvorumctl --endpoints=10.0.0.1:2381 snapshot save /var/backups/kvorum.db")
+    copy_backups(machines)
+    for machine in machines:
+        restore = "kvorum snapshot restore /var/backups/kvorum.db --config-file /etc/kvorum/kvorum.toml --data-dir new"
+        assert "Give the flag --initial-cluster" in machine.run(f"! {restore} 2>&1")
+
+    follow("Restore a backup", machines)
+    with kvorum.client(f"{machines[2].address}:2381", timeout=30) as client:
+        assert client.get("k")[0] == b"v"
+        assert sorted(member.name for member in client.members) == ["n1", "n2", "n4"]
 
 
 @pytest.mark.in_turn(3, nth=1)
