@@ -11,6 +11,9 @@ It starts raft, apply, watch and the gateways, each as a process with an epoch t
 again. It also serves /metrics and /health, in threads (cluster/monitoring/server.py). Clients' requests don't pass
 through it.
 
+It reports a process that keeps crashing (cluster/runtime/crash_loops.py). If the run directory or a file in it is
+removed, it stops all processes and starts them in a new one.
+
 To stop the node, it stops the gateways, watch, apply and raft in this order, and gives each time to finish its work.
 Safety doesn't depend on that: if the supervisor is killed, its processes are killed too, and no acknowledged write is
 lost.
@@ -32,10 +35,17 @@ from cluster.config.data_dir import DataDir, UnusableDataDir
 from cluster.config.exposure import Port
 from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
 from cluster.monitoring.server import MonitoringServer
-from cluster.runtime import log, metrics, systemd
+from cluster.runtime import crash_loops, log, metrics, systemd
 from cluster.runtime.exits import FINAL, Exit, describe
 from cluster.runtime.forks import Fork, Forks
-from cluster.runtime.process_manager import RESTART, CannotStart, ProcessManager, spawn
+from cluster.runtime.process_manager import (
+    CRASH_LOOP_FAILURES,
+    RESTART,
+    STEADY_SECONDS,
+    CannotStart,
+    ProcessManager,
+    spawn,
+)
 from cluster.runtime.run_dir import RunDir
 from storage.failpoint import hit
 
@@ -51,6 +61,12 @@ GRACE_SECONDS = 5.0
 """The time between SIGTERM and SIGKILL."""
 PREDECESSOR_SECONDS_MAX = 10.0
 """How long to wait for the processes of a supervisor that was killed."""
+WATCH_SECONDS = 1.0
+"""How often the run directory and the crash loops are checked."""
+
+
+class NoRunDir(Exception):
+    """The run directory was lost, and no new one can be made."""
 
 
 def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str] = ()) -> int:
@@ -94,17 +110,15 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
     try:
         _check_addresses(config)
         _check_audit_log(config)
-        run_dir = RunDir.create(environment)
+        supervisor = Supervisor(data, environment)
     except OSError as error:
         log.error(str(error))
         data.close()
         return Exit.USAGE
     try:
-        return Supervisor(
-            data.config._replace(run_dir=run_dir.path, node_token=secrets.token_hex(16)), data, environment
-        ).run()
+        return supervisor.run()
     finally:
-        run_dir.remove()
+        supervisor.run_dir.remove()
         data.close()
 
 
@@ -125,13 +139,11 @@ def _etcds_ports(config: NodeConfig) -> list[Port]:
 
 
 class Supervisor:
-    """A node whose directories exist and are locked."""
+    """A node whose data directory is locked. Makes the run directory, which the caller removes. Raises OSError."""
 
-    def __init__(self, config: NodeConfig, data: DataDir, environment: Mapping[str, str]) -> None:
-        self.config, self.data = config, data
-        os.mkdir(metrics.directory(config.run_dir), 0o700)
-        self._node_json = os.path.join(config.run_dir, "node.json")
-        config.save(self._node_json)
+    def __init__(self, data: DataDir, environment: Mapping[str, str]) -> None:
+        self.config = config = data.config._replace(node_token=secrets.token_hex(16))
+        self.data = data
         logging = log.settings(config.log_level, config.log_format, config.log_outputs)
         self._environment = {**environment, "KVORUM_NAME": config.name, **logging}
         self._boards = metrics.boards(config.gateways)
@@ -139,6 +151,18 @@ class Supervisor:
         self._manager = ProcessManager(self._names, self._start, self._on_exit, self._write_pids)
         self._forks = Forks(list(CHILDREN.values()), self._environment)
         self._manager.add_reader(self._forks.fileno(), self._forks.collect)
+        self._monitoring: MonitoringServer | None = None
+        self._awaited: list[int] = []  # the listeners of the monitoring server, until it is started
+        self._enter(RunDir.create(environment))
+
+    def _enter(self, run_dir: RunDir) -> None:
+        """Processes that start from now on use this run directory."""
+        self.run_dir, self.config = run_dir, self.config._replace(run_dir=run_dir.path)
+        os.mkdir(metrics.directory(run_dir.path), 0o700)
+        self._node_json = os.path.join(run_dir.path, "node.json")
+        self.config.save(self._node_json)
+        self._crash_loops: list[str] = []
+        run_dir.missing()
 
     def run(self) -> int:
         if self.config.tls is not None or self.config.peer_tls.certificate:
@@ -149,9 +173,8 @@ class Supervisor:
             forced = self._run_first("cluster.runtime.force_new_cluster")
             if forced:
                 return forced
-        monitoring = MonitoringServer(self.config, self.pids, self.restarts)
-        for listener in monitoring.listeners:
-            self._manager.add_reader(listener.fileno(), lambda: self._start_monitoring(monitoring))
+        self._open_monitoring()
+        self._manager.repeat(self._watch)
         report = self._report()
         self._manager.repeat(lambda: next(report, None))
         try:
@@ -161,20 +184,85 @@ class Supervisor:
         except UnusableDataDir as unusable:
             log.error(str(unusable))
             code = unusable.code
+        except NoRunDir as failure:
+            log.error(str(failure))
+            code = 1  # not final: a service manager makes the base directory again
         systemd.notify("STOPPING=1")
-        self._manager.stop(*([name] for name in reversed(self._names)), grace_seconds=GRACE_SECONDS)
+        self._stop_processes()
         self._forks.close()
-        monitoring.close()
+        self._close_monitoring()
         return code
+
+    def _stop_processes(self) -> None:
+        self._manager.stop(*([name] for name in reversed(self._names)), grace_seconds=GRACE_SECONDS)
+
+    def _watch(self) -> float:
+        now = time.monotonic()
+        lost = self.run_dir.lost(now)
+        if lost:
+            self._replace_run_dir(lost)
+        self._report_crash_loops(now)
+        return WATCH_SECONDS
+
+    def _replace_run_dir(self, lost: Sequence[str]) -> None:
+        """Raises NoRunDir."""
+        path = self.run_dir.path
+        what = f"{', '.join(lost)} in the run directory {path}" if os.path.isdir(path) else f"the run directory {path}"
+        log.error(f"{what} was removed: restarting the processes of this node in a new run directory")
+        self._stop_processes()
+        self._close_monitoring()
+        try:
+            new = RunDir.create(self._environment)
+            self.run_dir.remove()
+            self._enter(new)
+            self._open_monitoring()
+        except OSError as error:
+            raise NoRunDir(f"cannot move to a new run directory: {error}") from error
+
+    def _report_crash_loops(self, now: float) -> None:
+        looping = [name for name, process in self._manager.processes.items() if process.in_crash_loop(now)]
+        if looping == self._crash_loops:
+            return
+        try:
+            crash_loops.write(self.config.run_dir, looping)
+        except OSError as error:
+            log.error(f"cannot record the crash loops ({', '.join(looping) or 'none'}) for /livez: {error}")
+            return
+        for name in self._names:
+            if name in looping and name not in self._crash_loops:
+                log.error(
+                    f"{name} keeps crashing: it has failed {CRASH_LOOP_FAILURES} times in a row, and /livez fails "
+                    f"until it runs for {STEADY_SECONDS:g} s"
+                )
+            elif name in self._crash_loops and name not in looping:
+                log.info(f"{name} has stopped crashing")
+        self._crash_loops = looping
 
     def _run_first(self, module: str) -> int:
         """Run a module to its end before the node's processes start. Returns its exit code."""
         return spawn([module, self._node_json], environment=self._environment).wait()
 
-    def _start_monitoring(self, monitoring: MonitoringServer) -> None:
-        for listener in monitoring.listeners:
-            self._manager.remove_reader(listener.fileno())
-        monitoring.start()
+    def _open_monitoring(self) -> None:
+        """Listen now, and start the server when its first client connects."""
+        self._monitoring = MonitoringServer(self.config, self.pids, self.restarts)
+        self._awaited = [listener.fileno() for listener in self._monitoring.listeners]
+        for fd in self._awaited:
+            self._manager.add_reader(fd, self._start_monitoring)
+
+    def _start_monitoring(self) -> None:
+        if self._monitoring is not None and self._awaited:  # two listeners can be readable at once
+            self._ignore_listeners()
+            self._monitoring.start()
+
+    def _ignore_listeners(self) -> None:
+        while self._awaited:
+            self._manager.remove_reader(self._awaited.pop())
+
+    def _close_monitoring(self) -> None:
+        self._ignore_listeners()
+        if self._monitoring is not None:
+            self._monitoring.close()
+            self._monitoring = None
 
     def pids(self) -> dict[str, int]:
         """The processes of the node by name, 0 for one that isn't running."""
@@ -208,6 +296,8 @@ class Supervisor:
 
     def _on_exit(self, name: str, code: int) -> int:
         self._boards[name].reset_gauges(os.path.join(metrics.directory(self.config.run_dir), name))
+        if code == Exit.USAGE and self.run_dir.missing():
+            return RESTART  # it could not bind its sockets, and `_watch` makes a new run directory
         if code in FINAL:
             log.error(f"{name} {describe(code)}: this node stops")
             return code
@@ -225,11 +315,13 @@ class Supervisor:
         urls = (self.config.listen_native, self.config.listen_watch, *self.config.listen_client)
         while not all(_accepts_connections(url) for url in urls):
             yield 0.05
+            self.run_dir.missing()  # learns of new files sooner than `_watch`
         committed = math.inf
         while self._metric("apply", "etcd_server_proposals_applied_total") < committed:
             if self._metric("raft", "etcd_server_has_leader"):
                 committed = self._metric("raft", "etcd_server_proposals_committed_total") or math.inf
             yield 0.05
+            self.run_dir.missing()
         log.info(f"member {self.config.member_id:x} serves on {self.config.listen_native}")
         systemd.notify("READY=1")
         pause = systemd.watchdog_seconds() / 3

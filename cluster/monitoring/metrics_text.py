@@ -17,7 +17,7 @@ from cluster import version
 from cluster.config.node import NodeConfig
 from cluster.config.validity import certificate_dates
 from cluster.monitoring import call_metrics
-from cluster.runtime import call_counts, metrics
+from cluster.runtime import call_counts, crash_loops, metrics
 from cluster.runtime.usage import usage_of
 
 
@@ -120,9 +120,14 @@ class NodeMetrics:
         restarts = CounterMetricFamily(
             "kvorum_supervisor_restarts", "Restarts of a process of the node.", labels=["process"]
         )
+        looping = GaugeMetricFamily(
+            "kvorum_process_crash_looping", "1 if a process of the node keeps crashing.", labels=["process"]
+        )
+        crashing = crash_loops.read(self._config.run_dir)
         for name, count in self._restarts().items():
             restarts.add_metric([name], count)
-        yield restarts
+            looping.add_metric([name], float(name in crashing))
+        yield from (restarts, looping)
         for name, word in (("etcd_server_health_success", "true"), ("etcd_server_health_failures", "false")):
             family = Metric(name, f'Answers of /health on the metrics port with "health":"{word}".', "unknown")
             family.add_sample(name, {}, self._health_answers[word])

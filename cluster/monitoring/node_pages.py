@@ -16,7 +16,7 @@ from cluster.config import curve
 from cluster.config.node import NodeConfig
 from cluster.http import pages
 from cluster.http.pages import Page
-from cluster.runtime import metrics
+from cluster.runtime import crash_loops, metrics
 
 STATUS_PATHS = ("/", "/status")
 """The page for people (cluster/monitoring/status_page.py). The client port does not have it, as with etcd."""
@@ -56,6 +56,8 @@ class NodePages:
         match question:
             case pages.MetricsQuery():
                 return 200, "text/plain; version=0.0.4; charset=utf-8", self._metrics_text()
+            case pages.CrashLoopQuery():
+                return crash_loops.read(self._config.run_dir)
             case pages.LeaderQuery():
                 return self._has_leader()
             case pages.ReadQuery(serializable):

@@ -57,6 +57,11 @@ class MonitoringServer:
             threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 60}, daemon=True).start()
 
     def close(self) -> None:
+        """The addresses are free when this returns."""
+        for listener in self.listeners:
+            listener.shutdown(socket.SHUT_RDWR)  # wakes the thread that waits for connections
+        for server in self._servers:
+            server.shutdown()
         for listener in self.listeners:
             listener.close()
 

@@ -13,6 +13,9 @@ its owner has ended. The name alone proves nothing: other programs use such name
 one whose owner was killed before it made the mark, or is about to make it: between mkdir and flock another supervisor
 can remove it. So once the owner has the lock, it checks that the directory still exists and is the one that it has
 locked; if not, it makes another one. The lock also keeps systemd-tmpfiles from cleaning the directory up.
+
+Other programs may still delete the directory or files in it. If a socket or another entry that the node needs stays
+missing, the supervisor moves the node to a new run directory.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ import os
 import shutil
 import stat
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 PREFIX = "kvorum-"
 MARK = "OWNER"
@@ -31,6 +34,9 @@ SOCKET_PATH_MAX = 107
 """sun_path of Linux has 108 bytes with the final zero."""
 _NAME_MAX = 20
 """Bytes reserved for the names of sockets."""
+_FILES = frozenset({MARK, "node.json", "metrics", "secret", "shown-revision"})
+LOST_SECONDS = 1.0
+"""An entry is lost when it has been missing that long. A restarted process removes its sockets and binds them again."""
 
 
 class RunDir:
@@ -39,6 +45,8 @@ class RunDir:
     def __init__(self, path: str, fd: int) -> None:
         self.path = path
         self._fd = fd
+        self._expected = {MARK}
+        self._missing_since: dict[str, float] = {}
 
     @classmethod
     def create(cls, environment: Mapping[str, str]) -> RunDir:
@@ -50,9 +58,31 @@ class RunDir:
             with contextlib.suppress(BlockingIOError, FileNotFoundError):  # another supervisor removed it as stale
                 return cls(path, _lock(path))
 
+    def missing(self) -> list[str]:
+        """The entries that an earlier call has seen and that are gone, as relative paths."""
+        present = set(_entries(self.path))
+        self._expected |= present
+        return sorted(self._expected - present)
+
+    def lost(self, now: float) -> list[str]:
+        """The entries that all calls in the last LOST_SECONDS have found missing."""
+        self._missing_since = {name: self._missing_since.get(name, now) for name in self.missing()}
+        return [name for name, since in self._missing_since.items() if now - since >= LOST_SECONDS]
+
     def remove(self) -> None:
         shutil.rmtree(self.path, ignore_errors=True)
         os.close(self._fd)
+
+
+def _entries(path: str) -> Iterator[str]:
+    """The entries that a running node never removes: sockets, _FILES, and the metrics."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        for entry in list(os.scandir(path)):
+            if entry.name in _FILES or not (entry.is_file() or entry.is_dir() or entry.is_symlink()):
+                yield entry.name
+        yield from (
+            f"metrics/{name}" for name in os.listdir(os.path.join(path, "metrics")) if not name.endswith(".new")
+        )
 
 
 def _lock(path: str) -> int:
