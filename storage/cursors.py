@@ -2,7 +2,7 @@
 
 `bound` is the options that a cursor of rocksdict was made with. They must live as long as the cursor, which has a bare
 pointer into them, and rocksdict (0.3.29) does not keep them alive: without them, a walk ended early, at a bound read
-from freed memory. When there are no rows left, `status` raises if the reason is a disk error.
+from freed memory. A cursor that meets a damaged block only looks exhausted, so every walk ends with `check`.
 
 A walk moves on only when the next row is asked for. Behind the last one that is needed may lie very many deleted ones.
 Pure.
@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
+from storage.rocks_errors import translated
+
 
 class Cursor(Protocol):
     """A place in the store (rocksdict.RdictIter)."""
@@ -21,6 +23,14 @@ class Cursor(Protocol):
     def value(self) -> bytes | None: ...
     def next(self) -> None: ...
     def status(self) -> None: ...
+
+
+def check(cursor: Cursor) -> None:
+    """Raises OSError if an error has ended the cursor."""
+    try:
+        cursor.status()
+    except Exception as error:
+        raise translated(error) from error
 
 
 class Pairs:
@@ -41,7 +51,7 @@ class Pairs:
         value = self._value()
         if value is None:
             self._given = False
-            self._cursor.status()
+            check(self._cursor)
             raise StopIteration
         key = self._key()
         assert key is not None
@@ -66,7 +76,7 @@ class Keys:
         key = self._key()
         if key is None:
             self._given = False
-            self._cursor.status()
+            check(self._cursor)
             raise StopIteration
         return key
 
@@ -90,7 +100,7 @@ class RowValues:
             value = value_here()
             if value is None:
                 self._given = False
-                self._cursor.status()
+                check(self._cursor)
                 break
             found.append(value)
             size += len(value)

@@ -139,12 +139,12 @@ class Incoming:
         contents, _ = inspect(self._next)
         (self._next / "CONTENTS").write_text(json.dumps([*contents[:2], contents.membership.hex()]))
         for path in self._next.iterdir():
-            _sync(path)
-        _sync(self._next)
+            sync(path)
+        sync(self._next)
         ready = _beside(self._store, "ready")
         shutil.rmtree(ready, ignore_errors=True)
         self._next.rename(ready)
-        _sync(self._store.parent)
+        sync(self._store.parent)
         hit("replacement.ready")
         return contents
 
@@ -163,7 +163,7 @@ def install(store: Path) -> None:
     hit("replacement.install")
     remove_old(store)
     store.rename(_beside(store, "old"))
-    _sync(store.parent)
+    sync(store.parent)
     hit("replacement.removed")
     recover(store)
 
@@ -174,7 +174,7 @@ def recover(store: Path) -> None:
     old, new = _beside(store, "old"), _beside(store, "ready")
     if old.exists() and not store.exists():
         (new if new.exists() else old).rename(store)
-        _sync(store.parent)
+        sync(store.parent)
         hit("replacement.installed")
     (store / "CONTENTS").unlink(missing_ok=True)
     remove_old(store)
@@ -200,7 +200,7 @@ def _tag_of(table: Path) -> str:
         return table_tag(file.fileno())
 
 
-def _sync(path: Path) -> None:
+def sync(path: Path) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)

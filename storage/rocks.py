@@ -31,6 +31,11 @@ and its directory has to be removed after a crash.
 begin_defragment has a thread compact the whole key range. RocksDB releases the GIL for it, and automatic compactions go
 on beside it, so writes do not stall: while 1.2 GB were rewritten under 35 MB/s of writes, no write took over 35 ms.
 
+Every failure of RocksDB is raised as an OSError (storage/rocks_errors.py). rocksdict drops the status of a compaction,
+so that is taken from RocksDB's count of background errors, and from an empty write, which fails with the text of an
+error that has stopped the store. A compaction that ran out of space does not stop the store. But RocksDB then refuses
+every compaction whose input exceeds the free space, however small its output, until the store is opened again.
+
 Memory is bounded: the memtables, the block cache with index and filter blocks in it, and a bounded number of open
 files. Keys cost disk, not memory: a process that holds only a keyspace has 75 MB resident with a million keys, after as
 many puts.
@@ -64,8 +69,9 @@ from rocksdict import (
 )
 
 from storage.codec import BLOCK_BYTES
-from storage.cursors import Keys, Pairs, RowValues
+from storage.cursors import Keys, Pairs, RowValues, check
 from storage.engine import Batch
+from storage.rocks_errors import StoreDamaged, translated
 
 T = TypeVar("T")
 
@@ -78,10 +84,6 @@ BLOCK_CACHE_BYTES = 16 << 20
 READAHEAD_BYTES = 256 << 10
 OPEN_FILES_MAX = 256
 VIEW_TRIES, VIEW_PAUSE_SECONDS = 20, 0.02
-
-
-class StoreInUse(OSError):
-    """Another process, or another engine in this one, has the store open."""
 
 
 class NotOurStore(ValueError):
@@ -140,20 +142,24 @@ def _options() -> Options:
 class RocksEngine:
     """Opens the store in directory `path`, or creates it; the parent directory must exist.
 
-    Raises StoreInUse, NotOurStore, or OSError with RocksDB's text for any other reason.
+    Raises StoreInUse, StoreDamaged, NotOurStore, or OSError with RocksDB's text for any other reason.
     """
 
     @classmethod
     def view(cls, path: Path, tries: int = VIEW_TRIES) -> RocksEngine:
         """Open a read-only view of what is on disk now. Uses a file descriptor for each file of the store. `tries`: one
-        is enough if the store has no owner. Raises OSError."""
+        is enough if the store has no owner. Raises OSError: StoreDamaged only if all tries found the same damage."""
         options = _options()
         options.create_if_missing(False)
         options.set_max_open_files(-1)
+        texts = set()
         for left in reversed(range(tries)):
             try:
                 return cls(path, options, AccessType.read_only(False))
-            except OSError:
+            except OSError as error:
+                texts.add(str(error))
+                if not left and len(texts) > 1:  # the owner keeps replacing files
+                    raise OSError(*error.args) from error
                 if not left:
                     raise
                 time.sleep(VIEW_PAUSE_SECONDS)
@@ -171,15 +177,18 @@ class RocksEngine:
 
     def __init__(self, path: Path, options: Options | None = None, access: AccessType | None = None) -> None:
         if (path / "CURRENT").exists():
-            families = _translated(lambda: Rdict.list_cf(str(path)))
+            families = _opened(path, lambda: Rdict.list_cf(str(path)))
             if families != ["default"]:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
+        elif any(path.glob("*.sst")):  # RocksDB would begin a new store, and delete them
+            raise StoreDamaged(f"{path / 'CURRENT'} is missing")
         wanted = options or _options()
         # Without `column_families`, rocksdict would open a store with the options with which it was created.
-        self._db: Rdict = _translated(
+        self._db: Rdict = _opened(
+            path,
             lambda: Rdict(
                 str(path), wanted, column_families={"default": wanted}, access_type=access or AccessType.read_write()
-            )
+            ),
         )
         self._unlogged = WriteOptions()
         self._unlogged.disable_wal = True  # type: ignore[method-assign,assignment]  # a property; the stub errs
@@ -187,15 +196,22 @@ class RocksEngine:
         self._defragmenter = ThreadPoolExecutor(1, "rocks-defragment")
         self._defragment: Future[None] | None = None
         self._closed = False
+        self._errors_checked = 0
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
 
     def get(self, key: bytes) -> bytes | None:
-        value: bytes | None = self._db.get(key)
+        try:
+            value: bytes | None = self._db.get(key)
+        except Exception as error:
+            raise translated(error) from error
         return value
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        return cast(list[bytes | None], self._db.get(list(keys)))
+        try:
+            return cast(list[bytes | None], self._db.get(list(keys)))
+        except Exception as error:
+            raise translated(error) from error
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
@@ -234,7 +250,7 @@ class RocksEngine:
         try:
             self._db.write(rows, self._unlogged)
         except Exception as error:
-            raise _os_error(error) from error
+            raise translated(error) from error
         self.on_write(len(batch.rows), time.perf_counter() - began)
 
     def begin_flush(self, mark: int) -> None:
@@ -253,33 +269,70 @@ class RocksEngine:
 
     def begin_defragment(self) -> None:
         assert self._defragment is None or self._defragment.done()
+        self._defragment = self._defragmenter.submit(self._compact)
+
+    def _compact(self) -> None:
         options = CompactOptions()
         options.set_exclusive_manual_compaction(False)
-        self._defragment = self._defragmenter.submit(self._db.compact_range, None, None, options)
+        self.flush()
+        before = self._background_errors()
+        self._db.compact_range(None, None, options)
+        self._raise_if_stopped()
+        if self._background_errors() > before:
+            raise OSError(errno.ENOSPC, f"a compaction failed: {os.strerror(errno.ENOSPC)}")
 
     def defragmented(self) -> bool:
         if self._defragment is None:
             return True
         if not self._defragment.done():
             return False
-        failure = self._defragment.exception()
-        if failure is not None:
-            raise OSError(str(failure)) from failure
+        self._defragment.result()
         return True
+
+    def check(self) -> int:
+        """Raises the error of an automatic flush or compaction that has stopped the store. Otherwise returns how many
+        compactions have run out of space since the last call."""
+        before, self._errors_checked = self._errors_checked, self._background_errors()
+        if self._errors_checked > before:
+            self._raise_if_stopped()
+        return self._errors_checked - before
+
+    def _background_errors(self) -> int:
+        return self._db.property_int_value("rocksdb.background-errors") or 0
+
+    def _raise_if_stopped(self) -> None:
+        _translated(lambda: self._db.write(WriteBatch(raw_mode=True), self._unlogged))
+
+    def verify(self, slice_bytes: int) -> Iterator[None]:
+        """Read all rows, so that RocksDB checks their blocks. Yields after each `slice_bytes`. Raises StoreDamaged."""
+        options = ReadOptions()
+        options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
+        options.set_readahead_size(READAHEAD_BYTES)
+        cursor = self._db.iter(options)
+        cursor.seek_to_first()
+        rows = RowValues(cursor, options)
+        while rows.take(slice_bytes // 64, slice_bytes):
+            yield
 
     def tables(self) -> list[str]:
         """The names of the files that hold the data of a view."""
         return [table["name"].removeprefix("/") for table in self._db.live_files()]
 
     def close(self) -> None:
-        """Wait for a running flush, and close. RocksDB may flush the rest, but need not. Closing twice is harmless."""
+        """Wait for a running flush, and close. RocksDB may flush the rest, but need not. Closing twice is harmless.
+        Raises OSError."""
         if not self._closed:
             self._closed = True
             self._flusher.close()
-            if self._defragment is not None and not self._defragment.done():
+            cancelled = self._defragment is not None and not self._defragment.done()
+            if cancelled:
                 self._db.cancel_all_background(False)
             self._defragmenter.shutdown()
-            self._db.close()
+            try:
+                self._db.close()
+            except Exception as error:
+                if not (cancelled and str(error).startswith("Shutdown in progress")):  # it refuses the last flush
+                    raise translated(error) from error
 
 
 def _bound(end: bytes) -> ReadOptions:
@@ -294,7 +347,7 @@ def _backwards(cursor: RdictIter, start: bytes, bound: ReadOptions) -> Iterator[
     while cursor.valid() and (key := cursor.key()) >= start:
         yield key, cursor.value()
         cursor.prev()
-    cursor.status()
+    check(cursor)
     del bound
 
 
@@ -303,16 +356,18 @@ def _translated(act: Callable[[], T]) -> T:
     try:
         return act()
     except Exception as error:
-        text = str(error)
-        if "lock" in text.lower() and "LOCK" in text:
-            raise StoreInUse(text) from None
-        raise _os_error(error) from error
+        raise translated(error) from error
 
 
-def _os_error(error: Exception) -> OSError:
-    """An OSError with RocksDB's text. A full disk gets its errno, because it doesn't mean that the disk is broken."""
-    text = str(error)
-    return OSError(errno.ENOSPC, text) if os.strerror(errno.ENOSPC) in text else OSError(text)
+def _opened(path: Path, act: Callable[[], T]) -> T:
+    """Like `_translated`. RocksDB does not always name the file when CURRENT or MANIFEST is damaged."""
+    try:
+        return _translated(act)
+    except StoreDamaged as damage:
+        if ".sst" in str(damage):
+            raise
+        manifests = " or ".join(sorted(file.name for file in path.glob("MANIFEST-*"))) or "MANIFEST"
+        raise StoreDamaged(f"{damage} ({path}/CURRENT or {manifests})") from damage
 
 
 class _Flusher:
@@ -336,7 +391,7 @@ class _Flusher:
 
     def flushed(self) -> int:
         if self._failure is not None:
-            raise _os_error(self._failure) from self._failure
+            raise translated(self._failure) from self._failure
         return self._flushed
 
     def close(self) -> None:

@@ -18,7 +18,8 @@ from cluster.runtime.exits import Exit
 from storage import export, journal
 from storage.codec import UnknownFormat
 from storage.keyspace import Keyspace
-from storage.rocks import RocksEngine, StoreInUse
+from storage.rocks import RocksEngine
+from storage.rocks_errors import StoreInUse
 
 
 def main(data_dir: str, output: str) -> int:

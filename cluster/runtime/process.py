@@ -11,6 +11,7 @@ from types import FrameType
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
+from storage.rocks_errors import StoreDamaged
 
 
 class Process:
@@ -52,4 +53,6 @@ class Process:
 
 def exit_for(error: OSError) -> Exit:
     """The exit code for a disk error."""
+    if isinstance(error, StoreDamaged):
+        return Exit.DAMAGED
     return Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED

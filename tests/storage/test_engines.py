@@ -12,7 +12,8 @@ from rocksdict import Options, Rdict
 
 from storage.engine import Batch, Engine
 from storage.memory import LossyEngine
-from storage.rocks import MEMTABLE_BYTES, NotOurStore, RocksEngine, StoreInUse
+from storage.rocks import MEMTABLE_BYTES, NotOurStore, RocksEngine
+from storage.rocks_errors import StoreInUse
 
 
 def written(engine: Engine, *pairs: tuple[bytes, bytes | None]) -> None:

@@ -1,0 +1,32 @@
+"""Typed errors for the engine on disk, because rocksdict raises bare Exceptions with RocksDB's text."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+
+_MISSING = re.compile(rf"(?s)(?=.*{os.strerror(errno.ENOENT)}).*(\d\.sst|MANIFEST-\d)")
+
+
+class StoreInUse(OSError):
+    """Another process, or another engine in this one, has the store open."""
+
+
+class StoreDamaged(OSError):
+    """A file of the store is missing, truncated, or has wrong content. The text names the file."""
+
+
+def translated(error: Exception) -> OSError:
+    """The error to raise for one of rocksdict. A full disk gets its errno, because the disk is not broken then."""
+    text = str(error)
+    if os.strerror(errno.ENOSPC) in text:
+        return OSError(errno.ENOSPC, text)
+    if os.strerror(errno.EDQUOT) in text:
+        return OSError(errno.EDQUOT, text)
+    # RocksDB also says "Corruption" when it cannot open a table for a reason that is not the table's.
+    if _MISSING.match(text) or (text.startswith("Corruption") and "IO error" not in text):
+        return StoreDamaged(text)
+    if "lock" in text.lower() and "LOCK" in text:
+        return StoreInUse(text)
+    return OSError(text)
