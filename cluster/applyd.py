@@ -57,7 +57,7 @@ from cluster.apply.recovery import Recovery
 from cluster.apply.replies import Audit, Replies
 from cluster.apply.reporter import Reporter
 from cluster.apply.snapshots import Export, Order, Snapshots
-from cluster.apply.space import Defragmenter
+from cluster.apply.space import Defragmenter, Reserve
 from cluster.apply.sweeper import Sweeper
 from cluster.apply.transfers import Transfers
 from cluster.config.identity import Node
@@ -157,6 +157,7 @@ class Applyd:
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
         disk_free_bytes: Callable[[], int] = lambda: 1 << 62,
+        reserve: Reserve | None = None,
         export: Callable[[Order], Export] = _no_exports,
         bcrypt_cost: int = 4,
         hasher: Worker | None = None,
@@ -188,7 +189,7 @@ class Applyd:
         self._flushes = Flushes(keyspace, self._quota, flush_entries)
         self._auto_compaction = AutoCompaction(keyspace, raft, *auto_compaction, clock)
         self._corruption = CorruptionCheck(keyspace, raft, *corruption_check, clock)
-        self._defragmenter = Defragmenter(keyspace, self._flushes, replies)
+        self.defragmenter = Defragmenter(keyspace, self._quota, self._flushes, replies, reserve)
         transfers = transfers or Transfers(board, clock, keyspace)
         self._snapshots = Snapshots(
             export, replies.send, self._flushes, transfers, epoch=epoch, election_ticks=election_ticks
@@ -239,7 +240,7 @@ class Applyd:
             **dict.fromkeys(CHANGES, changes.request),
             Method.HELLO: members.hello,
             Method.STATUS: members.status,
-            Method.DEFRAGMENT: self._defragmenter.defragment,
+            Method.DEFRAGMENT: self.defragmenter.defragment,
             Method.MEMBER_LIST: members.member_list,
             Method.MOVE_LEADER: members.move_leader,
             Method.DOWNGRADE: members.downgrade,
@@ -559,7 +560,7 @@ class Applyd:
         self._changes.tick(raft.ticks - self._timeout_ticks)
         self._auto_compaction.tick()
         self._corruption.tick(recovering=self._reads.recovering)
-        self._defragmenter.tick()
+        self.defragmenter.tick()
         self._flushes.tick(raft.ticks)
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()

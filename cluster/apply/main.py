@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,7 +19,9 @@ from cluster.apply.measurements import Measurements
 from cluster.apply.passwords import Thread
 from cluster.apply.replies import Audit
 from cluster.apply.reporter import StoreWrites
+from cluster.apply.reserve_file import ReserveFile
 from cluster.apply.secret_file import SecretFile
+from cluster.apply.store_repair import StoreRepair
 from cluster.apply.transfers import Transfers
 from cluster.applyd import Applyd, Superseded
 from cluster.config import tokens
@@ -30,15 +33,19 @@ from cluster.runtime.exits import Exit
 from cluster.runtime.heap import KEPT_SECONDS, Heap
 from cluster.runtime.metrics import ApplyBoard
 from cluster.runtime.process import Process, exit_for
-from storage import replacement
+from storage import damage, replacement
 from storage.codec import UnknownFormat
 from storage.keyspace import Keyspace
 from storage.requests import Limits
 from storage.rocks import RocksEngine
+from storage.rocks_errors import StoreDamaged
 from storage.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
     from cluster.runtime.audit import AuditFile
+
+CHECK_MS = 500
+"""How often the store is checked for errors that its background work or an export has met."""
 
 
 def _free_bytes(path: str) -> int:
@@ -73,16 +80,42 @@ def main(argv: Sequence[str]) -> int:
     board = ApplyBoard()
     board.open(f"{metrics.directory(config.run_dir)}/apply")
     store = Path(config.store_dir)
+    repair, reserve = StoreRepair(config, process, board), ReserveFile(config.data_dir)
+    engine: RocksEngine | None = None
+    keyspace: Keyspace | None = None
     try:
         replacement.recover(store)
+        damage.verify(store)
         engine = RocksEngine(store)
-    except OSError as error:
-        return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
-    engine.on_write = StoreWrites(board, config.warning_apply_ms / 1000).written
-    try:
+        engine.on_write = StoreWrites(board, config.warning_apply_ms / 1000).written
         keyspace = Keyspace(WriteBuffer(engine), first_members(config))
+        return _serve(process, config, epoch, board, engine, keyspace, repair, reserve)
     except UnknownFormat as unknown:
         return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
+    except StoreDamaged as found:
+        if engine is not None:
+            with suppress(OSError):  # a damaged store refuses its last flush, and the log has those entries
+                engine.close()
+        return repair.damaged(found, keyspace)
+    except OSError as error:
+        if exit_for(error) == Exit.NO_SPACE:
+            reserve.release()
+        if keyspace is None:
+            return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
+        return process.fatal(exit_for(error), f"reading or writing the store in {config.data_dir} failed: {error}")
+
+
+def _serve(
+    process: Process,
+    config: NodeConfig,
+    epoch: int,
+    board: ApplyBoard,
+    engine: RocksEngine,
+    keyspace: Keyspace,
+    repair: StoreRepair,
+    reserve: ReserveFile,
+) -> int:
+    """Run the loop on the open store. Returns the exit code. Raises the store's OSError."""
     try:
         link = ApplyLink(config, board)
     except OSError as error:
@@ -112,6 +145,7 @@ def main(argv: Sequence[str]) -> int:
         auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
         corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
         disk_free_bytes=partial(_free_bytes, config.store_dir),
+        reserve=reserve,
         bcrypt_cost=config.bcrypt_cost,
         hasher=Thread(link.wake_on),
         secret=config.node_token.encode(),
@@ -128,10 +162,13 @@ def main(argv: Sequence[str]) -> int:
         high_water=open_high_water(config.wal_dir),
     )
     process.freeze_heap()
-    heap, release_at = Heap(), 0
+    heap, release_at, check_at = Heap(), 0, 0
+    opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
     try:
         while not applyd.departure.over:
-            if process.stopping and not applyd.departure.begun:
+            if (process.stopping or applyd.defragmenter.needs_reopen) and not applyd.departure.begun:
+                if not process.stopping:
+                    log.info("restarting apply: after a full disk, RocksDB compacts again only when it is reopened")
                 applyd.departure.begin()
             link.wait(idle=applyd.idle, retry=applyd.retry)
             applyd.turn()
@@ -141,15 +178,19 @@ def main(argv: Sequence[str]) -> int:
             if applyd.raft.ticks > release_at:
                 release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
                 heap.release()
+            if applyd.raft.ticks >= check_at:
+                check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
+                if engine.check():
+                    failed_compactions.warn("the disk has no space for a compaction of the store's files")
+                repair.check(keyspace, max(opened_at, engine.flushed()))
         keyspace.save_counts()
         keyspace.engine.close()
+        repair.check(keyspace, max(opened_at, engine.flushed()))
     except Superseded as superseded:
         return process.fatal(1, str(superseded))
     except Replaced as replaced:
         log.info(str(replaced))
-        return _replace(process, engine, store)
-    except OSError as error:
-        return process.fatal(exit_for(error), f"writing the store in {config.data_dir} failed: {error}")
+        return _replace(process, engine, Path(config.store_dir))
     if audit_file is not None:
         audit_file.close()
     return 0

@@ -1,6 +1,6 @@
 """Decides whether there is room for a write, and raises the NOSPACE alarm.
 
-    disk    less than DISK_RESERVE_BYTES free,
+    disk    less free than a recovery needs,
             or the log has no room             ──▶ this member refuses writes until there is room again
     quota   the data has reached its quota     ──▶ NOSPACE, an entry of the log ──applied──▶ all members refuse writes
                                                    that are proposed from then on (storage/alarms.py)
@@ -10,6 +10,9 @@ A member that refuses writes because of the disk lists a NOSPACE alarm of its ow
 disk of the leader's log is full. The alarm is not in the log: one full disk must not stop a cluster that works without
 it. A member whose own log is full could not even answer: the others commit a write without it, and it can't apply what
 its log doesn't have.
+
+Deleted data leaves the disk only when RocksDB has rewritten its files, and the new files exist before the old ones go.
+So writes must leave DISK_RESERVE_BYTES free, and as much again as the store's files take, up to REWRITE_BYTES_MAX.
 
 Both are checked before a request is proposed, so a refused request had no effect. The disk concerns only this member,
 and it accepts writes again as soon as there is room. The quota works as in etcd: the member that reaches its quota
@@ -46,8 +49,9 @@ from storage.costs import newest_size
 from storage.keyspace import Keyspace
 
 DISK_RESERVE_BYTES = 64 << 20
-"""Free disk space below which writes are refused. Accepted writes must still be flushed, and a compaction or a deletion
-must still be possible."""
+"""Free disk space for the flushes of accepted writes, deletions and compactions."""
+REWRITE_BYTES_MAX = 2 << 30
+"""RocksDB rewrites a large store in parts: a compaction reads up to 25 tables of 64 MiB, or level 0 and the next."""
 DISK_MARGIN_BYTES = 16 << 20
 """So much more must be free before the alarm for a full disk ends."""
 WAITING_MAX = 10_000
@@ -75,11 +79,26 @@ class Quota:
         self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, timeout_ticks
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk at the last tick."""
-        self._disk_room = self.disk_free_bytes - DISK_RESERVE_BYTES
+        self._disk_room = self.disk_free_bytes - self._reserved_bytes()
         self._disk_full = False
         self._leader_full: tuple[int, int] | None = None  # the leader that refused a proposal, and the tick
         self._raised_at: int | None = None  # the tick in which the alarm was proposed, while it may be under way
         self._waiting: list[tuple[Caller, int]] = []
+
+    def _reserved_bytes(self) -> int:
+        if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
+            return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
+        return DISK_RESERVE_BYTES + min(self._keyspace.engine.size_bytes(), REWRITE_BYTES_MAX)
+
+    @property
+    def disk_room(self) -> int:
+        """How many bytes the disk may still take. Negative if it is full."""
+        return self._disk_room
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether this member refuses writes because of its disk."""
+        return self._disk_full
 
     def room(self) -> int:
         """How many bytes requests may still add to the store."""
@@ -120,7 +139,7 @@ class Quota:
 
     def tick(self) -> None:
         self.disk_free_bytes = self.free_bytes()
-        self._disk_room = -1 if self._raft.status.full else self.disk_free_bytes - DISK_RESERVE_BYTES
+        self._disk_room = -1 if self._raft.status.full else self.disk_free_bytes - self._reserved_bytes()
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:
             self._leader_full = None
@@ -136,7 +155,8 @@ class Quota:
             full.add((NOSPACE, self._leader_full[0]))
         self._keyspace.alarms.local = frozenset(full)
         if disk_full and not self._disk_full:
-            free = "no room for the log" if self._raft.status.full else f"only {self.disk_free_bytes >> 20} MiB left"
+            left = f"only {self.disk_free_bytes >> 20} MiB left ({self._reserved_bytes() >> 20} are kept for recovery)"
+            free = "no room for the log" if self._raft.status.full else left
             log.warn(f"the disk has {free}, so this member refuses writes until there is more")
         elif self._disk_full and not disk_full:
             log.info("the disk has room again, so this member accepts writes")

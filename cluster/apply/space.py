@@ -5,20 +5,33 @@
 The store holds the newest value of every key twice, so that reads are fast. The second copy counts neither in dbSize
 nor in dbSizeInUse. So the two numbers mean what they mean in etcd: after a defragmentation they are about equal, and
 their difference is what the next one would give back.
+
+A full disk recovers without a Defragment call: one begins by itself when a tenth of the data has been deleted and
+compacted. Writes leave the space for it (cluster/apply/quota.py). If other programs have taken that, the reserve file
+provides enough to free what was deleted.
 """
 
 from __future__ import annotations
 
+import errno
+from typing import Protocol
+
 from cluster.apply.callers import Caller
 from cluster.apply.flushes import Flushes
+from cluster.apply.quota import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX, Quota
 from cluster.apply.replies import Replies
 from cluster.apply.requests import parsed
+from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.keyspace import Keyspace
+from storage.rocks_errors import StoreDamaged
 
 CALLERS_MAX = 1000
 """Callers that wait for a defragmentation. More are refused."""
+RESERVE_FILE_BYTES = 64 << 20
+GARBAGE_BYTES_MIN = 4 << 20
+"""Less deleted data does not start a defragmentation."""
 
 
 def sizes(keyspace: Keyspace) -> tuple[int, int]:
@@ -27,14 +40,30 @@ def sizes(keyspace: Keyspace) -> tuple[int, int]:
     return max(keyspace.engine.size_bytes() - in_use, in_use), in_use
 
 
+class Reserve(Protocol):
+    """RESERVE_FILE_BYTES of disk space that are kept from other programs (cluster/apply/reserve_file.py)."""
+
+    held: bool
+
+    def hold(self) -> None: ...
+    def release(self) -> None: ...
+
+
 class Defragmenter:
     """Runs one defragmentation at a time. Calls that come meanwhile share the next one, since the running one may have
     passed what they want to be given back."""
 
-    def __init__(self, keyspace: Keyspace, flushes: Flushes, replies: Replies) -> None:
-        self._keyspace, self._flushes, self._replies = keyspace, flushes, replies
+    def __init__(
+        self, keyspace: Keyspace, quota: Quota, flushes: Flushes, replies: Replies, reserve: Reserve | None
+    ) -> None:
+        self._keyspace, self._quota, self._flushes = keyspace, quota, flushes
+        self._replies, self._reserve = replies, reserve
         self._waiting: list[Caller] = []
-        self._running: list[Caller] = []
+        self._running: list[Caller] | None = None
+        self._peak_bytes = keyspace.engine.size_bytes() // 2  # the most data that the files may hold
+        self._compacted = keyspace.compacted  # when the store was opened
+        self.needs_reopen = False
+        """A defragmentation ran out of space, so the next one can succeed only after this process has restarted."""
 
     def defragment(self, caller: Caller, payload: bytes) -> None:
         parsed(pb.DefragmentRequest, payload)
@@ -43,27 +72,63 @@ class Defragmenter:
         self._waiting.append(caller)
 
     def tick(self) -> None:
-        if self._running:
-            self._finish()
-        if self._waiting and not self._running and not self._keyspace.sweeping:
-            callers, self._waiting = self._waiting, []
-            if self._flushes.possible:  # it begins with a flush
-                self._running = callers
-                self._keyspace.engine.begin_defragment()
-            else:
-                self._fail(callers, errors.NoSpace())
+        """Raises StoreDamaged."""
+        if self._running is not None:
+            self._finish(self._running)
+        self._peak_bytes = max(self._peak_bytes, self._keyspace.size_bytes)
+        if self._running is not None or self.needs_reopen:
+            return
+        wanted, sweeping = bool(self._waiting) or self._is_due(), self._keyspace.sweeping
+        reserve = self._reserve
+        if reserve is not None and reserve.held:
+            if (wanted or sweeping) and self._quota.disk_free_bytes < DISK_RESERVE_BYTES:
+                reserve.release()
+                return  # the next tick knows the new free space
+        elif reserve is not None and self._quota.disk_room >= 2 * RESERVE_FILE_BYTES:
+            reserve.hold()
+        if wanted and not sweeping:
+            self._begin()
 
-    def _finish(self) -> None:
+    def _is_due(self) -> bool:
+        """Whether a full disk would get space back, and the data that stays can be rewritten in what is free."""
+        if not self._quota.disk_full:
+            return False
+        size, free = self._keyspace.size_bytes, self._quota.disk_free_bytes
+        if self._reserve is not None and self._reserve.held and free < DISK_RESERVE_BYTES:
+            free += RESERVE_FILE_BYTES
+        worthwhile = self._peak_bytes - size >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
+        return worthwhile and min(2 * size, REWRITE_BYTES_MAX) <= free
+
+    def _begin(self) -> None:
+        callers, self._waiting = self._waiting, []
+        if not self._flushes.possible:  # it begins with a flush
+            self._fail(callers, errors.NoSpace())
+            return
+        if not callers:
+            log.info("the disk is full, and the store holds deleted data: defragmenting it")
+        self._running, self._peak_bytes = callers, self._keyspace.size_bytes
+        self._keyspace.engine.begin_defragment()
+
+    def _finish(self, callers: list[Caller]) -> None:
         """Answer the callers of the running one, if it has ended."""
         try:
             if not self._keyspace.engine.defragmented():
                 return
+        except StoreDamaged:
+            raise
         except OSError as error:
-            self._fail(self._running, errors.Unavailable(f"kvorum: cannot defragment: {error}", errors.Code.INTERNAL))
+            log.warn(f"cannot defragment: {error}")
+            self._fail(callers, errors.Unavailable(f"kvorum: cannot defragment: {error}", errors.Code.INTERNAL))
+            # Without a caller or a compaction since the opening, the next process would only fail in the same way.
+            is_new = bool(callers) or self._keyspace.compacted > self._compacted
+            if error.errno == errno.ENOSPC and is_new:
+                self.needs_reopen = True
+                self._fail(self._waiting, errors.NoSpace())
+                self._waiting = []
         else:
-            for caller in self._running:
+            for caller in callers:
                 self._replies.send(caller, 0, b"")
-        self._running = []
+        self._running = None
 
     def _fail(self, callers: list[Caller], error: errors.KvorumError) -> None:
         for caller in callers:

@@ -356,6 +356,8 @@ class ApplyBoard(MemberBoard):
         self.durable_index = self.gauge(
             "kvorum_apply_durable_index", "Index of the last applied entry that the store has flushed to disk."
         )
+        self.store_damages = self.counter("kvorum_store_damages_total", "Times that the store was found damaged.")
+        self.store_rebuilding = self.gauge("kvorum_store_rebuilding", "1 while a damaged store is being replaced.")
         self.revision = self.gauge("etcd_debugging_mvcc_current_revision", "Current revision of the store.")
         self.compact_revision = self.gauge("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction.")
         self.puts = self.counter("etcd_mvcc_put_total", "Puts applied.")

@@ -62,6 +62,21 @@ groups:
           summary: "Cluster {{ $labels.job }}: member {{ $labels.server_id }} has no space left, so writes are refused"
           runbook_url: ops/RUNBOOK.md#kvorumnospace
 
+      - alert: KvorumProcessCrashLoop
+        expr: kvorum_process_crash_looping{job=~".*kvorum.*"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: the {{ $labels.process }} process keeps crashing"
+          runbook_url: ops/RUNBOOK.md#kvorumprocesscrashloop
+
+      - alert: KvorumStoreDamaged
+        expr: increase(kvorum_store_damages_total{job=~".*kvorum.*"}[1h]) > 0 or kvorum_store_rebuilding{job=~".*kvorum.*"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} found a damaged file in its store"
+          runbook_url: ops/RUNBOOK.md#kvorumstoredamaged
+
       - alert: KvorumMemberDown
         expr: up{job=~".*kvorum.*"} == 0
         for: 5m

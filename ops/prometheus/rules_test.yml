@@ -22,6 +22,9 @@ tests:
       - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="a"}', values: "0+60000x60"}
       - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="b"}', values: "0+59990x60"}
       - {series: 'kvorum_supervisor_restarts_total{job="kvorum-etcd", instance="a", process="watch"}', values: "0x20 1x40"}
+      - {series: 'kvorum_process_crash_looping{job="kvorum-etcd", instance="a", process="watch"}', values: "0x20 1 0x39"}
+      - {series: 'kvorum_store_damages_total{job="kvorum-etcd", instance="a"}', values: "0x60"}
+      - {series: 'kvorum_store_rebuilding{job="kvorum-etcd", instance="a"}', values: "0x60"}
       - {series: 'etcd_server_leader_changes_seen_total{job="kvorum-etcd", instance="a"}', values: "1x20 2x40"}
       - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="kvorum-etcd", instance="a"}', values: "1e9x60"}
       - {series: 'etcd_server_quota_backend_bytes{job="kvorum-etcd", instance="a"}', values: "2e9x60"}
@@ -47,6 +50,8 @@ tests:
       - {eval_time: 23m, alertname: KvorumMemberDown}
       - {eval_time: 25m, alertname: KvorumManyElections}
       - {eval_time: 25m, alertname: KvorumProcessRestarts}
+      - {eval_time: 21m, alertname: KvorumProcessCrashLoop}
+      - {eval_time: 60m, alertname: KvorumStoreDamaged}
       - {eval_time: 60m, alertname: KvorumMajorityDown}
       - {eval_time: 60m, alertname: KvorumNoLeader}
       - {eval_time: 60m, alertname: KvorumCorrupt}
@@ -173,6 +178,30 @@ tests:
             exp_annotations:
               summary: "Cluster kvorum-etcd changed its leader 7 times in 15 minutes"
               runbook_url: ops/RUNBOOK.md#kvorummanyelections
+
+  - name: a process keeps crashing for five minutes, and a store is damaged and rebuilt
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_process_crash_looping{job="kvorum-etcd", instance="a", process="watch"}', values: "0 0 1x4 0x80"}
+      - {series: 'kvorum_store_damages_total{job="kvorum-etcd", instance="b"}', values: "0 0 1x80"}
+      - {series: 'kvorum_store_rebuilding{job="kvorum-etcd", instance="b"}', values: "0 0 1 0x80"}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumProcessCrashLoop
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum-etcd, instance: a, process: watch}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd: the watch process keeps crashing"
+              runbook_url: ops/RUNBOOK.md#kvorumprocesscrashloop
+      - {eval_time: 8m, alertname: KvorumProcessCrashLoop}
+      - eval_time: 30m
+        alertname: KvorumStoreDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: b}
+            exp_annotations:
+              summary: "b of cluster kvorum-etcd found a damaged file in its store"
+              runbook_url: ops/RUNBOOK.md#kvorumstoredamaged
+      - {eval_time: 70m, alertname: KvorumStoreDamaged}
 
   - name: the quota and the disk are nearly used up, few file descriptors are left, and a certificate expires
     interval: 1m

@@ -1,0 +1,134 @@
+"""The apply process keeps the space that the recovery from a full disk needs, and recovers by itself."""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cluster.apply.quota import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX
+from cluster.apply.reserve_file import ReserveFile
+from cluster.apply.space import RESERVE_FILE_BYTES
+from cluster.ipc.transport import ClientFrame
+from kvorum import wire
+from kvorum.errors import Code
+from kvorum.wire import Kind, Method
+from storage.memory import MemoryEngine
+from storage.rocks_errors import StoreDamaged
+from tests.apply.harness import ApplydHarness, proposals, put
+
+MIB = 1 << 20
+DEFRAGMENT = wire.encode(Method.DEFRAGMENT, Kind.CALL, 0, 1, b"")
+
+
+class Disk(MemoryEngine):
+    """An engine with files of a given size, on a disk with a reserve."""
+
+    def __init__(self, files: int, free: int) -> None:
+        super().__init__()
+        self.files, self.free, self.held = files, free, True
+        self.defragmentations = 0
+        self.failure: OSError | None = None
+
+    def size_bytes(self) -> int:
+        return self.files
+
+    def begin_defragment(self) -> None:
+        self.defragmentations += 1
+
+    def defragmented(self) -> bool:
+        if self.failure is not None:
+            raise self.failure
+        return True
+
+    def hold(self) -> None:
+        self.held, self.free = True, self.free - RESERVE_FILE_BYTES
+
+    def release(self) -> None:
+        self.held, self.free = False, self.free + RESERVE_FILE_BYTES
+
+
+def member(disk: Disk, data: int) -> ApplydHarness:
+    harness = ApplydHarness(engine=disk, disk_free_bytes=lambda: disk.free, reserve=disk)
+    resize(harness, data)
+    harness.attach()
+    harness.catch_up()
+    harness.tick(1)
+    return harness
+
+
+def resize(harness: ApplydHarness, data: int) -> None:
+    harness.keyspace.state = replace(harness.keyspace.state, size=data)
+
+
+@pytest.mark.parametrize(("files", "rewrite"), [(300 * MIB, 300 * MIB), (9 * REWRITE_BYTES_MAX, REWRITE_BYTES_MAX)])
+@pytest.mark.parametrize("spare", [0, MIB])
+def test_writes_leave_room_to_rewrite_the_store(files: int, rewrite: int, spare: int) -> None:
+    harness = member(Disk(files, DISK_RESERVE_BYTES + rewrite + spare), files // 2)
+    harness.turn(ClientFrame(b"c", put(1, b"a")))
+    assert len(proposals(harness)) == bool(spare)
+    assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])
+
+
+@pytest.mark.parametrize(
+    ("free", "left", "defragmentations", "held"),
+    [
+        (300 * MIB, 100 * MIB, 1, True),
+        (300 * MIB, 145 * MIB, 0, True),  # too little was deleted
+        (900 * MIB, 0, 0, True),  # the disk is not full
+        (0, 20 * MIB, 1, False),
+        (0, 100 * MIB, 0, True),  # the rest would not fit
+    ],
+)
+def test_a_full_disk_is_defragmented_once_when_that_helps(
+    free: int, left: int, defragmentations: int, held: bool
+) -> None:
+    disk = Disk(300 * MIB, free)
+    harness = member(disk, 150 * MIB)
+    resize(harness, left)
+    harness.tick(10)
+    assert (disk.defragmentations, disk.held) == (defragmentations, held)
+
+
+def test_a_caller_gets_the_reserve_and_it_is_taken_back_when_there_is_room() -> None:
+    disk = Disk(300 * MIB, 0)
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(10)
+    assert (harness.answers(), disk.held) == ({1: (Code.OK, b"")}, False)
+    disk.files, disk.free = 0, 300 * MIB
+    harness.tick(1)
+    assert disk.held
+
+
+@pytest.mark.parametrize("asked", [False, True])
+def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_first_after_opening(asked: bool) -> None:
+    disk = Disk(300 * MIB, 200 * MIB)
+    disk.failure = OSError(errno.ENOSPC, "full")
+    harness = member(disk, 150 * MIB if asked else 0)
+    if asked:
+        harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(10)
+    assert (disk.defragmentations, harness.apply.defragmenter.needs_reopen) == (1, asked)
+    assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL] * asked
+
+
+def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:
+    disk = Disk(0, 900 * MIB)
+    disk.failure = StoreDamaged("000008.sst")
+    harness = member(disk, 0)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    with pytest.raises(StoreDamaged):
+        harness.tick(2)
+
+
+def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path: Path) -> None:
+    ReserveFile(str(tmp_path)).hold()
+    assert (tmp_path / "reserve").stat().st_blocks * 512 >= RESERVE_FILE_BYTES
+    reserve = ReserveFile(str(tmp_path))
+    assert reserve.held
+    reserve.release()
+    assert not reserve.held
+    assert not list(tmp_path.iterdir())
