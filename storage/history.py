@@ -23,6 +23,13 @@ from storage.spans import Span, Spans, span_of
 STEP_ROWS, STEP_VALUES = 500, 100
 """Rows that a step of `revision_changes` reads, and values of keys that it adds."""
 
+STEP_BYTES = 1 << 20
+"""Previous values after which such a step ends."""
+REVISION_BYTES_MAX = 16 << 20
+"""The most that `events` returns for one revision with several changes."""
+WHOLE_REVISION = b""
+"""The start of a span that stands for all changes of its revision. No key is empty, so no stored span has it."""
+
 PREFIXES_MAX = 20
 SAMPLE_BYTES_MAX = 1 << 20
 """How much busy_prefixes() reads."""
@@ -109,7 +116,8 @@ def _place(entry: bytes) -> bytes:
 def events(engine: Engine, spans: Spans, first: int, last: int, max_bytes: int, compacted: int) -> list[Change]:
     """The changes of the revisions `first` to `last`, both included. Returns whole revisions, as many as fit into
     `max_bytes`, and at least one. Raises Compacted if `first` is below the compaction point. The point itself is
-    readable, and so is a deletion at it. A deletion of many keys is one change (storage.spans)."""
+    readable, and so is a deletion at it. A deletion of many keys is one change (storage.spans). So is a revision above
+    REVISION_BYTES_MAX: a span from WHOLE_REVISION over all keys. `revision_changes` has what they stand for."""
     if first < compacted:
         raise errors.Compacted
     found: list[Change] = []
@@ -124,6 +132,8 @@ def events(engine: Engine, spans: Spans, first: int, last: int, max_bytes: int, 
         size += len(event) + len(prev)
         if size > max_bytes and whole:
             return found[:whole]
+        if size > max(max_bytes, REVISION_BYTES_MAX) and found:
+            return [Change(main, Span(main, 0, WHOLE_REVISION, None).event(), b"")]
         found.append(Change(main, event, prev))
     return found
 
@@ -167,21 +177,26 @@ def _changes(
                 else:
                     places.append(before.find(key))  # the same request has put it first
             if steps % STEP_ROWS == 0 or (before is not None and len(events) >= STEP_VALUES):
-                yield _with_prev(engine, revision, events, places if before is not None else [])
+                yield from _with_prev(engine, revision, events, places if before is not None else [])
                 events, places = [], []
-    yield _with_prev(engine, revision, events, places if before is not None else [])
+    yield from _with_prev(engine, revision, events, places if before is not None else [])
 
 
-def _with_prev(engine: Engine, revision: int, events: list[bytes], places: list[bytes | None]) -> list[Change]:
-    """A value that a compaction has deleted in the meantime is left out."""
-    wanted = [place for place in places if place is not None]
-    found = dict(zip(wanted, engine.get_many(wanted), strict=True)) if wanted else {}
-    changes = []
+def _with_prev(
+    engine: Engine, revision: int, events: list[bytes], places: list[bytes | None]
+) -> Iterator[list[Change]]:
+    """At least one slice. A value that a compaction has deleted in the meantime is left out."""
+    changes: list[Change] = []
+    size = 0
     for at, event in enumerate(events):
+        if size >= STEP_BYTES:
+            yield changes
+            changes, size = [], 0
         place = places[at] if places else None
-        value = None if place is None else found[place]
+        value = None if place is None else engine.get(place)
         changes.append(Change(revision, event, b"" if value is None else codec.event_kv(value)))
-    return changes
+        size += len(changes[-1].prev)
+    yield changes
 
 
 def _before(engine: Engine, spans: Spans, main: int, sub: int, event: bytes) -> bytes:
