@@ -5,7 +5,11 @@
 
 Readers ignore both, so no read shows how far this is, and a key may be put again before its turn comes. A step looks at
 each entry of an index as if it saw it for the first time: the key belongs to the lease only if its KeyValue says so. So
-after a crash the work begins anew. The last step marks the span as clean, in the same batch. Pure.
+after a crash the work begins again. The last step marks the span as clean, in the same batch.
+
+The index is the only quick way to the `k` rows of an ended lease, so nothing else may delete such an entry. Earlier
+versions do, when a later lease with the same id ends. So for a span that was found at opening, the keys are taken from
+the history of its range, as they always are for the deletion of a range. Pure.
 """
 
 from __future__ import annotations
@@ -20,20 +24,24 @@ from storage.spans import Span, is_ended
 STEP_ROWS = 200
 
 
-def step(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
+def step(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes, *, by_index: bool) -> bytes:
     """Add one step behind `span` to `batch`, which the caller writes.
 
     Args:
       ending: Spans.ending.
       cursor: what the last step has returned, b"" at first. Returns b"" when everything is done.
+      by_index: the index still has all keys of the span's lease. The same for all steps of a span.
     """
-    after = _of_lease(engine, batch, span, ending, cursor) if span.lease else _of_range(engine, batch, span, cursor)
+    if span.lease and by_index:
+        after = _by_index(engine, batch, span, ending, cursor)
+    else:
+        after = _by_history(engine, batch, span, ending, cursor)
     if not after:
         batch.put(*span.row(clean=True))
     return after
 
 
-def _of_lease(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
+def _by_index(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
     start = key_of_lease(span.lease, b"")
     entries = list(islice(engine.scan_keys(cursor or start, keys_end(span.lease)), STEP_ROWS + 1))
     rows = [b"k" + entry[len(start) :] for entry in entries[:STEP_ROWS]]
@@ -46,8 +54,8 @@ def _of_lease(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], 
     return entries[STEP_ROWS] if len(entries) > STEP_ROWS else b""
 
 
-def _of_range(engine: Engine, batch: Batch, span: Span, cursor: bytes) -> bytes:
-    if engine.first(INDEX, INDEX_END) is None:
+def _by_history(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
+    if not span.lease and engine.first(INDEX, INDEX_END) is None:
         return b""  # no key has a lease
     rows = list(islice(engine.scan(cursor or span.low, span.high), STEP_ROWS + 1))
     leased = []
@@ -56,6 +64,9 @@ def _of_range(engine: Engine, batch: Batch, span: Span, cursor: bytes) -> bytes:
         if lease and span.ended(change, head):
             leased.append((lease, codec.history_owner(change)))
     for (lease, key), kv in zip(leased, engine.get_many([b"k" + key for _, key in leased]), strict=True):
-        if kv is None or codec.lease_of(kv) != lease:
-            batch.delete(key_of_lease(lease, key))
+        if kv is not None and codec.lease_of(kv) == lease:
+            if not is_ended(ending, kv):
+                continue  # it was put again
+            batch.delete(b"k" + key)
+        batch.delete(key_of_lease(lease, key))
     return rows[STEP_ROWS][0] if len(rows) > STEP_ROWS else b""

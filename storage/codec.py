@@ -50,6 +50,8 @@ VISITS_MAX: Final = 250
 
 STATE: Final = b"mstate"
 SWEEP = b"msweep"
+SWEEP_IN_ORDER = b"\xffsweep"
+"""A copy of SWEEP, if the sweep up to there has deleted the changes of each key oldest first (storage.compaction)."""
 KEY_COUNTS = b"\xffcounts"
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
@@ -439,6 +441,7 @@ class Sweep(NamedTuple):
     """The progress of the physical compaction: finished up to `done`, on the way to `target`, next at (main, sub).
 
     `span`: (main, sub) is a deletion of many keys, and this `h` key is the next one to look at in its range.
+    `older`: the changes of that key from this `h` key on are deleted. It is not stored: it only shortens a scan.
     """
 
     done: int = 0
@@ -446,6 +449,7 @@ class Sweep(NamedTuple):
     main: int = 0
     sub: int = 0
     span: bytes = b""
+    older: bytes = b""
 
 
 _SWEEP = struct.Struct("<QQQI")

@@ -21,6 +21,10 @@ A deletion of very many keys (storage.spans) has no entry in `c`. Those up to th
 keys that is older goes. If one is exactly at the target, its events can still be read, so the changes that it has ended
 stay without their values until the next compaction.
 
+Every state between two steps is correct for every reader, because of one invariant: a change is deleted only after or
+together with all older changes of its key. A read of the past takes the newest change that it finds, so otherwise an
+older one would take the place of the deleted one.
+
 Where it finds them. `c` says how old a key's last change was when the next one came, so most changes that must go are
 looked up by their `h` keys, many at once. Such a key lacks one thing, the place within the revision. It is taken for
 the first. If a row is there, and this step visits no other change of the key, it is the change that was replaced, and
@@ -38,6 +42,7 @@ survived. Pure.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from storage import codec
@@ -57,7 +62,8 @@ class Step(NamedTuple):
 
 
 def step(engine: Engine, batch: Batch, sweep: Sweep, compacted: int, spans: Sequence[Span] = ()) -> Step | None:
-    """Add one step's deletions and the new cursor to `batch`, which the caller writes. None: nothing is left to do.
+    """Add one step's deletions to `batch`, which the caller writes with the new cursor (`save`). None: nothing is left
+    to do.
 
     A step visits STEP_CHANGES changes, and the rest of the last row. `spans`: all that are stored, in order.
     """
@@ -100,8 +106,17 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, compacted: int, spans: Sequ
             break
     freed = _free_replaced(engine, batch, target, list(looked_up.values()))
     freed += sum([_free(engine, batch, target, oldest, newest) for oldest, newest in scanned.values()])
-    batch.put(codec.SWEEP, codec.pack_sweep(after))
     return Step(after, freed)
+
+
+def save(batch: Batch, sweep: Sweep, *, in_order: bool) -> None:
+    """Add the cursor to the batch of its step. `in_order`: no change is `uncovered`."""
+    packed = codec.pack_sweep(sweep)
+    batch.put(codec.SWEEP, packed)
+    if in_order and sweep.target != sweep.done:
+        batch.put(codec.SWEEP_IN_ORDER, packed)
+    else:
+        batch.delete(codec.SWEEP_IN_ORDER)
 
 
 def _next_span(sweep: Sweep, spans: Sequence[Span]) -> Sweep:
@@ -115,31 +130,97 @@ def _next_span(sweep: Sweep, spans: Sequence[Span]) -> Sweep:
 def _sweep_span(engine: Engine, batch: Batch, sweep: Sweep, spans: Sequence[Span]) -> Step:
     """Visit the next STEP_CHANGES changes in the range of the span at (main, sub)."""
     (span,) = [one for one in spans if (one.main, one.sub) == (sweep.main, sweep.sub)]
-    target, visited, freed = sweep.target, 0, 0
-    for change, head in engine.scan(sweep.span, span.high):
-        if visited == STEP_CHANGES:
-            batch.put(codec.SWEEP, codec.pack_sweep(sweep._replace(span=change)))
-            return Step(sweep._replace(span=change), freed)
-        visited += 1
-        main, sub = codec.history_place(change)
-        if main >= target or not span.ended(change, head):
-            continue
-        if span.main < target:
-            batch.delete(change)
-            freed += codec.size_in_history(head)
-        elif head and head[1:2] != b"\0":  # a value that is still there
-            batch.put(change, codec.history_head(head[:1] + b"\0", codec.lease_in_history(head)))
-            freed += codec.size_in_history(head) - codec.CHANGE_BYTES
-        else:
-            continue
-        batch.delete(codec.revision_key(main, sub))
+    if sweep.older:
+        return _free_oldest(engine, batch, sweep, 0)
+    if span.main < sweep.target:
+        step = _free_ended(engine, batch, sweep, span)
+    else:
+        step = _strip_ended(engine, batch, sweep, span)
+    if step.after.span:
+        return step
     after = _next_span(sweep, spans)
-    batch.put(codec.SWEEP, codec.pack_sweep(after))
-    if span.main == target:
-        return Step(after, freed)
+    if span.main == sweep.target:
+        return Step(after, step.freed)
     batch.delete(span.row()[0])
     batch.delete(codec.revision_key(span.main, span.sub))
-    return Step(after, freed + codec.CHANGE_BYTES, span)
+    return Step(after, step.freed + codec.CHANGE_BYTES, span)
+
+
+def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, span: Span) -> Step:
+    """Delete changes that a span below the target has ended, each with all older changes of its key. The cursor `span`
+    of the result is empty at the end of the range."""
+    freed = 0
+    run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
+    run_end = b""
+    for visited, (change, head) in enumerate(engine.scan(sweep.span, span.high)):
+        if run and change >= run_end:
+            freed += _delete(batch, run)
+            run = []
+        if visited == STEP_CHANGES:
+            if run:
+                return _free_oldest(engine, batch, sweep._replace(span=run[0][0], older=run_end), freed)
+            return Step(sweep._replace(span=change), freed)
+        if run:
+            run.append((change, head))
+        elif span.ended(change, head):
+            run, run_end = [(change, head)], codec.older_end(change)
+    return Step(sweep._replace(span=b""), freed + _delete(batch, run))
+
+
+def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step:
+    """Delete the oldest STEP_CHANGES changes of a key that has more than one step can delete. The stored cursor stays
+    at the newest of them until that is deleted too. `freed`: by this step so far."""
+    rows = list(islice(engine.scan(sweep.span, sweep.older, reverse=True), STEP_CHANGES))
+    last = rows[-1][0]
+    if last == sweep.span:
+        after = sweep._replace(span=codec.older_end(last), older=b"")
+    else:
+        after = sweep._replace(older=last)
+    return Step(after, freed + _delete(batch, rows))
+
+
+def _delete(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
+    """Delete the changes with these `h` rows. Returns their size."""
+    freed = 0
+    for change, head in rows:
+        batch.delete(change)
+        batch.delete(codec.revision_key(*codec.history_place(change)))
+        freed += codec.size_in_history(head)
+    return freed
+
+
+def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, span: Span) -> Step:
+    """Delete the values that a span exactly at the target has ended. Returns like `_free_ended`."""
+    freed = 0
+    for visited, (change, head) in enumerate(engine.scan(sweep.span, span.high)):
+        if visited == STEP_CHANGES:
+            return Step(sweep._replace(span=change), freed)
+        main, sub = codec.history_place(change)
+        if main < sweep.target and span.ended(change, head) and head and head[1:2] != b"\0":  # it still has its value
+            batch.put(change, codec.history_head(head[:1] + b"\0", codec.lease_in_history(head)))
+            batch.delete(codec.revision_key(main, sub))
+            freed += codec.size_in_history(head) - codec.CHANGE_BYTES
+    return Step(sweep._replace(span=b""), freed)
+
+
+def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
+    """The changes that an unfinished sweep has uncovered, as in Spans.uncovered.
+
+    Earlier versions delete what a lease's span has ended before the older changes of the same keys. The deleted changes
+    have replaced those, so the `c` rows that the sweep has not visited yet name them.
+    """
+    if sweep.target == sweep.done or engine.get(codec.SWEEP_IN_ORDER) == codec.pack_sweep(sweep):
+        return {}
+    start = codec.visits_key(sweep.done, 0) if sweep.span else codec.visits_key(sweep.main, sweep.sub)
+    deleted: dict[bytes, bytes] = {}  # the newest deleted change of each key
+    for row, packed in engine.scan(start, codec.VISITS_END):
+        changes = [change for change, _ in codec.visits_in(packed)]
+        for change, head in zip(changes, engine.get_many(changes), strict=True):
+            if head is None:
+                deleted[change[: -codec.PLACE_SIZE]] = change
+        if codec.revision_place(row)[0] >= sweep.target:
+            break
+    return {key: change for key, change in deleted.items() if engine.first(change, codec.older_end(change)) is not None}
 
 
 def _free_replaced(engine: Engine, batch: Batch, target: int, visits: list[Visit]) -> int:

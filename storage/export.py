@@ -26,6 +26,7 @@ from storage import bolt, codec
 from storage.engine import Engine
 from storage.history import revision_changes
 from storage.keyspace import Keyspace
+from storage.spans import is_uncovered
 
 CHECKSUM_BYTES = 32
 
@@ -63,11 +64,12 @@ def _checked(pages: Iterator[bytes]) -> Iterator[bytes]:
 
 def _changes(keyspace: Keyspace) -> Iterator[bolt.Entry]:
     large = {span.main for span in keyspace.spans.all}
-    last = 0
+    uncovered, last = keyspace.spans.uncovered, 0
     for place, event in keyspace.engine.scan(codec.revision_key(0, 0), codec.REVISIONS + b"\xff" * 13):
         main, sub = codec.revision_place(place)
         if main not in large:
-            yield _change(main, sub, event)
+            if not (uncovered and is_uncovered(uncovered, codec.history_key(codec.event_key(event), main, sub))):
+                yield _change(main, sub, event)
         elif main != last:  # in an etcd, each key that it deletes has a place of its own
             last = main
             singles = chain.from_iterable(revision_changes(keyspace.engine, keyspace.spans, main, 0, prev=False))
@@ -103,6 +105,7 @@ def _meta(keyspace: Keyspace) -> Iterator[bolt.Entry]:
     index, term = keyspace.applied
     yield b"consistent_index", _U64.pack(index)
     yield b"term", _U64.pack(term)
-    for name, revision in ((b"scheduledCompactRev", keyspace.compacted), (b"finishedCompactRev", keyspace.swept)):
-        if revision > 0:
-            yield name, _REVISION.pack(revision, b"_", 0)
+    if keyspace.compacted >= 0:
+        yield b"scheduledCompactRev", _REVISION.pack(keyspace.compacted, b"_", 0)
+    if keyspace.swept > 0:
+        yield b"finishedCompactRev", _REVISION.pack(keyspace.swept, b"_", 0)

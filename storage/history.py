@@ -18,7 +18,7 @@ from kvorum import errors
 from storage import codec
 from storage.engine import Engine
 from storage.reads import Entries
-from storage.spans import Span, Spans, span_of
+from storage.spans import Span, Spans, is_uncovered, span_of
 
 STEP_ROWS, STEP_VALUES = 500, 100
 """Rows that a step of `revision_changes` reads, and values of keys that it adds."""
@@ -59,6 +59,8 @@ class Past:
         self._engine = engine
         self._revision, self._sub = revision, sub
         self._spans = spans.upto(revision, sub) if spans.all else []
+        self._uncovered = spans.uncovered
+        self._hides = bool(self._spans or self._uncovered)
         self._bound = codec.history_bound(revision, sub)
 
     def get(self, key: bytes) -> bytes | None:
@@ -67,10 +69,20 @@ class Past:
 
     def find(self, key: bytes) -> bytes | None:
         """The handle of the key."""
+        found = self._row(key)
+        return None if found is None else _place(found[0])
+
+    def lease(self, key: bytes) -> int:
+        """The lease of the key; 0 if it has none or does not exist."""
+        found = self._row(key)
+        return 0 if found is None else codec.lease_in_history(found[1])
+
+    def _row(self, key: bytes) -> tuple[bytes, bytes] | None:
+        """The `h` row of the key, if the key exists."""
         found = self._engine.first(codec.history_key(key, self._revision, self._sub), codec.history_end(key))
-        if found is None or not found[1] or (self._spans and self._ended(*found)):
+        if found is None or not found[1] or (self._hides and self._ended(*found)):
             return None
-        return _place(found[0])
+        return found
 
     def values(self, start: bytes, end: bytes | None, *, limited: bool) -> None:
         return None
@@ -87,7 +99,7 @@ class Past:
         return self._newest(self._engine.scan(span.low, span.high), span.lease)
 
     def _ended(self, change: bytes, head: bytes) -> bool:
-        return any(span.ended(change, head) for span in self._spans)
+        return is_uncovered(self._uncovered, change) or any(span.ended(change, head) for span in self._spans)
 
     def _newest(self, entries: Iterator[tuple[bytes, bytes]], lease: int = 0) -> Entries:
         """With a lease, only its keys."""
@@ -101,7 +113,7 @@ class Past:
             if not life or (lease and codec.lease_in_history(life) != lease):
                 yield None
             else:
-                yield None if self._spans and self._ended(entry, life) else (entry, _place(entry))
+                yield None if self._hides and self._ended(entry, life) else (entry, _place(entry))
 
     def load(self, handles: list[bytes]) -> list[bytes]:
         events = self._engine.get_many(handles)

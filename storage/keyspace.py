@@ -119,6 +119,8 @@ class Keyspace:
         self._counts = Counts()
         self.leases = Leases(engine)
         self.spans = Spans(engine)
+        self.spans.uncovered = compaction.uncovered(engine, self._sweep)
+        self._opened_at = self.state.revision
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
         self._cleaning = b""  # the cursor of storage.cleaning
@@ -300,8 +302,25 @@ class Keyspace:
 
     def keys_of_lease(self, id: int, head: bytes) -> Result | Scan:
         """A LeaseTimeToLiveResponse that begins with `head` and lists the lease's keys."""
-        latest = Latest(self.engine, self.spans.ending) if self.spans.unclean else None
-        return self.sliced(self.leases.attached(id, head, latest))
+        if not self.spans.unclean:
+            return self.sliced(self.leases.attached(id, head))
+        revision = self.revision
+        past = Past(self.engine, self.spans, revision)
+
+        def holds(key: bytes) -> bool:
+            """As of the call, whatever is written between two slices, as long as that revision can be read."""
+            return (past.lease(key) if revision >= self.compacted else self._lease_of(key)) == id
+
+        return self.sliced(self.leases.attached(id, head, holds))
+
+    def attached(self, id: int) -> list[bytes]:
+        """The keys of a lease, in order, however far storage.cleaning is."""
+        keys = self.leases.keys(id)
+        return [key for key in keys if self._lease_of(key) == id] if self.spans.unclean else keys
+
+    def _lease_of(self, key: bytes) -> int:
+        kv = Latest(self.engine, self.spans.ending).get(key)
+        return 0 if kv is None else codec.lease_of(kv)
 
     def finish(self, result: Result) -> Scan:
         """Make the answer of a result that has only the steps for it."""
@@ -358,7 +377,8 @@ class Keyspace:
         batch, self._ahead = Batch(), None
         if self.spans.unclean:
             span = self.spans.unclean[0]
-            self._cleaning = cleaning.step(self.engine, batch, span, self.spans.ending, self._cleaning)
+            ending, by_index = self.spans.ending, span.main > self._opened_at
+            self._cleaning = cleaning.step(self.engine, batch, span, ending, self._cleaning, by_index=by_index)
             batch.put(codec.STATE, codec.pack_state(self.state))
             self.engine.write(batch)
             if not self._cleaning:
@@ -368,10 +388,13 @@ class Keyspace:
         if step is None:
             self.key_counts.extend()
             return not self.key_counts.complete
+        compaction.save(batch, step.after, in_order=not self.spans.uncovered)
         state = replace(self.state, size=self.state.size - step.freed)
         batch.put(codec.STATE, codec.pack_state(state))  # the applied index is in every batch
         self.engine.write(batch)
         self._sweep, self.state = step.after, state
+        if step.after.done == step.after.target:
+            self.spans.uncovered = {}
         if step.span is not None:
             self.spans.remove(step.span)
         return True

@@ -29,9 +29,9 @@ from itertools import islice
 from typing import NamedTuple
 
 from kvorum import errors
-from storage.codec import field, int_field, lease_of
+from storage.codec import field, int_field
 from storage.engine import Batch, Engine
-from storage.reads import KEY_COST, Latest, Meter, Steps
+from storage.reads import KEY_COST, Meter, Steps
 
 TTL_MAX = 9_000_000_000
 """Seconds (etcd)."""
@@ -40,6 +40,8 @@ _LEASE = b"ll"
 _KEYS = b"lk"
 INDEX, INDEX_END = _KEYS, _LEASE
 _LESSOR = b"lt"
+RECORDS, RECORDS_END = _LEASE, b"m"
+"""The rows of the leases and of the lessor."""
 _ID = struct.Struct(">Q")
 _RECORD = struct.Struct("<qqQ")
 _LESSOR_ID = struct.Struct("<QQQ")
@@ -97,7 +99,7 @@ class Leases:
                 self.remaining[id] = remaining
 
     def keys(self, id: int, most: int = KEYS_ALL) -> list[bytes]:
-        """The keys attached to a lease, in order; the first `most`."""
+        """The keys in the index of a lease, in order; the first `most`. Keyspace.attached has only those that exist."""
         return [key[_KEYS_AT:] for key in islice(self._attached(id), most)]
 
     def backwards(self, id: int) -> Iterator[bytes]:
@@ -124,11 +126,11 @@ class Leases:
             return iter(())
         return self._engine.scan_keys(key_of_lease(id, b""), keys_end(id))
 
-    def attached(self, id: int, head: bytes, latest: Latest | None = None) -> Steps[bytes]:
+    def attached(self, id: int, head: bytes, holds: Callable[[bytes], bool] | None = None) -> Steps[bytes]:
         """A LeaseTimeToLiveResponse that begins with `head`. Lists the keys as of this call, in slices, because there
-        may be any number of them. `latest`: the newest state, if the index may have keys that don't exist."""
+        may be any number of them. `holds`: whether a key belongs to the lease, if the index may have others."""
         names = _names(self._attached(id))
-        return _sliced(head, b"\x2a", names if latest is None else _held(names, id, latest))
+        return _sliced(head, b"\x2a", names if holds is None else _held(names, holds))
 
     def listed(self, expiry: Callable[[int], int]) -> Steps[bytes]:
         """A LeaseLeasesResponse without its header: all leases as of this call, in slices, by their `expiry`. That is
@@ -163,11 +165,10 @@ def _names(attached: Iterator[bytes]) -> Iterator[bytes]:
         yield key[_KEYS_AT:]
 
 
-def _held(names: Iterator[bytes], id: int, latest: Latest) -> Iterator[bytes | None]:
+def _held(names: Iterator[bytes], holds: Callable[[bytes], bool]) -> Iterator[bytes | None]:
     """The names of keys that belong to the lease, None for others."""
     for key in names:
-        kv = latest.get(key)
-        yield key if kv is not None and lease_of(kv) == id else None
+        yield key if holds(key) else None
 
 
 def _ids(entries: Iterator[int]) -> Iterator[bytes]:

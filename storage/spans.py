@@ -76,6 +76,9 @@ class Spans:
         self.ending: dict[int, int] = {}
         """By lease: `k` rows of keys that belong to it do not count if they are older than this revision. It is
         replaced, never changed, so a read that has begun keeps what it sees."""
+        self.uncovered: dict[bytes, bytes] = {}
+        """By `h` key without its place: a deleted change. The older changes of its key don't count, although they are
+        still stored (storage.compaction.uncovered). It is replaced, never changed."""
         for row, value in engine.scan(_ROWS, _ROWS_END):
             span = span_of(value[1:], codec.revision_place(row)[1])
             if value[:1] == _CLEAN:
@@ -103,6 +106,11 @@ class Spans:
     def upto(self, main: int, sub: int) -> list[Span]:
         """The spans up to change (main, sub)."""
         return [span for span in self.all if (span.main, span.sub) <= (main, sub)]
+
+
+def is_uncovered(uncovered: dict[bytes, bytes], change: bytes) -> bool:
+    """Whether the change with this `h` key was replaced by one that is deleted (`Spans.uncovered`)."""
+    return change > uncovered.get(change[: -codec.PLACE_SIZE], change)
 
 
 def is_ended(ending: dict[int, int], kv: bytes) -> bool:

@@ -238,7 +238,7 @@ class Logins:
         if rights is None:
             return
         if method == Method.LEASE_KEEP_ALIVE:
-            check(rights, parsed(pb.LeaseKeepAliveRequest, payload), self._keyspace.leases.keys)
+            check(rights, parsed(pb.LeaseKeepAliveRequest, payload), self._keyspace.attached)
         elif method == Method.STATUS and payload and parsed(pb.StatusRequest, payload).changes:
             raise errors.PermissionDenied  # it would name keys
 
@@ -256,7 +256,7 @@ class Logins:
             key = requests.lone_key(payload) if method == Method.RANGE else None
             if key is None:
                 request = requests.parse(Method.RANGE if method == Method.RANGE_STREAM else method, payload)
-                check(rights, request, self._keyspace.leases.keys)
+                check(rights, request, self._keyspace.attached)
             elif not rights.read.has(key):
                 raise errors.PermissionDenied
         elif method == Method.LEASE_TIME_TO_LIVE:  # with keys; cluster/apply/lessor.py puts the lease in front
@@ -267,7 +267,7 @@ class Logins:
     def _check_leases(self, rights: Rights, leases: Iterable[int]) -> None:
         """Raises PermissionDenied if the user may not read a key of these leases."""
         for lease in leases:
-            if not all(map(rights.read.has, self._keyspace.leases.keys(lease))):
+            if not all(map(rights.read.has, self._keyspace.attached(lease))):
                 raise errors.PermissionDenied
 
     def _limits(self, who: Who, method: int) -> Rights | None:
