@@ -1108,14 +1108,24 @@ class LeaseCheckpoints(_message.Message):
     def __init__(self, term: _Optional[int] = ..., checkpoints: _Optional[_Iterable[_Union[LeaseCheckpoint, _Mapping]]] = ..., applied: _Optional[int] = ...) -> None: ...
 
 class HashCheck(_message.Message):
-    __slots__ = ("hash_revision", "compact_revision", "hash")
+    __slots__ = ("hash_revision", "compact_revision", "hash", "entry", "keys_hash", "leases_hash", "lease_index_hash", "inconsistent")
     HASH_REVISION_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     HASH_FIELD_NUMBER: _ClassVar[int]
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEYS_HASH_FIELD_NUMBER: _ClassVar[int]
+    LEASES_HASH_FIELD_NUMBER: _ClassVar[int]
+    LEASE_INDEX_HASH_FIELD_NUMBER: _ClassVar[int]
+    INCONSISTENT_FIELD_NUMBER: _ClassVar[int]
     hash_revision: int
     compact_revision: int
     hash: int
-    def __init__(self, hash_revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash: _Optional[int] = ...) -> None: ...
+    entry: int
+    keys_hash: int
+    leases_hash: int
+    lease_index_hash: int
+    inconsistent: bool
+    def __init__(self, hash_revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash: _Optional[int] = ..., entry: _Optional[int] = ..., keys_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., lease_index_hash: _Optional[int] = ..., inconsistent: bool = ...) -> None: ...
 
 class ActFor(_message.Message):
     __slots__ = ("user", "auth_revision", "node")

@@ -12,12 +12,16 @@ number that etcd computes for the same content.
 
 Both run in slices (storage.reads). A compaction between slices deletes what HashKV is reading, so HashKV starts again
 from the new compaction point, and the answer always belongs to a single (C, R). The checksum is zlib's CRC-32: it
-protects against faults, not against malice. Pure.
+protects against faults, not against malice.
+
+Reads of the newest state use other rows than HashKV does. `state_hashes` covers those for the corruption check
+(cluster/apply/corruption.py). Its result depends on the applied index, and not on background work. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 from zlib import crc32
 
 from kvorum import errors
@@ -25,13 +29,16 @@ from kvorum import etcd_pb2 as pb
 from storage import codec
 from storage.engine import Engine
 from storage.history import Past
-from storage.reads import KEY_COST, Meter, Steps
+from storage.key_counts import KeyCounts
+from storage.leases import INDEX, INDEX_END, RECORDS, RECORDS_END
+from storage.reads import KEY_COST, Entries, Latest, Meter, Steps
 from storage.spans import Spans
 
 ATTEMPTS = 10
 LOAD_KEYS = 32
 _END = b"\xff"
 """Above every key of the engine."""
+_PRESENT = 1 << 32
 
 
 def hash_kv(
@@ -65,6 +72,87 @@ def hash_all(engine: Engine, meter: Meter) -> Steps[bytes]:
     """A HashResponse without its header."""
     found = yield from _of_pairs(engine.scan(b"", _END), 0, meter)
     return pb.HashResponse(hash=found).SerializeToString()
+
+
+class StateHashes(NamedTuple):
+    """Checksums of what reads of the newest state see. A checksum is never 0."""
+
+    keys: int
+    leases: int
+    """Of the leases and the lessor."""
+    lease_index: int
+    """0: the index has entries that storage.cleaning will delete, so it cannot be compared."""
+    inconsistent: bool
+    """The newest state contradicts this store's own history or its counts of keys."""
+
+
+def state_hashes(
+    engine: Engine, spans: Spans, key_counts: KeyCounts, revision: int, meter: Meter
+) -> Steps[StateHashes]:
+    """The checksums of the last commit, which has made `revision`. Later writes and compactions don't change them."""
+    return _state_hashes(
+        Latest(engine, spans.ending).entries(b"", None),
+        Past(engine, spans, revision).entries(b"", None),
+        key_counts.totals(),
+        engine.scan(RECORDS, RECORDS_END),
+        None if spans.unclean else engine.scan(INDEX, INDEX_END),
+        meter,
+    )
+
+
+def _state_hashes(
+    newest: Entries,
+    history: Entries,
+    totals: list[tuple[bytes | None, int]],
+    leases: Iterator[tuple[bytes, bytes]],
+    index: Iterator[tuple[bytes, bytes]] | None,
+    meter: Meter,
+) -> Steps[StateHashes]:
+    keys, names, counted = yield from _of_newest(newest, totals, meter)
+    names_in_history = 0
+    for entry in history:
+        if entry is not None:
+            names_in_history = _named(codec.history_owner(entry[0]), codec.history_place(entry[0])[0], names_in_history)
+        if meter.used(KEY_COST):
+            yield
+    of_leases = yield from _of_pairs(leases, 0, meter)
+    of_index = 0
+    if index is not None:
+        of_index = _PRESENT | (yield from _of_pairs(index, 0, meter))
+    return StateHashes(_PRESENT | keys, _PRESENT | of_leases, of_index, names != names_in_history or not counted)
+
+
+def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: Meter) -> Steps[tuple[int, int, bool]]:
+    """The crc of the `k` rows, that of their keys and revisions alone, and whether `totals` are right."""
+    rows, names, count = 0, 0, 0
+    found: list[int] = []  # the numbers of keys below the bounds of `totals`
+    for entry in newest:
+        if entry is not None:
+            key, kv = entry[0][1:], entry[1]
+            while len(found) < len(totals):
+                bound = totals[len(found)][0]
+                if bound is None or key < bound:
+                    break
+                found.append(count)
+            count += 1
+            rows = crc32(codec.field(b"\x12", kv), crc32(codec.field(b"\x0a", key), rows))
+            names = _named(key, _mod_revision(kv), names)
+        if meter.used(KEY_COST if entry is None else KEY_COST + len(entry[1])):
+            yield
+    found += [count] * (len(totals) - len(found))
+    return rows, names, found == [total for _, total in totals]
+
+
+def _mod_revision(kv: bytes) -> int:
+    """0, which no change has, if the KeyValue is too damaged to say."""
+    try:
+        return codec.mod_revision_of(kv)
+    except IndexError:
+        return 0
+
+
+def _named(key: bytes, revision: int, crc: int) -> int:
+    return crc32(codec.field(b"\x0a", key) + codec.varint(revision), crc)
 
 
 def _of_state(

@@ -70,10 +70,10 @@ class FenwickTree:
 
 
 class KeyCounts:
-    """`leaf_max`: a leaf with more keys is divided."""
+    """`leaf_max`: a leaf with more keys is divided. 0 for it and for `step_keys` is the module's constant."""
 
-    def __init__(self, engine: Engine, leaf_max: int = LEAF_MAX, step_keys: int = STEP_KEYS) -> None:
-        self._engine, self._leaf_max, self._step_keys = engine, leaf_max, step_keys
+    def __init__(self, engine: Engine, leaf_max: int = 0, step_keys: int = 0) -> None:
+        self._engine, self._leaf_max, self._step_keys = engine, leaf_max or LEAF_MAX, step_keys or STEP_KEYS
         self._bounds: list[bytes] = []
         self._sizes: list[int] = []
         self._sums = FenwickTree()
@@ -97,6 +97,11 @@ class KeyCounts:
         head = sizes[first] if start == bounds[first] else self._scanned(start, bounds[first + 1])
         tail = sizes[last - 1] if end is None else self._scanned(bounds[last - 1], end)
         return head + self._sums.sum_before(last - 1) - self._sums.sum_before(first + 1) + tail
+
+    def totals(self) -> list[tuple[bytes | None, int]]:
+        """For each leaf, its end (None: no end) and the number of keys below that end."""
+        ends = [*self._bounds[1:], self._reached]
+        return [(ends[leaf], self._sums.sum_before(leaf) + size) for leaf, size in enumerate(self._sizes)]
 
     def is_large(self, start: bytes, end: bytes | None) -> bool:
         """Whether [start, end) has some thousand keys, as far as it is known."""

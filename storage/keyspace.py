@@ -121,6 +121,8 @@ class Keyspace:
         self.spans = Spans(engine)
         self.spans.uncovered = compaction.uncovered(engine, self._sweep)
         self._opened_at = self.state.revision
+        self.lease_sweeps = int(self.sweeping)
+        """Rises whenever a sweep may have worked on the end of a lease with very many keys."""
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
         self._cleaning = b""  # the cursor of storage.cleaning
@@ -350,6 +352,10 @@ class Keyspace:
             raise errors.Unimplemented
         return txn.read(view, request, Meter())
 
+    def state_hashes(self) -> Steps[hashes.StateHashes]:
+        """Checksums of what reads see as of the last commit, in slices."""
+        return hashes.state_hashes(self.engine, self.spans, self.key_counts, self.revision, Meter())
+
     def history(self, first: int, last: int, max_bytes: int) -> list[Change]:
         """The changes of revisions `first` to `last`, both included: whole revisions, up to about `max_bytes`, but at
         least one. Raises Compacted if `first` is below the compaction point. A deletion of very many keys is one change
@@ -397,4 +403,5 @@ class Keyspace:
             self.spans.uncovered = {}
         if step.span is not None:
             self.spans.remove(step.span)
+            self.lease_sweeps += step.span.lease != 0
         return True

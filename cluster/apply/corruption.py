@@ -8,6 +8,11 @@ HashKV at a revision depends on the log and on the compaction point alone (stora
 same point must have the same hash. If more than half of the voters have one hash, any other member is corrupt. If there
 is no such majority, it is unknown which one is right, and the alarm names member 0, as in etcd.
 
+HashKV covers the history. An answer also has checksums of the newest keys, the leases and their index, which are
+compared in the same way, and says whether the member's newest keys contradict its own history or counts. These describe
+the store exactly as of the entry that asked: apply ends its batch there. Members of earlier versions send HashKV alone.
+Theirs is wrong for a while when they sweep the end of a very large lease, so it is ignored around such a sweep.
+
 The leader raises a CORRUPT alarm for each corrupt member. Then the cluster refuses all changes, and the member refuses
 reads of its data (cluster/apply/reader.py). An operator removes it, adds it again with an empty disk, and disarms the
 alarm.
@@ -20,7 +25,7 @@ old checks in the log are skipped: an operator may have disarmed their alarms si
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.apply.raft_client import RaftClient
@@ -29,8 +34,12 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.alarms import CORRUPT
 from storage.configuration import members
-from storage.keyspace import Keyspace, Result, Scan
+from storage.keyspace import Keyspace, Scan
+from storage.reads import Steps
 from storage.turn import Check
+
+SWEEP_SECONDS = 600
+"""How much longer than this member another one may take for the same sweep."""
 
 
 class Hash(NamedTuple):
@@ -38,16 +47,36 @@ class Hash(NamedTuple):
     hash: int
 
 
-def corrupt(hashes: Mapping[int, Hash], voters: int) -> list[int]:
+def corrupt(hashes: Mapping[int, Hash], voters: int, learners: Collection[int] = ()) -> list[int]:
     """The members whose data are wrong, by the hashes of all that have answered; [0] if it can't be told which ones.
     Hashes as of different compaction points can't be compared, so only those of the most frequent one count."""
     if not hashes:
         return []
     point, _ = Counter(each.compacted for each in hashes.values()).most_common(1)[0]
     comparable = {member: each.hash for member, each in hashes.items() if each.compacted == point}
-    common, count = Counter(comparable.values()).most_common(1)[0]
-    wrong = sorted(member for member, hash in comparable.items() if hash != common)
-    return wrong if not wrong or count > voters // 2 else [0]
+    return _outvoted(comparable, voters, learners)
+
+
+def corrupt_state(answers: Mapping[int, pb.HashCheck], voters: int, learners: Collection[int] = ()) -> list[int]:
+    """Like `corrupt`, for the newest state. A member that contradicts itself is wrong, however many do the same."""
+    wrong = {member for member, answer in answers.items() if answer.inconsistent}
+    if wrong and len(wrong) == len(answers):
+        return [0]
+    others = {member: answer for member, answer in answers.items() if member not in wrong}
+    for part in ("keys_hash", "leases_hash", "lease_index_hash"):
+        given = {member: getattr(answer, part) for member, answer in others.items() if getattr(answer, part)}
+        wrong.update(_outvoted(given, voters, learners))
+    return sorted(wrong)
+
+
+def _outvoted(hashes: Mapping[int, int], voters: int, learners: Collection[int]) -> list[int]:
+    """The members whose hash is not that of a majority of the voters; [0] if they differ and there is no majority."""
+    if len(set(hashes.values())) <= 1:
+        return []
+    for common, votes in Counter(hash for member, hash in hashes.items() if member not in learners).items():
+        if votes > voters // 2:
+            return sorted(member for member, hash in hashes.items() if hash != common)
+    return [0]
 
 
 class CorruptionCheck:
@@ -62,17 +91,20 @@ class CorruptionCheck:
         self._keyspace, self._raft = keyspace, raft
         self._seconds, self._initial, self._clock = seconds, initial, clock
         self._next_at = clock() + seconds
-        self._revision = 0  # of the present check
-        self._hashes: dict[int, Hash] = {}
-        self._scan: Scan | None = None
+        self._revision = self._entry = 0  # of the present check
+        self._answers: dict[int, pb.HashCheck] = {}
+        self._steps: Steps[None] | None = None
+        self._lease_sweeps = 0  # Keyspace.lease_sweeps, as last seen
+        self._earlier_versions_from = 0.0  # when their hashes count again
 
     @property
     def busy(self) -> bool:
         """Whether the next turn can continue the hash."""
-        return self._scan is not None
+        return self._steps is not None
 
     def tick(self, *, recovering: bool) -> None:
         raft, now = self._raft, self._clock()
+        self._note_sweeps()
         due = False
         if self._seconds and now >= self._next_at:
             self._next_at = now + self._seconds
@@ -83,38 +115,75 @@ class CorruptionCheck:
             raft.propose(Method.HASH_CHECK, pb.HashCheck())
 
     def applied(self, checks: Sequence[Check]) -> None:
-        """The store has applied these records."""
+        """The store has applied these records, which are all in its last entry."""
         for member, revision, check in checks:
             if not check.hash_revision:
                 self._compare()
-                self._revision, self._hashes = revision, {}
-                request = pb.HashKVRequest(revision=revision)
-                self._continue(self._keyspace.read(Method.HASH_KV, request.SerializeToString()))
-            elif check.hash_revision == self._revision:
-                self._hashes[member] = Hash(check.compact_revision, check.hash)
-                if len(self._hashes) == len(members(self._keyspace.membership.configuration)):
+                self._revision, self._entry = revision, self._keyspace.applied[0]
+                self._steps = self._answer(revision, self._entry)
+                self.turn()
+            elif check.hash_revision == self._revision and check.entry in (0, self._entry):
+                self._answers[member] = check
+                if len(self._answers) == len(members(self._keyspace.membership.configuration)):
                     self._compare()
 
     def turn(self) -> None:
         """Do a slice of the hash."""
-        if self._scan is not None:
-            self._continue(self._scan.step() or self._scan)
+        if self._steps is not None:
+            try:
+                next(self._steps)
+            except StopIteration:
+                self._steps = None
 
-    def _continue(self, found: Result | Scan) -> None:
-        self._scan = found if isinstance(found, Scan) else None
-        if isinstance(found, Result) and not found.status:  # else the revision was compacted meanwhile
-            answer = pb.HashKVResponse.FromString(found.body)
-            check = pb.HashCheck(
-                hash_revision=answer.hash_revision, compact_revision=answer.compact_revision, hash=answer.hash
-            )
-            self._raft.propose(Method.HASH_CHECK, check)
+    def _answer(self, revision: int, entry: int) -> Steps[None]:
+        """Hash the store as it is at the first step, and propose the result."""
+        state_steps = self._keyspace.state_hashes()
+        found = self._keyspace.read(Method.HASH_KV, pb.HashKVRequest(revision=revision).SerializeToString())
+        while isinstance(found, Scan):
+            yield
+            found = found.step() or found
+        if found.status:  # the revision was compacted meanwhile
+            return
+        history = pb.HashKVResponse.FromString(found.body)
+        state = yield from state_steps
+        check = pb.HashCheck(
+            hash_revision=history.hash_revision,
+            compact_revision=history.compact_revision,
+            hash=history.hash,
+            entry=entry,
+            keys_hash=state.keys,
+            leases_hash=state.leases,
+            lease_index_hash=state.lease_index,
+            inconsistent=state.inconsistent,
+        )
+        self._raft.propose(Method.HASH_CHECK, check)
+
+    def _note_sweeps(self) -> None:
+        """Notice if the end of a very large lease is being swept, or was since the last call."""
+        keyspace = self._keyspace
+        pending = keyspace.sweeping and any(one.lease and one.main < keyspace.compacted for one in keyspace.spans.all)
+        if pending or keyspace.lease_sweeps != self._lease_sweeps:
+            self._lease_sweeps, self._earlier_versions_from = keyspace.lease_sweeps, self._clock() + SWEEP_SECONDS
 
     def _compare(self) -> None:
         """End the present check."""
-        wrong = corrupt(self._hashes, len(self._keyspace.membership.configuration.voters))
-        self._hashes = {}
+        answers, self._answers = self._answers, {}
+        self._note_sweeps()
+        all_versions = self._clock() >= self._earlier_versions_from
+        hashes = {
+            member: Hash(answer.compact_revision, answer.hash)
+            for member, answer in answers.items()
+            if answer.entry or all_versions
+        }
+        configuration = self._keyspace.membership.configuration
+        voters, learners = len(configuration.voters), set(members(configuration)) - set(configuration.voters)
+        wrong = sorted({*corrupt(hashes, voters, learners), *corrupt_state(answers, voters, learners)})
         for member in wrong:
             which = f"member {member:x} differs from the majority" if member else "there is no majority"
+            if member in answers and answers[member].inconsistent:
+                which = f"the keys of member {member:x} contradict its own history or counts"
+            elif all(answer.inconsistent for answer in answers.values()):
+                which = "the keys of every member contradict its own history or counts"
             log.error(f"the members' data are not the same at revision {self._revision}: {which}")
             alarm = (CORRUPT, member)
             if self._raft.status.leader == self._raft.member_id and alarm not in self._keyspace.alarms.raised:

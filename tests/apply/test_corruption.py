@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from cluster.apply.corruption import Hash, corrupt
+import storage.spans
+from cluster.apply.corruption import SWEEP_SECONDS, Hash, corrupt, corrupt_state
 from cluster.ipc.messages import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -14,7 +15,9 @@ from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from storage.codec import PROPOSAL_HEAD, pack_proposal
+from storage.engine import Batch
 from tests.apply.harness import ApplydHarness, get, proposals, put
+from tests.storage.support import entry
 
 
 @pytest.mark.parametrize(
@@ -31,6 +34,36 @@ from tests.apply.harness import ApplydHarness, get, proposals, put
 def test_the_majority_is_right(hashes: dict[int, tuple[int, int]], wrong: list[int]) -> None:
     """Of three voters. Without a majority no member can be named, and other compaction points can't be compared."""
     assert corrupt({member: Hash(*each) for member, each in hashes.items()}, 3) == wrong
+
+
+def test_learners_are_compared_and_have_no_vote() -> None:
+    assert corrupt({1: Hash(5, 7), 2: Hash(5, 8), 3: Hash(5, 8)}, 1, {2, 3}) == [2, 3]
+    assert corrupt({1: Hash(5, 7), 2: Hash(5, 8), 3: Hash(5, 8)}, 2, {3}) == [0]
+
+
+RIGHT = {"entry": 9, "keys_hash": 1, "leases_hash": 2, "lease_index_hash": 3}
+INCONSISTENT = {**RIGHT, "keys_hash": 4, "inconsistent": True}
+
+
+@pytest.mark.parametrize(
+    ("answers", "wrong"),
+    [
+        ([RIGHT, RIGHT, RIGHT], []),
+        ([RIGHT, {}, RIGHT], []),
+        ([RIGHT, {}, {}], []),
+        ([RIGHT, RIGHT, {**RIGHT, "lease_index_hash": 0}], []),
+        ([RIGHT, RIGHT, {**RIGHT, "keys_hash": 4}], [3]),
+        ([RIGHT, RIGHT, {**RIGHT, "leases_hash": 4}], [3]),
+        ([RIGHT, RIGHT, {**RIGHT, "lease_index_hash": 4}], [3]),
+        ([RIGHT, {}, {**RIGHT, "keys_hash": 4}], [0]),
+        ([RIGHT, INCONSISTENT, INCONSISTENT], [2, 3]),
+        ([{}, {}, INCONSISTENT], [3]),
+        ([INCONSISTENT, INCONSISTENT, INCONSISTENT], [0]),
+    ],
+)
+def test_the_newest_state_is_compared_among_members_that_report_it(answers: list[Any], wrong: list[int]) -> None:
+    """{} is the answer of an earlier version."""
+    assert corrupt_state({member: pb.HashCheck(**each) for member, each in enumerate(answers, 1)}, 3) == wrong
 
 
 def sent(harness: ApplydHarness) -> list[tuple[Propose, int, Any]]:
@@ -106,3 +139,83 @@ def test_a_large_store_is_hashed_in_slices() -> None:
         turns += 1
     assert turns > 3
     assert [check.hash_revision for _, _, check in sent(harness)] == [10_001]
+
+
+def leading(now: list[float]) -> ApplydHarness:
+    harness = ApplydHarness(clock=lambda: now[0])
+    harness.attach()
+    harness.catch_up()
+    return harness
+
+
+def committed(harness: ApplydHarness, *requests: Any) -> None:
+    """Another member's requests are committed together, each in an entry of its own."""
+    entries = []
+    for number, request in enumerate(requests, harness.index + 1):
+        if isinstance(request, pb.HashCheck):
+            data = pack_proposal(2, 1, number, wire.encode(Method.HASH_CHECK, Kind.CALL, 0, 0, b""))
+        else:
+            data = entry(number, request, origin=2)
+        entries.append(Propose(harness.session, 1, data))
+    harness.commit(*entries)
+
+
+def own_answer(harness: ApplydHarness, *later: Any) -> pb.HashCheck:
+    """Commit a check with these requests behind it, and then this member's answer."""
+    committed(harness, pb.HashCheck(), *later)
+    ((proposal, _, answer),) = sent(harness)
+    harness.commit(proposal)
+    found: pb.HashCheck = answer
+    return found
+
+
+def alarmed(harness: ApplydHarness) -> list[int]:
+    return [alarm.memberID for _, _, alarm in sent(harness)]
+
+
+def test_an_answer_describes_the_store_as_of_the_entry_that_asked() -> None:
+    alone, followed = leading([0.0]), leading([0.0])
+    later = pb.LeaseGrantRequest(ID=7, TTL=60), pb.PutRequest(key=b"b", lease=7)
+    assert own_answer(followed, *later) == own_answer(alone)
+    assert followed.apply.keyspace.attached(7) == [b"b"]
+
+
+def test_a_member_whose_newest_rows_differ_is_named_although_its_history_is_right() -> None:
+    right, damaged = leading([0.0]), leading([0.0])
+    for harness in (right, damaged):
+        committed(harness, pb.PutRequest(key=b"a", value=b"right"))
+    engine, batch = damaged.apply.keyspace.engine, Batch()
+    batch.put(b"ka", (engine.get(b"ka") or b"").replace(b"right", b"wrong"))
+    engine.write(batch)
+    good, bad = own_answer(right), own_answer(damaged)
+    assert good.hash == bad.hash
+    reported(right, 2, good)
+    reported(right, 3, bad)
+    assert alarmed(right) == [3]
+
+
+def test_a_late_answer_to_an_earlier_check_at_the_same_revision_is_ignored() -> None:
+    harness = leading([0.0])
+    earlier = own_answer(harness, pb.LeaseGrantRequest(ID=7, TTL=60))
+    own = own_answer(harness)
+    assert (own.hash_revision, own.leases_hash != earlier.leases_hash) == (earlier.hash_revision, True)
+    reported(harness, 2, own)
+    reported(harness, 3, earlier)
+    reported(harness, 3, own)
+    assert alarmed(harness) == []
+
+
+def test_earlier_versions_are_not_compared_around_the_sweep_of_a_large_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storage.spans, "KEYS_MAX", 1)
+    now = [0.0]
+    harness = leading(now)
+    puts = [pb.PutRequest(key=key, lease=7) for key in (b"a", b"b")]
+    committed(harness, pb.LeaseGrantRequest(ID=7, TTL=60), *puts, pb.LeaseRevokeRequest(ID=7), pb.PutRequest(key=b"c"))
+    committed(harness, pb.CompactionRequest(revision=5))
+    while harness.apply.keyspace.sweeping:
+        harness.turn()
+    for now[0], wrong in ((1.0, []), (2.0 + SWEEP_SECONDS, [1])):
+        own = own_answer(harness)
+        for member in (2, 3):
+            reported(harness, member, pb.HashCheck(hash_revision=5, compact_revision=5, hash=own.hash ^ 1))
+        assert alarmed(harness) == wrong
