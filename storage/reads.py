@@ -39,7 +39,7 @@ Entries = Iterator[tuple[bytes, bytes] | None]
 """For each key, in order: a key of the engine, which means nothing here, and a handle for `State.load`. None stands for
 work without a result."""
 
-SLICE_BYTES: Final = 1 << 20
+SLICE_BYTES = 1 << 20
 KEY_COST: Final = SLICE_BYTES // 2000
 _PASSED_COST = KEY_COST // 4
 COUNTS_MAX = 1000
@@ -152,15 +152,15 @@ def _without(ending: dict[int, int], entries: Iterator[tuple[bytes, bytes]]) -> 
 class Meter:
     """Counts the work of a slice."""
 
-    __slots__ = ("_spent",)
+    __slots__ = ("_slice", "_spent")
 
     def __init__(self) -> None:
-        self._spent = 0
+        self._slice, self._spent = SLICE_BYTES, 0
 
     def used(self, cost: int) -> bool:
         """Add the cost of work that was done. True: the slice is over and the caller yields; a new slice begins."""
         self._spent += cost
-        if self._spent < SLICE_BYTES:
+        if self._spent < self._slice:
             return False
         self._spent = 0
         return True

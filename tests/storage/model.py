@@ -247,7 +247,7 @@ class Model:
         return pb.LeaseRevokeResponse()
 
     def keys_of(self, lease: int) -> list[bytes]:
-        return [key for key, kv in sorted(self._now.items()) if kv.lease == lease]
+        return [key for key, kv in sorted(self.states[self.revision].items()) if kv.lease == lease]
 
     # ---- compaction and history
 
@@ -259,12 +259,12 @@ class Model:
         self.compacted = request.revision
         return pb.CompactionResponse()
 
-    def history(self, first: int) -> list[pb.Event]:
-        """All events from `first` on; what they replaced is told only if it is not compacted."""
+    def history(self, first: int, last: int = 0) -> list[pb.Event]:
+        """All events from `first` to `last` (0: the newest); what they replaced is told only if it is not compacted."""
         if first < self.compacted:
             raise errors.Compacted
         found = []
-        for revision in range(max(first, 2), self.revision + 1):
+        for revision in range(max(first, 2), (last or self.revision) + 1):
             for event in self.events[revision]:
                 told = pb.Event()
                 told.CopyFrom(event)

@@ -20,6 +20,12 @@ class Dice:
     def __init__(self, seed: int, *, alarms: bool = False) -> None:
         self.random = random.Random(seed)
         self.alarms = alarms
+        self.keys, self.ends, self.leases = KEYS, ENDS, LEASES
+        self.lease_odds = 0.2  # of a put
+        self.reuse_odds = 0.0  # that a revoked id is at once granted again, gets a few keys, and is revoked
+        self._planned: list[Any] = []
+        self.compact_behind = 15  # the most revisions between a compaction and the newest revision
+        self.weights = {"put": 50, "delete": 15, "txn": 30, "compact": 2, "grant": 6, "revoke": 2}
         self.revision = 1  # roughly the newest, told by the caller
         self.oldest = -1  # no revision below is asked for
 
@@ -27,10 +33,10 @@ class Dice:
         return self.random.random() < odds
 
     def key(self) -> bytes:
-        return self.random.choice(KEYS)
+        return self.random.choice(self.keys)
 
     def end(self, odds: float = 0.5) -> bytes:
-        return self.random.choice(ENDS) if self.maybe(odds) else b""
+        return self.random.choice(self.ends) if self.maybe(odds) else b""
 
     def value(self) -> bytes:
         return self.random.choice([b"", b"\0", b"x", b"y", b"value", bytes(300)])
@@ -44,8 +50,8 @@ class Dice:
             request.ignore_value, request.value = True, b""
         if self.maybe(0.1):
             request.ignore_lease = True
-        elif self.maybe(0.2):
-            request.lease = self.random.choice(LEASES)
+        elif self.maybe(self.lease_odds):
+            request.lease = self.random.choice(self.leases)
         return request
 
     def delete(self) -> pb.DeleteRangeRequest:
@@ -99,13 +105,19 @@ class Dice:
         return pb.TxnRequest(compare=compares, success=success, failure=failure)
 
     def compact(self) -> pb.CompactionRequest:
-        return pb.CompactionRequest(revision=self.random.randint(self.revision - 15, self.revision + 1))
+        return pb.CompactionRequest(
+            revision=self.random.randint(self.revision - self.compact_behind, self.revision + 1)
+        )
 
     def grant(self) -> pb.LeaseGrantRequest:
-        return pb.LeaseGrantRequest(ID=self.random.choice(LEASES), TTL=self.random.choice([2, 60, 9_000_000_000]))
+        return pb.LeaseGrantRequest(ID=self.random.choice(self.leases), TTL=self.random.choice([2, 60, 9_000_000_000]))
 
     def revoke(self) -> pb.LeaseRevokeRequest:
-        return pb.LeaseRevokeRequest(ID=self.random.choice(LEASES))
+        id = self.random.choice(self.leases)
+        if self.reuse_odds and self.maybe(self.reuse_odds):
+            puts = [pb.PutRequest(key=self.key(), lease=id) for _ in range(self.random.randint(0, 3))]
+            self._planned = [pb.LeaseGrantRequest(ID=id, TTL=60), *puts, pb.LeaseRevokeRequest(ID=id)]
+        return pb.LeaseRevokeRequest(ID=id)
 
     def alarm(self) -> pb.AlarmRequest:
         type, member = self.random.choices(ALARMS, [4, 4, 1, 1, 1, 1])[0]
@@ -113,8 +125,39 @@ class Dice:
         return pb.AlarmRequest(action=action, memberID=member, alarm=type)  # type: ignore[arg-type]
 
     def write(self) -> Any:
+        if self._planned:
+            return self._planned.pop(0)
         if self.alarms and self.maybe(0.08):
             return self.alarm()
-        kinds = ["put", "delete", "txn", "compact", "grant", "revoke"]
-        kind = self.random.choices(kinds, [50, 15, 30, 2, 6, 2])[0]
+        kind = self.random.choices(list(self.weights), list(self.weights.values()))[0]
         return getattr(self, kind)()
+
+
+def mixed(seed: int) -> Dice:
+    """Dice with a mix of operations that the seed draws.
+
+    Most mixes are narrow: most puts have one of at most two leases, and compactions are frequent and close to the
+    newest revision. Only then do ends of leases, reused ids and sweeps meet often.
+    """
+    dice = Dice(seed)
+    draw = dice.random
+    dice.keys = [*KEYS, b"b\0", b"ba", b"d", b"e"]
+    dice.ends = [*ENDS, b"ba", b"e"]
+    if draw.random() < 0.2:
+        dice.alarms = True
+        return dice
+    if draw.random() < 0.25:
+        dice.keys = draw.sample(dice.keys, 6)  # long histories of single keys
+    dice.leases = draw.sample(LEASES, draw.choice([1, 2]))
+    dice.lease_odds = draw.choice([0.6, 0.75, 0.9])
+    dice.reuse_odds = draw.choice([0, 0.2, 0.5])
+    dice.compact_behind = draw.choice([1, 2, 4])
+    dice.weights = {
+        "put": 60,
+        "delete": draw.choice([0, 3, 10]),
+        "txn": draw.choice([0, 5, 25]),
+        "compact": draw.choice([2, 5, 10]),
+        "grant": draw.choice([15, 30]),
+        "revoke": draw.choice([4, 8, 15]),
+    }
+    return dice

@@ -16,7 +16,7 @@ from storage.memory import LossyEngine, MemoryEngine
 from tests.storage.model import Model
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import Store, contents, delete_op, entry, finished, put_op
-from tests.storage.test_model import every_read_agrees, modelled
+from tests.storage.trial import every_read_agrees, modelled
 
 
 def places(engine: Engine) -> list[tuple[int, int]]:
