@@ -386,8 +386,8 @@ void edge_call_begun(struct edge_call *c) {
     struct edge *e = c->connection->edge;
     c->flags |= CALL_BEGUN;
     if (c->bad == BAD_HEADERS_TOO_LARGE) {
-        edge_answer_refuse(c, 200, GRPC_RESOURCE_EXHAUSTED, "received metadata is over %u bytes",
-                           e->config.header_list_max);
+        edge_answer_refuse(c, c->flags & CALL_GRPC ? 200 : 431, GRPC_RESOURCE_EXHAUSTED,
+                           "received metadata is over %u bytes", e->config.header_list_max);
     } else if (!(c->flags & CALL_GRPC)) {
         /* Over TLS, the edge can't know beforehand whether a connection is for gRPC, so it serves both here, as etcd
          * does. */

@@ -412,7 +412,7 @@ def test_json_over_http2_is_a_request(running: Service, files: TlsFiles) -> None
     assert done.stdout == "GET /v3/kv/range?x=1\0grpc-timeout\x001n||200", "it is told, and nothing else"
     large = [word for name in "ab" for word in ("-H", f"Grpc-Metadata-Token: {name * 6000}")]
     done = subprocess.run([*command, *large, url], capture_output=True, text=True, timeout=WAIT, env=clean)
-    assert done.stdout == "|200"
+    assert done.stdout == "|431", "a request that is refused must not look like a success"
     page = [*command, "-H", "Origin: http://a:1", "-H", "Authorization: t", "-d", "headers", "-D", "-", url]
     done = subprocess.run(page, capture_output=True, text=True, timeout=WAIT, env=clean)
     head, _, body = done.stdout.partition("\n\n")
