@@ -538,6 +538,7 @@ void edge_call_data(struct edge_call *c, const uint8_t *data, size_t size) {
     struct edge_connection *k = c->connection;
     nghttp2_session_consume_connection(k->session, size);
     if (c->flags & CALL_DISCARD_INPUT) return;
+    uint64_t messages = k->edge->stats.messages_in;
     c->owed += (uint32_t)size;
     if (c->flags & CALL_PLAIN) take_plain(c, data, size);
     else take(c, data, size);
@@ -547,7 +548,8 @@ void edge_call_data(struct edge_call *c, const uint8_t *data, size_t size) {
     }
     if (c->flags & CALL_GREW || (c->shape & (EDGE_STREAM | EDGE_GRANTED)) == EDGE_STREAM) edge_call_grant(c);
     bool partial = c->framing_have || c->message || c->flags & CALL_PLAIN;
-    if (partial == (c->assembly != 0)) return;
+    bool next = c->shape & EDGE_STREAM && k->edge->stats.messages_in != messages; /* the timed message is complete */
+    if (partial == (c->assembly != 0) && !(partial && next)) return;
     c->assembly = partial ? k->edge->now + k->edge->config.assembly_ms : 0;
     set_timer(c);
 }

@@ -5,6 +5,7 @@ Each test speaks HTTP/2 frame by frame, to an edge that the test polls itself.
 
 from __future__ import annotations
 
+import time
 from array import array
 
 import h2.events
@@ -135,6 +136,23 @@ def test_a_message_that_never_ends_has_a_deadline() -> None:
             answering(to.poll(0.02))
         peer.h2.end_stream(idle)
         assert peer.result(idle) == (0, "", framed(b"x"))
+        peer.close()
+
+
+def test_each_message_of_a_stream_has_a_deadline_of_its_own() -> None:
+    """A frame completes one message and begins the next, so the stream always has an incomplete one."""
+    with stepped(Limits(assembly_ms=500)) as (to, answering):
+        peer = Peer(to, answering)
+        chat, message = peer.open("/test.Echo/Chat"), framed(b"abc")
+        peer.h2.send_data(chat, message[:6])
+        peer.flush()
+        peer.turn()
+        peer.h2.send_data(chat, message[6:] + message[:6])
+        peer.flush()
+        time.sleep(0.55)
+        peer.turn()
+        peer.h2.send_data(chat, message[6:], end_stream=True)
+        assert peer.result(chat) == (0, "", 2 * message)
         peer.close()
 
 
