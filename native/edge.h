@@ -183,7 +183,8 @@ struct edge_config {
     uint32_t bdp_ping_ms;                              /* the longest wait of a PING that sizes grpc-go's window */
     uint32_t handshake_ms;            /* from accept() to a finished handshake and the HTTP/2 preface */
     uint32_t keepalive_ms, keepalive_timeout_ms;       /* etcd's --grpc-keepalive-interval and -timeout */
-    uint32_t assembly_ms;             /* from the first byte of a message to its last */
+    uint32_t assembly_ms;             /* from the first byte of a message to its last; and the longest pause of a
+                                         client in the last response of an HTTP/1 connection */
     uint32_t batch_bytes, batch_records;               /* one edge_poll() stops reading above either; `calls` exceeds
                                                           batch_bytes by at most one record */
 };

@@ -5,7 +5,8 @@
  *                           +-- handshake_ms --> closed
  *
  * To close a connection, send everything, then FIN, then wait for the peer's FIN, at most EDGE_LINGER_MS. If a socket
- * is closed with unread bytes in it, the kernel resets the connection, and the peer may never read the last bytes. */
+ * is closed with unread bytes in it, the kernel resets the connection, and the peer may never read the last bytes. An
+ * HTTP/1 connection may have a long response to send first. It is given up only if it takes nothing for assembly_ms. */
 #define _GNU_SOURCE /* accept4 */
 #include "edge_inside.h"
 
@@ -271,9 +272,9 @@ static void input(struct edge_connection *k, const uint8_t *bytes, size_t size) 
 }
 
 static void end_of_input(struct edge_connection *k) {
-    if (k->mode == MODE_HTTP1 && !k->closing) {
+    if (k->mode == MODE_HTTP1 && !k->lingering) { /* the client may still read */
         k->ended = true;
-        edge_event(k->edge, edge_connection_id(k), EDGE_HALF_CLOSED, 0, 0, 0, NULL, 0, NULL, 0);
+        if (!k->closing) edge_event(k->edge, edge_connection_id(k), EDGE_HALF_CLOSED, 0, 0, 0, NULL, 0, NULL, 0);
         return;
     }
     edge_lose(k, k->closing ? k->reason : EDGE_BY_PEER);
@@ -338,11 +339,19 @@ void edge_interest(struct edge_connection *k) {
 
 /* ---- closing */
 
+void edge_connection_await_reader(struct edge_connection *k) {
+    struct edge *e = k->edge;
+    if (k->mode != MODE_HTTP1 || !k->closing || k->lingering) return;
+    uint64_t at = e->now + e->config.assembly_ms;
+    if (edge_timer_set(e, &k->timer, e->draining && e->drain_at < at ? e->drain_at : at)) e->failed = true;
+}
+
 void edge_connection_close(struct edge_connection *k, int reason) {
     if (k->closing || k->gone) return;
     k->closing = true;
     k->reason = (uint16_t)reason;
     if (edge_timer_set(k->edge, &k->timer, k->edge->now + EDGE_LINGER_MS)) k->edge->failed = true;
+    edge_connection_await_reader(k);
     edge_ready(k);
 }
 
@@ -423,6 +432,7 @@ void edge_connection_timer(struct edge_connection *k) {
 
 void edge_connection_drain(struct edge_connection *k) {
     struct edge *e = k->edge;
+    edge_connection_await_reader(k);
     if (k->gone || k->closing) return;
     if (k->mode < MODE_HTTP2) {
         edge_lose(k, EDGE_BY_US);

@@ -354,6 +354,8 @@ void edge_connection_io(struct edge_connection *k, uint32_t events);
 void edge_connection_timer(struct edge_connection *k);
 void edge_connection_drain(struct edge_connection *k);
 void edge_connection_close(struct edge_connection *k, int reason);                 /* when everything is written */
+void edge_connection_await_reader(struct edge_connection *k);  /* a closing HTTP/1 connection: restart the time in which
+                                                                  its client must take more of the response */
 void edge_lose(struct edge_connection *k, int reason);         /* at once; edge_reap() frees it */
 void edge_know(struct edge_connection *k);                     /* its client has a user */
 void edge_interest(struct edge_connection *k);                 /* tell epoll which events it waits for */

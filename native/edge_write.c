@@ -28,6 +28,7 @@ static int64_t write_some(struct edge_connection *k, const uint8_t *bytes, size_
         return -1;
     }
     k->edge->stats.bytes_out += (uint64_t)n;
+    if (k->closing) edge_connection_await_reader(k);
     return n;
 }
 

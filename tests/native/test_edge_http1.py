@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -11,7 +12,7 @@ import pytest
 from native import edge
 from native.edge import Edge, Limits, record
 
-from .edges import WAIT, Service, service, stepped
+from .edges import WAIT, Answering, Service, closed_for, service, stepped
 
 
 @pytest.fixture
@@ -139,6 +140,44 @@ def test_closing_lets_everything_out_first() -> None:
         while to.stats()["connections"]:
             answering(to.poll(0.01))
         assert [event[7] for event, _, _ in answering.events if event[5] == edge.CLOSED] == [edge.BY_US]
+
+
+def closing(to: Edge, answering: Answering, size: int) -> socket.socket:
+    """A connection that is to be closed after a response of this size, which its client has not read yet."""
+    client = pair(to)
+    client.sendall(b"x")
+    answering(to.poll(0))
+    assert read(client, 1) == b"x"
+    (connection,) = answering.open
+    to.deliver(record(edge.WRITE, connection, bytes(size)) + record(edge.CLOSE, connection))
+    return client
+
+
+@pytest.mark.parametrize("cause", ["pause", "half-close"])
+def test_closing_does_not_truncate_a_long_response(cause: str) -> None:
+    with stepped() as (to, answering), closing(to, answering, 8 << 20) as client:
+        if cause == "pause":
+            time.sleep(1.1)  # longer than EDGE_LINGER_MS
+        else:
+            client.shutdown(socket.SHUT_WR)
+        received, more = 0, b"x"
+        while more:
+            answering(to.poll(0))
+            more = client.recv(1 << 20)
+            received += len(more)
+        assert received == 8 << 20
+
+
+@pytest.mark.parametrize("draining", [False, True])
+def test_closing_waits_for_a_client_that_does_not_read_only_for_a_time(draining: bool) -> None:
+    limits = Limits(assembly_ms=3_600_000 if draining else 20)
+    with stepped(limits) as (to, answering), closing(to, answering, 8 << 20):
+        if draining:
+            to.drain(0.02)
+        end = time.monotonic() + WAIT
+        while not closed_for(answering):
+            assert time.monotonic() < end
+            answering(to.poll(0.01))
 
 
 def test_too_much_for_a_reader_that_stands_still_ends_it() -> None:
