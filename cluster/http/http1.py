@@ -268,6 +268,7 @@ class _Connection:
             self.processing = False
 
     def _need_data(self) -> None:
+        self._resume()
         if self.http.they_are_waiting_for_100_continue and self.response is not None and not self.response.started:
             self.send(h11.InformationalResponse(status_code=100, headers=[], reason="Continue"))
 
@@ -282,6 +283,11 @@ class _Connection:
     def _next(self) -> None:
         self.http.start_next_cycle()
         self.change_held(len(self.http.trailing_data[0]) - self.held)
+        self.connections.clear_deadlines(self.id)
+        if self.held <= PIPELINED_BYTES_MAX:
+            self._resume()
+
+    def _resume(self) -> None:
         if self.paused:
             self.paused = False
             self.connections.to_edge(edge.RESUME, self.id)
@@ -388,8 +394,7 @@ class Connections:
             return
         if kind == edge.CLOSED:
             del self._all[id]
-            self._head_deadlines.pop(id, None)
-            self._body_deadlines.pop(id, None)
+            self.clear_deadlines(id)
             if not connection.closing:
                 connection.lost()
         elif kind == edge.HALF_CLOSED:
@@ -401,6 +406,11 @@ class Connections:
                 connection.handler.blocked(connection.blocked)
             if not connection.blocked and not connection.closing:
                 connection.process()
+                self.note_state(connection)
+
+    def clear_deadlines(self, id: int) -> None:
+        self._head_deadlines.pop(id, None)
+        self._body_deadlines.pop(id, None)
 
     def refuse_largest(self, newest: _Connection) -> None:
         """Refuse the largest unfinished request: a stranger can begin many, and never end them. Among equals, it is the

@@ -67,6 +67,52 @@ def test_a_connection_with_too_many_pipelined_bytes_is_paused(world: World, clie
     assert world.gateway.json.held == 0
 
 
+RANGE = b"POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n" + b"{}".ljust(1000)
+
+
+def test_a_client_that_pipelines_without_end_is_not_read_faster_than_it_is_served(world: World, client: Client) -> None:
+    for _ in range(300):
+        if client.told(edge.PAUSE) == client.told(edge.RESUME):
+            client.send(RANGE * 50)
+        else:
+            world.applied(world.link.apply.pop(), b"")
+        assert world.gateway.json.held <= PIPELINED_BYTES_MAX + 51 * len(RANGE)
+    assert client.told(edge.RESUME) > 2
+
+
+def test_a_paused_connection_is_read_again_for_the_rest_of_a_large_request(world: World, client: Client) -> None:
+    head = b"GET /version HTTP/1.1\r\nHost: a\r\nLarge: " + b"x" * 2 * PIPELINED_BYTES_MAX
+    client.send(RANGE + head)
+    assert (client.told(edge.PAUSE), client.told(edge.RESUME)) == (1, 0)
+    world.applied(world.link.apply.pop(), b"")
+    assert client.told(edge.RESUME) == 1
+    client.send(b"\r\n\r\n")
+    assert client.got().count(b"HTTP/1.1 200 OK") == 2
+
+
+def test_a_write_that_has_reached_apply_never_ends_with_408(world: World, client: Client) -> None:
+    """408 says that the request was not complete, so HTTP libraries resend it."""
+    client.get("/version")
+    world.event(edge.BLOCKED, CONNECTION)
+    client.post("/v3/kv/put", b'{"key":"Zm9v"}')
+    world.event(edge.WRITABLE, CONNECTION)
+    put = world.link.apply.pop()
+    client.got()
+    for _ in range(2 * int(http1.HEAD_SECONDS / 0.1)):
+        world.arrives(Tick())
+    world.applied(put, b"")
+    assert said(client.got()) == (200, b"{}")
+
+
+def test_each_pipelined_request_has_a_deadline_of_its_own(world: World, client: Client) -> None:
+    request = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n"
+    client.send(request[:5])
+    for _ in range(2 * int(http1.HEAD_SECONDS / 0.1)):
+        client.send(request[5:] + request[:5])
+        world.arrives(Tick())
+    assert not client.closed
+
+
 def test_the_edge_is_told_when_a_connection_waits_for_a_request(world: World, client: Client) -> None:
     client.post("/v3/kv/range", b'{"key":"Zm9v"}')
     client.send(b"GET /version HTTP/1.1\r\n")
