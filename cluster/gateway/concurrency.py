@@ -88,7 +88,7 @@ def lock(request: pb.LockRequest) -> Steps[None]:
         if not held:
             yield from _wait_for_older(prefix, created)
             found: pb.RangeResponse = yield ApplyCall(Method.RANGE, pb.RangeRequest(key=key))
-            if not found.kvs:
+            if not found.kvs or found.kvs[0].create_revision != created:
                 raise failure("mutex: session is expired")
             header = found.header
         yield Reply(pb.LockResponse(header=header, key=key))

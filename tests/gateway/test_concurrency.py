@@ -152,6 +152,17 @@ def test_an_error_of_apply_becomes_unknown(backend: Backend) -> None:
     assert backend.clean()
 
 
+def test_a_lock_whose_key_was_deleted_and_put_again_is_not_held(backend: Backend) -> None:
+    """A later call with the same lease has put the key, behind other waiters, and one of those holds the lock."""
+    waiting(backend)
+    backend.watch_response(events=deletion())
+    backend.answer(ranged())
+    backend.answer(ranged((b"n/a", 15)))
+    backend.deletes(b"n/a", 9)
+    assert backend.answers == [(Code.UNKNOWN, "mutex: session is expired")]
+    assert backend.clean()
+
+
 def test_if_apply_ends_before_it_answers_the_call_fails_and_the_key_stays(backend: Backend) -> None:
     """The key may be of an earlier call that holds the lock."""
     backend.begin(concurrency.lock(LOCK))
