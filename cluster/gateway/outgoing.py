@@ -80,6 +80,8 @@ class Outgoing:
         if self._batcher.ready(self._unanswered, self._clock()) or self.to_apply:
             self.to_apply[:0] = self._batcher.take()
         self._send("apply", self.to_apply, self._link.to_apply)
+        if not self.to_watch and "watch" in self._clients:
+            self._clients["watch"].drop_transient()
         self._send("watch", self.to_watch, self._link.to_watch)
 
     def _send(self, process: str, records: list[bytes], send: Callable[[bytes], bool]) -> None:
