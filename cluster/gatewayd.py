@@ -7,7 +7,8 @@
 
 The gateway keeps no state but the calls and streams in progress. If it ends, connections break and clients reconnect.
 If apply or watch ends, or apply hangs, everything that was under way there fails with etcd's "connection lost": a write
-may have been done, and etcd's clients know that of this text.
+may have been done, and etcd's clients know that of this text. The connection to a process that hangs is replaced, so
+that the process drops the failed streams when it continues.
 
 A call has the same id at the edge, at apply and at watch. Ids of calls that are made in this process have a bit that no
 HTTP/2 stream has.
@@ -68,6 +69,7 @@ GRACE_SECONDS = 2.0
 
 class Link(outgoing.Sender, Protocol):
     def receive(self) -> Iterable[Tick | Answers | Streamed | Lost]: ...
+    def reconnect(self, process: str) -> None: ...
 
 
 class Front(call_counter.Front, Protocol):
@@ -114,6 +116,7 @@ class Gateway:
         self._hang_ticks = round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
         self._ticks = 0
+        self._hanging: set[str] = set()  # processes that this turn has given up on
 
     @property
     def json(self) -> JsonGateway:
@@ -159,6 +162,8 @@ class Gateway:
                 self._on_lost(item.whom)
             else:
                 self._tick()
+        while self._hanging:
+            self.link.reconnect(self._hanging.pop())
         self._outgoing.flush()
         if not self._outgoing.blocked:
             batch = self.front.poll()
@@ -263,6 +268,10 @@ class Gateway:
         # Now, because the next process may have another user in a slot that the edge still puts into calls.
         self.front.deliver(self.dispatcher.responses.take())
 
+    def _on_hanging(self, process: str) -> None:
+        self._hanging.add(process)
+        self._on_lost(process)
+
     # ---- time
 
     def _tick(self) -> None:
@@ -270,10 +279,10 @@ class Gateway:
         if self._json is not None:
             self._json.tick()
         for process in self._outgoing.tick():
-            self._on_lost(process)
+            self._on_hanging(process)
         if self._status_requested and self._ticks - self._status_requested > self._hang_ticks:
             log.warn(f"apply has not answered for {HANG_SECONDS:.0f} s: the calls under way there fail")
-            self._on_lost("apply")
+            self._on_hanging("apply")
         if self._ticks % COUNT_TICKS == 1:  # also soon after the start, so that all series are there
             self._write_counts()
         self.dispatcher.tick(self._ticks)

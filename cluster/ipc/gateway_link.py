@@ -40,10 +40,27 @@ class GatewayLink:
     def __init__(self, node: NodeConfig, front: Edge, few: int) -> None:
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
-        edge_source = own.add(front.fileno())
-        self._apply = own.add(sockets.gateway_caller(node.ipc("calls")))
-        self._watch = own.add(sockets.gateway_caller(node.ipc("streams")))
-        self._relay = Relay(front, own.poller, edge_source, self._apply, self._watch, few)
+        self._node, self._front, self._few = node, front, few
+        self._edge = own.add(front.fileno())
+        self._apply, self._watch = self._connect("calls"), self._connect("streams")
+        self._relay = self._new_relay()
+
+    def _connect(self, name: str) -> int:
+        return self._sockets.add(sockets.gateway_caller(self._node.ipc(name)))
+
+    def _new_relay(self) -> Relay:
+        return Relay(self._front, self._sockets.poller, self._edge, self._apply, self._watch, self._few)
+
+    def reconnect(self, process: str) -> None:
+        """Replace the connection to "apply" or "watch", so that the process drops this gateway's streams. Unsent frames
+        are lost. Call it only after `receive` has yielded everything."""
+        if process == "apply":
+            self._sockets.remove(self._apply)
+            self._apply = self._connect("calls")
+        else:
+            self._sockets.remove(self._watch)
+            self._watch = self._connect("streams")
+        self._relay = self._new_relay()
 
     def wait(self, *, ms_max: int, relayed: bool, deferred_ticks: int = 0) -> int:
         """Wait until a message arrives, the edge has events, the next tick is due, or `ms_max` have passed. With

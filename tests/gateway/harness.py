@@ -80,6 +80,10 @@ class Link:
         self.apply: list[wire.Record] = []  # without the addresses of clients
         self.watch: list[wire.Record] = []
         self.room = True
+        self.reconnected: list[str] = []
+
+    def reconnect(self, process: str) -> None:
+        self.reconnected.append(process)
 
     def receive(self) -> list[Tick | Answers | Streamed | Lost]:
         items = list(self.arriving)

@@ -264,6 +264,7 @@ def test_an_apply_process_that_hangs_counts_as_lost(world: World) -> None:
     assert Method.PUT in world.front.failed
     assert world.front.said == {CALL: [Said(edge.END, CONNECTION_LOST.code, CONNECTION_LOST.text.encode())]}
     assert not world.gateway.dispatcher.leader.known
+    assert world.link.reconnected == ["apply"], "so that apply ends the stream when it continues"
 
 
 def test_streams_that_have_ended_need_no_leader(world: World) -> None:
