@@ -13,7 +13,6 @@ code 1000; etcd closes the connection without one. The library wsproto parses th
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from http.cookies import CookieError, SimpleCookie
 
 from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
@@ -80,13 +79,19 @@ def _bridged(request: Request) -> Request:
     headers = {name: request.headers[name] for name in _FORWARDED if name in request.headers}
     if "sec-websocket-protocol" in request.headers:
         headers["authorization"] = request.headers["sec-websocket-protocol"].replace("Bearer,", "Bearer", 1)
-    try:
-        token = SimpleCookie(request.headers.get("cookie", "")).get("token")
-    except CookieError:
-        token = None
+    token = _cookie(request.headers.get("cookie", ""), "token")
     if token is not None:
-        headers["authorization"] = f"Bearer {token.value}"
+        headers["authorization"] = f"Bearer {token}"
     return Request("POST", request.target, headers, request.secure, request.connection)
+
+
+def _cookie(header: str, wanted: str) -> str | None:
+    """The value of the first cookie with this name. http.cookies takes quadratic time for some malformed headers."""
+    for cookie in header.split(";"):
+        name, equals, value = cookie.partition("=")
+        if equals and name.strip() == wanted:
+            return value.strip().strip('"')
+    return None
 
 
 class WebSocket:

@@ -200,6 +200,9 @@ def test_what_a_browser_can_set_comes_along() -> None:
     assert bridged(sec_websocket_protocol="Bearer, t.1") == {"authorization": "Bearer t.1"}
     assert bridged(sec_websocket_protocol="Bearer, t.1", cookie="a=b; token=t.2") == {"authorization": "Bearer t.2"}
     assert bridged(cookie="\x7f") == {}
+    assert bridged(cookie='mytoken=a;token="t.3" ; token=t.4') == {"authorization": "Bearer t.3"}
+    assert bridged(cookie='other={"a": 1}; token=t.5') == {"authorization": "Bearer t.5"}
+    assert bridged(cookie="a=" * 400_000 + '"; token=t.6') == {"authorization": "Bearer t.6"}, "in linear time"
 
 
 def test_a_token_is_a_subprotocol(client: Client) -> None:
