@@ -7,6 +7,7 @@ were none. A watcher of its keys stops before its revision, and gets all events 
                                          other watchers are served in between
 
 Then it is behind like any other, and catches up. Only one revision is fetched at a time, for all that wait for it.
+A revision with very large values comes in the same way (storage.history.events).
 
 The events are held in memory, once for each WatchSpec, and at most REVISION_BYTES_MAX of them. Beyond that the largest
 WatchSpec is given up. Its watchers wait for another fetch, or are cancelled if it exceeds the limit alone. Pure.
@@ -22,6 +23,7 @@ from cluster.watch.broadcast import ParsedChange, WatchSpec, event_field
 from cluster.watch.range_index import RangeIndex
 from cluster.watch.streams import Response, Watcher, encode_response
 from storage import codec
+from storage.history import WHOLE_REVISION
 from storage.spans import Span
 
 REVISION_BYTES_MAX = 128 << 20
@@ -78,13 +80,11 @@ class LargeRevisions:
 
     def first(self, watcher: Watcher, covered: int) -> int:
         """The first revision from watcher.next to `covered` that it must get from here, 0 if there is none."""
-        if codec.DELETE in watcher.spec.filters:
-            return 0
         low, high = watcher.next, covered
         spec = watcher.spec
-        return min(
-            [main for main, start, end in self.spans if low <= main <= high and spec.overlaps(start, end)], default=0
-        )
+        found = [(main, start) for main, start, end in self.spans if low <= main <= high and spec.overlaps(start, end)]
+        deletions = codec.DELETE not in spec.filters
+        return min([main for main, start in found if deletions or start == WHOLE_REVISION], default=0)
 
     def restart(self) -> None:
         """The session with apply has ended. All watchers that are behind will come again."""

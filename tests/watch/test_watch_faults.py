@@ -267,3 +267,17 @@ def test_cancelled_watch_gets_no_second_end_when_its_revision_is_compacted(fille
     filled.compact(43)
     filled.settle(3)
     assert [response.compact_revision for response in filled.responses(b"c") if response.canceled] == [0]
+
+
+def test_revision_with_large_values_reaches_a_watch_without_deletions(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """History has such a revision as one range tombstone over all keys, although it contains puts."""
+    monkeypatch.setattr("storage.history.REVISION_BYTES_MAX", 150)
+    monkeypatch.setattr(watchd, "HISTORY_BYTES", 100)
+    puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=bytes(100))) for key in (b"a", b"b", b"c")]
+    world.commit((Method.TXN, pb.TxnRequest(success=puts).SerializeToString()))
+    world.watch(b"c", key=b"a", range_end=b"z", start_revision=2, filters=[pb.WatchCreateRequest.NODELETE])
+    world.settle(10)
+    assert world.watchd._delivery.large.spans
+    assert [[event.kv.key for event in one.events] for one in world.responses(b"c")[1:]] == [[b"a", b"b", b"c"]]
