@@ -36,6 +36,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import scanner
 from native.scanner import Scanner
+from storage.limits import COPIED_BYTES_MAX
 from storage.requests import Limits, Path, admit, cost
 
 ENTRY_BYTES: Final = 1 << 20
@@ -286,7 +287,8 @@ class Admission:
         if self._raft.overloaded:
             self._board.refused.add()
             raise errors.TooManyRequests
-        if self._quota.room() >= len(payload) + 256 * self._limits.max_txn_ops:
+        copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes
+        if self._quota.room() >= len(payload) + 256 * self._limits.max_txn_ops + copied:
             return True
-        growth = cost(caller.method, payload)  # exact, because there is little room
+        growth = cost(caller.method, payload, self._quota.stored_size)  # exact, because there is little room
         return not growth or self._quota.admits(caller, growth)
