@@ -29,6 +29,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvorum import errors, wire
@@ -360,11 +361,17 @@ class Turn(Changes):
             return
         rights = self._rights()
         if rights is not None:
-            check(rights, request, self._attached)
+            check(rights, request, partial(self._attached, set()))
 
-    def _attached(self, lease: int) -> list[bytes]:
-        """The keys of a lease, the same on every member."""
-        return self._existing_keys(lease) if self._unclean else self.leases.keys(lease)
+    def _attached(self, checked: set[int], lease: int) -> list[bytes]:
+        """The keys of a lease for a permission check, the same on every member. There are none for a lease that the
+        request has `checked` already."""
+        if lease in checked:
+            return []
+        checked.add(lease)
+        keys = self._existing_keys(lease) if self._unclean else self.leases.keys(lease)
+        self._cost.total += sum([limits.KEY_BYTES + len(key) for key in keys])
+        return keys
 
     def _look_up(self, batch: bytes) -> dict[int, Any]:
         """Fetch together what the store has of the keys that the batch needs, as far as there is room, and cache their

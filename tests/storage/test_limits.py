@@ -168,6 +168,20 @@ def test_entry_ends_at_its_limit_and_returns_the_rest_for_the_same_user(filled):
     assert (first, [request.key for request in rest]) == (who, KEYS[10:])
 
 
+def test_permission_check_of_a_lease_counts_its_keys_once_for_each_request(filled):
+    permission = pb.Permission(permType=pb.Permission.WRITE, key=b"\0", range_end=b"\0")
+    for name in ("root", "alice"):
+        filled.write(pb.AuthUserAddRequest(name=name, options=pb.UserAddOptions(no_password=True)))
+        filled.write(pb.AuthRoleAddRequest(name=name))
+        filled.write(pb.AuthUserGrantRoleRequest(user=name, role=name))
+    filled.write(pb.AuthRoleGrantPermissionRequest(name="alice", perm=permission))
+    filled.write(pb.AuthEnableRequest())
+    who = pb.ActFor(user="alice", auth_revision=filled.keyspace.auth.revision)
+    request = txn(put_op(b"x", lease=7), put_op(b"y", lease=7))
+    outcome = apply(filled.keyspace, batch(who, *[request] * 20))
+    assert [result.status for result in outcome.results] == [0] * 5
+
+
 def test_scan_of_the_past_counts_versions_but_not_compacted_ones(filled):
     for _ in range(700):
         filled.put(b"hot")
