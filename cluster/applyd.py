@@ -157,6 +157,7 @@ class Applyd:
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
         disk_free_bytes: Callable[[], int] = lambda: 1 << 62,
+        rewriting_bytes: Callable[[], int] = lambda: 0,
         reserve: Reserve | None = None,
         export: Callable[[Order], Export] = _no_exports,
         bcrypt_cost: int = 4,
@@ -185,7 +186,7 @@ class Applyd:
         self._recovery = Recovery(keyspace, raft, self._reads, RECOVERY_ELECTIONS * election_ticks)
         self.departure = Departure(keyspace, raft, self._reads, outbox)
         self._reader = reader = Reader(keyspace, raft, self._reads, outbox, replies)
-        self._quota = Quota(keyspace, node, raft, replies, quota_bytes, disk_free_bytes, timeout_ticks)
+        self._quota = Quota(keyspace, node, raft, replies, quota_bytes, disk_free_bytes, timeout_ticks, rewriting_bytes)
         self._flushes = Flushes(keyspace, self._quota, flush_entries)
         self._auto_compaction = AutoCompaction(keyspace, raft, *auto_compaction, clock)
         self._corruption = CorruptionCheck(keyspace, raft, *corruption_check, clock)

@@ -49,6 +49,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar, cast
 
@@ -83,6 +84,10 @@ IMPORT_MEMTABLE_BYTES = 64 << 20
 BLOCK_CACHE_BYTES = 16 << 20
 READAHEAD_BYTES = 256 << 10
 OPEN_FILES_MAX = 256
+COMPACTION_BYTES = 512 << 20
+"""The output of a compaction of level 0, with a margin."""
+FLUSHES_BYTES = 2 * MEMTABLES_MAX * MEMTABLE_BYTES
+"""The disk space that an automatic compaction must leave for the flushes beside it."""
 VIEW_TRIES, VIEW_PAUSE_SECONDS = 20, 0.02
 
 
@@ -197,6 +202,7 @@ class RocksEngine:
         self._defragment: Future[None] | None = None
         self._closed = False
         self._errors_checked = 0
+        self._suspended = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
 
@@ -266,6 +272,28 @@ class RocksEngine:
     def size_bytes(self) -> int:
         files, memtables = "rocksdb.live-sst-files-size", "rocksdb.cur-size-all-mem-tables"
         return (self._db.property_int_value(files) or 0) + (self._db.property_int_value(memtables) or 0)
+
+    def rewriting_bytes(self) -> int:
+        """The disk space of the tables that are not part of the store: unfinished ones, and replaced ones in use."""
+        size = 0
+        for table in Path(self._db.path()).glob("*.sst"):
+            with suppress(FileNotFoundError):
+                size += 512 * table.stat().st_blocks
+        return max(0, size - (self._db.property_int_value("rocksdb.live-sst-files-size") or 0))
+
+    def fit_compactions(self, free_bytes: int) -> None:
+        """Suspend automatic compactions while one might not fit on the disk, where it would only take the space of the
+        flushes. Writes do not stall meanwhile, and the free space bounds the growth of level 0. Raises OSError."""
+        short = free_bytes < COMPACTION_BYTES + FLUSHES_BYTES and (
+            free_bytes + self.rewriting_bytes() < min(self.size_bytes(), COMPACTION_BYTES) + FLUSHES_BYTES
+        )
+        if short != self._suspended:
+            self._suspended = short
+            try:
+                _translated(lambda: self._db.set_options({"disable_auto_compactions": str(short).lower()}))
+            except OSError as error:  # on a full disk the option is in effect, and only its file is not written
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    raise
 
     def begin_defragment(self) -> None:
         assert self._defragment is None or self._defragment.done()

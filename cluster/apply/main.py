@@ -145,6 +145,7 @@ def _serve(
         auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
         corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
         disk_free_bytes=partial(_free_bytes, config.store_dir),
+        rewriting_bytes=engine.rewriting_bytes,
         reserve=reserve,
         bcrypt_cost=config.bcrypt_cost,
         hasher=Thread(link.wake_on),
@@ -162,7 +163,7 @@ def _serve(
         high_water=open_high_water(config.wal_dir),
     )
     process.freeze_heap()
-    heap, release_at, check_at = Heap(), 0, 0
+    heap, release_at, check_at, tick = Heap(), 0, 0, -1
     opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
     try:
         while not applyd.departure.over:
@@ -178,6 +179,9 @@ def _serve(
             if applyd.raft.ticks > release_at:
                 release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
                 heap.release()
+            if applyd.raft.ticks != tick:
+                tick = applyd.raft.ticks
+                engine.fit_compactions(_free_bytes(config.store_dir))
             if applyd.raft.ticks >= check_at:
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
                 if engine.check():

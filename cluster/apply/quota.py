@@ -12,7 +12,8 @@ it. A member whose own log is full could not even answer: the others commit a wr
 its log doesn't have.
 
 Deleted data leaves the disk only when RocksDB has rewritten its files, and the new files exist before the old ones go.
-So writes must leave DISK_RESERVE_BYTES free, and as much again as the store's files take, up to REWRITE_BYTES_MAX.
+So writes must leave DISK_RESERVE_BYTES free, and half of the size of the store's files, up to REWRITE_BYTES_MAX: enough
+to rewrite the rest after half of the data is deleted. What a running rewrite occupies counts towards that half.
 
 Both are checked before a request is proposed, so a refused request had no effect. The disk concerns only this member,
 and it accepts writes again as soon as there is room. The quota works as in etcd: the member that reaches its quota
@@ -63,6 +64,7 @@ class Quota:
     quota_bytes: 0 means no quota.
     free_bytes: returns the free space on the store's disk.
     timeout_ticks: the timeout of a request.
+    rewriting_bytes: returns the size of the files that RocksDB is writing or is about to delete.
     """
 
     def __init__(
@@ -74,9 +76,11 @@ class Quota:
         quota_bytes: int,
         free_bytes: Callable[[], int],
         timeout_ticks: int,
+        rewriting_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._keyspace, self._node, self._raft, self._replies = keyspace, node, raft, replies
         self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, timeout_ticks
+        self._rewriting_bytes = rewriting_bytes
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk at the last tick."""
         self._disk_room = self.disk_free_bytes - self._reserved_bytes()
@@ -88,7 +92,10 @@ class Quota:
     def _reserved_bytes(self) -> int:
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
-        return DISK_RESERVE_BYTES + min(self._keyspace.engine.size_bytes(), REWRITE_BYTES_MAX)
+        rewrite = min(self._keyspace.engine.size_bytes() // 2, REWRITE_BYTES_MAX)
+        if self.disk_free_bytes < 2 * DISK_RESERVE_BYTES + rewrite:  # only near the limit: it lists a directory
+            rewrite = max(0, rewrite - self._rewriting_bytes())
+        return DISK_RESERVE_BYTES + rewrite
 
     @property
     def disk_room(self) -> int:

@@ -7,8 +7,8 @@ nor in dbSizeInUse. So the two numbers mean what they mean in etcd: after a defr
 their difference is what the next one would give back.
 
 A full disk recovers without a Defragment call: one begins by itself when a tenth of the data has been deleted and
-compacted. Writes leave the space for it (cluster/apply/quota.py). If other programs have taken that, the reserve file
-provides enough to free what was deleted.
+compacted, and the rest fits into the free space. Writes leave space for that (cluster/apply/quota.py). If other
+programs have taken it, the reserve file provides some.
 """
 
 from __future__ import annotations

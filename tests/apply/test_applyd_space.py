@@ -223,7 +223,7 @@ def test_a_full_disk_shows_as_an_alarm_of_this_member_alone(harness: ApplydHarne
     harness.commit(Propose(harness.session, 1, pack_proposal(2, 1, 1, put(1, b"a"))))
     assert harness.keyspace.revision == 2
     for more, shown in ((DISK_MARGIN_BYTES - 1, [1]), (DISK_MARGIN_BYTES, [])):
-        free[0] = DISK_RESERVE_BYTES + harness.keyspace.engine.size_bytes() + more
+        free[0] = DISK_RESERVE_BYTES + harness.keyspace.engine.size_bytes() // 2 + more
         harness.tick(1)
         harness.answers()
         harness.turn(ClientFrame(b"c", alarm(1, pb.AlarmRequest.GET)))

@@ -29,7 +29,7 @@ class Disk(MemoryEngine):
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
         self.files, self.free, self.held = files, free, True
-        self.defragmentations = 0
+        self.defragmentations = self.rewriting = 0
         self.failure: OSError | None = None
 
     def size_bytes(self) -> int:
@@ -51,7 +51,9 @@ class Disk(MemoryEngine):
 
 
 def member(disk: Disk, data: int) -> ApplydHarness:
-    harness = ApplydHarness(engine=disk, disk_free_bytes=lambda: disk.free, reserve=disk)
+    harness = ApplydHarness(
+        engine=disk, disk_free_bytes=lambda: disk.free, rewriting_bytes=lambda: disk.rewriting, reserve=disk
+    )
     resize(harness, data)
     harness.attach()
     harness.catch_up()
@@ -63,20 +65,29 @@ def resize(harness: ApplydHarness, data: int) -> None:
     harness.keyspace.state = replace(harness.keyspace.state, size=data)
 
 
-@pytest.mark.parametrize(("files", "rewrite"), [(300 * MIB, 300 * MIB), (9 * REWRITE_BYTES_MAX, REWRITE_BYTES_MAX)])
+@pytest.mark.parametrize(("files", "rewrite"), [(300 * MIB, 150 * MIB), (9 * REWRITE_BYTES_MAX, REWRITE_BYTES_MAX)])
 @pytest.mark.parametrize("spare", [0, MIB])
-def test_writes_leave_room_to_rewrite_the_store(files: int, rewrite: int, spare: int) -> None:
+def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int, spare: int) -> None:
     harness = member(Disk(files, DISK_RESERVE_BYTES + rewrite + spare), files // 2)
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     assert len(proposals(harness)) == bool(spare)
     assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])
 
 
+@pytest.mark.parametrize(("free", "accepted"), [(DISK_RESERVE_BYTES + MIB, 1), (DISK_RESERVE_BYTES, 0)])
+def test_a_running_rewrite_may_use_its_room_but_not_that_for_flushes(free: int, accepted: int) -> None:
+    disk = Disk(300 * MIB, free)
+    disk.rewriting = 200 * MIB
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", put(1, b"a")))
+    assert len(proposals(harness)) == accepted
+
+
 @pytest.mark.parametrize(
     ("free", "left", "defragmentations", "held"),
     [
-        (300 * MIB, 100 * MIB, 1, True),
-        (300 * MIB, 145 * MIB, 0, True),  # too little was deleted
+        (200 * MIB, 90 * MIB, 1, True),
+        (200 * MIB, 145 * MIB, 0, True),  # too little was deleted
         (900 * MIB, 0, 0, True),  # the disk is not full
         (0, 20 * MIB, 1, False),
         (0, 100 * MIB, 0, True),  # the rest would not fit

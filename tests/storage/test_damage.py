@@ -194,6 +194,26 @@ def test_the_first_damaged_store_is_kept_until_it_is_removed(store: Path) -> Non
     assert not list(store.parent.iterdir())
 
 
+def test_a_table_that_is_not_in_the_store_counts_as_being_rewritten(store: Path) -> None:
+    with closing(RocksEngine(store)) as engine:
+        before = engine.rewriting_bytes()
+        (store / "999999.sst").write_bytes(os.urandom(1 << 20))
+        assert before < 1 << 16
+        assert 1 << 20 <= engine.rewriting_bytes() - before < 2 << 20
+
+
+def test_automatic_compactions_wait_for_space(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "disk", 200) as disk, closing(RocksEngine(disk / "store")) as engine:
+        ballast = fill(disk)
+        engine.fit_compactions(0)
+        ballast.unlink()
+        for applied in range(1, 41):  # more than would stop the writes
+            write(engine, applied, [KEYS[0], KEYS[-1]])
+        assert len(engine.tables()) == 40
+        engine.fit_compactions(100 << 20)
+        wait_for(lambda: len(engine.tables()) < 8)
+
+
 def test_a_defragmentation_without_space_fails_and_succeeds_after_a_deletion_and_reopening(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", 200) as disk:
         with closing(RocksEngine(disk / "store")) as engine:

@@ -145,15 +145,21 @@ def test_a_full_disk_takes_writes_again_after_a_deletion_and_a_compaction(tmp_pa
                 return True
             return False
 
-        for number in range(1000 if filler == "puts" else 60):
+        for number in range(1000 if filler == "puts" else 120):
             if not accepts(f"key/{number * 37 % 1000}", 500_000):
                 break
         if filler != "puts":
-            client.defragment()
+            apply = cluster.pid(0, "apply")
             fill(disk, but=30 << 20)
+            with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
+                client.defragment()
+            eventually(lambda: cluster.pid(0, "apply") != apply, what="a reopened store")
+            retry(lambda: client.get("key/0"))
         eventually(lambda: not accepts("key/last", 1 << 20), what="a refusal")
         client.compact(client.delete_prefix("key/").header.revision, physical=True)
-        eventually(lambda: accepts("after", 1), 60.0, "room")
+        if filler == "puts":
+            client.defragment()
+        eventually(lambda: retry(lambda: [accepts("after", 1)])[0], 60.0, "room")
         assert "Traceback" not in cluster.log(0)
 
 
