@@ -524,10 +524,3 @@ class Raftd:
     def idle(self) -> bool:
         """There is nothing to do until something arrives."""
         return not self.core.has_ready and not self._feeding.due
-
-
-def main(argv: Sequence[str]) -> int:
-    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
-    from cluster.runtime import raft_main
-
-    return raft_main.main(argv)
