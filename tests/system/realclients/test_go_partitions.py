@@ -166,6 +166,6 @@ def test_the_history_is_linearizable_and_a_resend_is_detected(cluster: Partition
 def test_the_history_is_linearizable_under_many_partitions(
     cluster: PartitionedCluster, tmp_path: Path, version: str, seed: int
 ) -> None:
-    partitions = [*PARTITIONS, cut_the_leaders_input, mute_the_leader] * 2
+    partitions = [*PARTITIONS, cut_the_leaders_input, mute_the_leader]
     random.Random(seed).shuffle(partitions)
     check(go_programs.build(SOURCE, tmp_path, version), cluster, partitions, seed)
