@@ -94,7 +94,7 @@ class Feed:
         self._unacknowledged_bytes = 0
         keyspace = self._keyspace
         self._guarded = keyspace.auth.on
-        state = (keyspace.revision, keyspace.compacted, term, False)
+        state = (keyspace.revision, keyspace.compacted, term)
         self._send(WatchAttached(self._session, *state, self._guarded, self._prev))
         self.rules_changed()
 
@@ -151,7 +151,7 @@ class Feed:
         """Send the state of the store."""
         if self._open:
             keyspace, self._term = self._keyspace, term
-            state = (keyspace.revision, keyspace.compacted, term, False)
+            state = (keyspace.revision, keyspace.compacted, term)
             self._send(Progress(self._session, self._sequence, *state))
 
     def _history(self, request: HistoryRequest) -> History:

@@ -439,17 +439,12 @@ class AuditLines(NamedTuple):
 
 
 class WatchAttached(NamedTuple):
-    """The answer to WatchAttach. The session has all changes after `revision`; HistoryRequest gets earlier ones.
-
-    While `recovering` is 1, the store may be older than what this node has shown before its last restart. A watch "from
-    now on" must wait, because the present revision is not known yet.
-    """
+    """The answer to WatchAttach. The session has all changes after `revision`; HistoryRequest gets earlier ones."""
 
     session: int
     revision: int
     compacted: int
     term: int
-    recovering: int
     guarded: int = 0  # 1: permissions are checked, and the first message of the session is Rules
     prev: int = 0  # 1: the changes of the session have the previous states of their keys
 
@@ -498,7 +493,6 @@ class Progress(NamedTuple):
     revision: int
     compacted: int
     term: int
-    recovering: int
 
 
 class History(NamedTuple):
@@ -553,9 +547,9 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     23: (WatchDetach, struct.Struct("<Q")),
     22: (HistoryRequest, struct.Struct("<QQqQ")),
     24: (RevisionRequest, struct.Struct("<QQq")),
-    30: (WatchAttached, struct.Struct("<QqqQBBB")),
+    30: (WatchAttached, struct.Struct("<QqqQBB")),
     31: (WatchLost, struct.Struct("<Q")),
-    33: (Progress, struct.Struct("<QQqqQB")),
+    33: (Progress, struct.Struct("<QQqqQ")),
 }
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2
