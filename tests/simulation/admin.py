@@ -26,6 +26,9 @@ from tests.simulation.world import SECOND, World
 
 VOTERS_MIN = 2
 
+Change = tuple[Method, Message, Callable[[Membership], bool]]
+"""A request, and how to see that it took effect."""
+
 
 class Ids(random.Random):
     """Draws the ids of new members: always that of the spare node which is being added. A request that arrives after
@@ -44,19 +47,22 @@ class Ids(random.Random):
 class Admin:
     """`spares`: nodes that do not belong to the cluster yet."""
 
+    PAUSE_MAX = 4 * SECOND
+    """Between two changes."""
+
     def __init__(self, world: World, hub: Hub, nodes: dict[int, Node], spares: list[int]) -> None:
         self.world, self.hub, self.nodes, self.spares = world, hub, nodes, spares
         self._rng = random.Random(f"{world.seed}/members")
         self.ids = Ids()
         self.ids.present = lambda: self.membership
         self.healed = False
-        self._change: tuple[Method, Message, Callable[[Membership], bool]] | None = None
+        self._change: Change | None = None
         for id in spares:
             nodes[id].refused = True
 
     def start(self) -> None:
         if self.spares:
-            self._wait(4 * SECOND)
+            self._wait(self.PAUSE_MAX)
 
     def _wait(self, most: int) -> None:
         self.world.after(self._rng.randint(most // 4, most), self._act)
@@ -83,7 +89,7 @@ class Admin:
             method, request, _ = self._change
             frame = wire.encode(method, Kind.CALL, 0, (1 << 60) + 2, request.SerializeToString())
             self.hub.to_member(self._rng.choice(sorted(now.members) or list(self.nodes)), b"admin", frame)
-        self._wait(SECOND if self._change else 4 * SECOND)
+        self._wait(SECOND if self._change else self.PAUSE_MAX)
 
     def _start_new(self, now: Membership) -> None:
         for id in [spare for spare in self.spares if spare in now.members]:
@@ -91,21 +97,33 @@ class Admin:
             node = self.nodes[id]
             members = tuple(Member(one, f"m{one}", f"tcp://m{one}:1") for one in now.members)
             node.config = node.config._replace(members=members)  # as the cluster tells a node that joins
-            node.refused = False
-            self.world.tell(lambda id=id: f"node {id} joins")
-            for actor in node.actors:
-                node.start(actor)
+            self._join(node)
 
-    def _next(self, now: Membership) -> tuple[Method, Message, Callable[[Membership], bool]]:
-        """The next change, and how to see that it was made."""
+    def _join(self, node: Node) -> None:
+        node.refused = False
+        self.world.tell(lambda: f"node {node.id} joins")
+        for actor in node.actors:
+            node.start(actor)
+
+    def raft_turned(self, node: Node) -> None:
+        """Called after each turn of a raft process."""
+
+    def _next(self, now: Membership) -> Change | None:
+        """The next change, if there is one now."""
         voters, learners = now.configuration.voters, now.configuration.learners
-        request: Message
         if learners:
-            request = pb.MemberPromoteRequest(ID=learners[0])
-            return Method.MEMBER_PROMOTE, request, lambda one: learners[0] not in one.configuration.learners
+            return self._promotion(learners[0])
         if self.spares and (len(voters) <= VOTERS_MIN or self._rng.random() < 0.6):
-            id = self.ids.wanted = self.spares[0]
-            request = pb.MemberAddRequest(peerURLs=[f"http://m{id}:1"], isLearner=self._rng.random() < 0.5)
-            return Method.MEMBER_ADD, request, lambda one: id in one.members
-        gone = next((id for id in voters if self.nodes[id].disk.lost), None) or self._rng.choice(voters)
-        return Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=gone), lambda one: gone not in one.members
+            return self._addition(self.spares[0], learner=self._rng.random() < 0.5)
+        return self._removal(next((id for id in voters if self.nodes[id].disk.lost), None) or self._rng.choice(voters))
+
+    def _addition(self, id: int, *, learner: bool) -> Change:
+        self.ids.wanted = id
+        request = pb.MemberAddRequest(peerURLs=[f"http://m{id}:1"], isLearner=learner)
+        return Method.MEMBER_ADD, request, lambda one: id in one.members
+
+    def _promotion(self, id: int) -> Change:
+        return Method.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=id), lambda one: id not in one.configuration.learners
+
+    def _removal(self, id: int) -> Change:
+        return Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=id), lambda one: id not in one.members

@@ -31,6 +31,16 @@ METHOD_OF = {
     pb.LeaseTimeToLiveRequest: Method.LEASE_TIME_TO_LIVE,
     pb.LeaseLeasesRequest: Method.LEASE_LEASES,
 }
+MAINTENANCE = (
+    (Method.STATUS, pb.StatusRequest()),
+    (Method.HELLO, pb.HelloRequest(protocol=wire.PROTOCOL)),
+    (Method.HASH, pb.HashRequest()),
+    (Method.HASH_KV, pb.HashKVRequest()),
+    (Method.ALARM, pb.AlarmRequest()),
+    (Method.DEFRAGMENT, pb.DefragmentRequest()),
+    (Method.AUTH_STATUS, pb.AuthStatusRequest()),
+    (Method.MEMBER_LIST, pb.MemberListRequest()),
+)
 
 
 @dataclass(slots=True)
@@ -48,6 +58,12 @@ class Habits:
     """The probability that a transaction uses another group, too."""
     shared: float = 0.4
     """The probability that a lease client chooses an id that all of them use."""
+    lease_ids: int = 3
+    """How many such ids there are."""
+    leased_keys: int = 4
+    """How many keys the lease clients use, at most 9."""
+    compaction_lag: int = 30
+    """A compaction is at one of so many revisions, up to the newest one that the client has seen."""
     weights: dict[str, int] = field(
         default_factory=lambda: {
             "put": 6,
@@ -158,21 +174,24 @@ class Client:
             kind = rng.choices(self._wanted, self._weights)[0]
             if kind == "noise":
                 frame.append(self._noise())
-                continue
-            request = self._request(kind)
-            op = Operation(len(self.history) + self.first_id, self.id, self.member, self.world.now, request)
-            self.history.append(op)
-            self._waiting[op.id] = op
-            frame.append(wire.encode(METHOD_OF[type(request)], Kind.CALL, 0, op.id, request.SerializeToString()))
-            self.world.tell(
-                lambda op=op: f"{self.kind.decode()} {op.client} to {op.member} #{op.id} {brief(op.request)}"
-            )
+            elif kind == "maintenance":
+                frame.append(self._maintenance())
+            else:
+                frame += [self._record(request) for request in self._requests(kind)]
         self._round += 1
         batch, name, member, number = b"".join(frame), self._name, self.member, self._round
         delay = self.world.between(50, MILLISECOND)
         self.world.after(delay, lambda: self._leave(member, name, batch, number, first))
         patience = self.world.between(self.habits.patience_max // 20, self.habits.patience_max)
         self.world.after(patience, lambda: self._give_up(number))
+
+    def _record(self, request: Request) -> bytes:
+        """Add a call to the history, and encode it."""
+        op = Operation(len(self.history) + self.first_id, self.id, self.member, self.world.now, request)
+        self.history.append(op)
+        self._waiting[op.id] = op
+        self.world.tell(lambda: f"{self.kind.decode()} {op.client} to {op.member} #{op.id} {brief(op.request)}")
+        return wire.encode(METHOD_OF[type(request)], Kind.CALL, 0, op.id, request.SerializeToString())
 
     def _leave(self, member: int, name: bytes, batch: bytes, number: int, first: int) -> None:
         """Send a batch. If the connection is refused, its calls, from `first` on, are certainly not done."""
@@ -237,6 +256,10 @@ class Client:
         self._values += 1
         return b"%d.%d" % (self.id, self._values)
 
+    def _requests(self, kind: str) -> list[Request]:
+        """The requests of one kind of operation. They are sent together."""
+        return [self._request(kind)]
+
     def _request(self, kind: str) -> Request:
         rng = self.world.rng
         group = rng.randrange(self.habits.groups)
@@ -252,14 +275,19 @@ class Client:
         if kind == "peek":
             return pb.RangeRequest(key=prefix, range_end=end, serializable=True)
         if kind == "past":
-            revision = max(1, self._revision - rng.randrange(20))
+            revision = max(1, self._revision - rng.randrange(min(20, self.habits.compaction_lag + 2)))
             return pb.RangeRequest(key=prefix, range_end=end, revision=revision, serializable=chance < 0.5)
         if kind == "delete":
             if chance < 0.3:
                 return pb.DeleteRangeRequest(key=prefix, range_end=end, prev_kv=True)
             return pb.DeleteRangeRequest(key=key, prev_kv=chance < 0.6)
         if kind == "compact":
-            return pb.CompactionRequest(revision=max(1, self._revision - rng.randrange(30)), physical=chance < 0.2)
+            revision = max(1, self._revision - rng.randrange(self.habits.compaction_lag))
+            return pb.CompactionRequest(revision=revision, physical=chance < 0.2)
+        if kind == "replace":
+            below = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=prefix, range_end=key, prev_kv=True))
+            put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self._value()))
+            return pb.TxnRequest(success=[below, put] if chance < 0.5 else [put, below])
         return self._txn(kind, group, key)
 
     def _txn(self, kind: str, group: int, key: bytes) -> pb.TxnRequest:
@@ -290,6 +318,12 @@ class Client:
                 ops.append(pb.RequestOp(request_put=pb.PutRequest(key=other, value=self._value())))
         ops.append(pb.RequestOp(request_range=pb.RangeRequest(key=b"g%d/" % group, range_end=b"g%d0" % group)))
         return pb.TxnRequest(success=ops)
+
+    def _maintenance(self) -> bytes:
+        """A request about the member. Only the header of its response is checked."""
+        rng = self.world.rng
+        method, request = rng.choice(MAINTENANCE)
+        return wire.encode(method, Kind.CALL, 0, (1 << 60) + rng.randrange(1 << 20), request.SerializeToString())
 
     def _noise(self) -> bytes:
         """A request that the server must refuse or answer without an effect on other requests."""

@@ -75,6 +75,7 @@ class Faults:
             "stale_leader": self._stale_leader,
             "depose": self._depose,
             "transfer": self._transfer,
+            "late_replies": self._late_replies,
         }
 
     @staticmethod
@@ -82,7 +83,7 @@ class Faults:
         return (
             "kill", "node", "power", "lost_disk", "failpoint", "pause", "split", "isolate", "one_way", "ring", "clog",
             "bad_network", "slow_disk", "bad_sync", "full_disk", "skew", "cut_clients", "stale_leader", "depose",
-            "transfer",
+            "transfer", "late_replies",
         )  # fmt: skip
 
     def start(self) -> None:
@@ -177,8 +178,10 @@ class Faults:
 
         def strike() -> None:
             for node in nodes if not self.ended else []:
+                if power:
+                    node.lose_power()
                 for actor in node.actors:
-                    node.kill(actor, power=power)
+                    node.kill(actor)
                 node.disk.sync_min, node.disk.sync_max = MILLISECOND // 2, 3 * MILLISECOND
 
         if self.world.happens(0.5):
@@ -311,6 +314,22 @@ class Faults:
             begin = at * world.between(10 * MILLISECOND, 300 * MILLISECOND)
             world.after(begin, clog)
             self._for_a_while(begin + 300 * MILLISECOND, begin + 3 * SECOND, unclog)
+
+    def _late_replies(self) -> None:
+        """Restart a follower's apply process twice, and hold back the leader's messages from the first restart until
+        after the second. The second process then gets the replies to the requests of the first."""
+        leader, world = self._leader(), self.world
+        node = world.rng.choice([node for node in self.nodes.values() if node is not leader] or [leader])
+
+        def restart() -> None:
+            if not self.ended:
+                node.kill(node.apply)
+                node.start(node.apply)
+
+        self.network.clog(leader.id, node.id)
+        restart()
+        world.after(world.rng.randint(2 * TICK, 3 * TICK), restart)
+        world.after(world.rng.randint(4 * TICK, 8 * TICK), lambda: self.network.unclog(leader.id, node.id))
 
     def _bad_network(self) -> None:
         rng = self.world.rng

@@ -40,7 +40,8 @@ class LeaseClient(Client):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._leases = list(CHOSEN)
+        self._chosen = CHOSEN[: self.habits.lease_ids]
+        self._leases = list(self._chosen)
         """The leases that it knows, also ended ones."""
 
     def _answered(self, op: Operation) -> None:
@@ -59,13 +60,39 @@ class LeaseClient(Client):
         known = self._leases
         return known[max(self.world.rng.randrange(len(known)), self.world.rng.randrange(len(known)))]
 
+    def _leased_key(self) -> bytes:
+        return KEYS + b"%d" % self.world.rng.randrange(self.habits.leased_keys)
+
+    def _requests(self, kind: str) -> list[Request]:
+        if kind != "reuse":
+            return super()._requests(kind)
+        # An id is used again while members still clean up behind the end of its last lease.
+        rng = self.world.rng
+        id = rng.choice(self._chosen)
+        revoke, grant = pb.LeaseRevokeRequest(ID=id), pb.LeaseGrantRequest(ID=id, TTL=rng.choice(TTLS))
+        put = pb.PutRequest(key=self._leased_key(), value=self._value(), lease=id)
+        sequences: list[list[Request]] = [
+            [revoke, grant],
+            [grant, revoke],
+            [grant, put, revoke],
+            [grant, self._fill(id), revoke, grant],
+        ]
+        return rng.choice(sequences)
+
+    def _fill(self, lease: int) -> pb.TxnRequest:
+        """Attach several keys to a lease at one revision."""
+        rng, count = self.world.rng, self.habits.leased_keys
+        keys = [KEYS + b"%d" % number for number in rng.sample(range(count), rng.randint(1, count))]
+        puts = [pb.PutRequest(key=key, value=self._value(), lease=lease) for key in keys]
+        return pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
+
     def _request(self, kind: str) -> Request:
         rng = self.world.rng
-        key = KEYS + b"%d" % rng.randrange(4)
+        key = self._leased_key()
         chance = rng.random()
         if kind == "grant":
             return pb.LeaseGrantRequest(
-                ID=rng.choice(CHOSEN) if chance < self.habits.shared else 0, TTL=rng.choice(TTLS)
+                ID=rng.choice(self._chosen) if chance < self.habits.shared else 0, TTL=rng.choice(TTLS)
             )
         if kind == "keep":
             return pb.LeaseKeepAliveRequest(ID=self._lease())
@@ -77,6 +104,12 @@ class LeaseClient(Client):
             return pb.LeaseLeasesRequest()
         if kind == "delete":
             return pb.DeleteRangeRequest(key=key, range_end=KEYS + b"9" if chance < 0.3 else b"")
+        if kind == "fill":
+            return self._fill(self._lease())
+        if kind == "clear":
+            below = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=KEYS, range_end=key))
+            put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self._value(), lease=self._lease()))
+            return pb.TxnRequest(success=[below, put] if chance < 0.5 else [put, below])
         if kind == "detach":
             return pb.PutRequest(key=key, value=self._value())
         if kind == "move":
@@ -94,7 +127,7 @@ class LeaseClient(Client):
         if self.world.happens(0.6):
             free = pb.Compare(key=key, target=pb.Compare.VERSION, version=0)
             return pb.TxnRequest(compare=[free], success=[put], failure=[look])
-        other = KEYS + b"%d" % self.world.rng.randrange(4)
+        other = self._leased_key()
         held = pb.Compare(key=other, target=pb.Compare.LEASE, lease=lease)
         bare = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self._value()))
         return pb.TxnRequest(compare=[held], success=[put], failure=[bare])

@@ -10,6 +10,7 @@ from cluster.ipc.messages import (
     Attached,
     Committed,
     Floor,
+    FromOutsider,
     FromRemoved,
     Introduced,
     Introduction,
@@ -62,6 +63,8 @@ class RaftLink:
                 yield FromRemoved(item.sender)
             elif item.sender in self.node.members or isinstance(item, Removed | Members):  # as in ipc/raft_link.py
                 yield item
+            else:
+                yield FromOutsider(item.sender)
         if self.node.raft.take_tick():
             yield Tick()
 
@@ -172,8 +175,8 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self.node.with_watch.tell(self._watcher, joined(*messages.encode(message)))
 
-    def show(self, revision: int, *, may_fall: bool = False) -> None:
-        self.node.shown = revision if may_fall else max(self.node.shown, revision)
+    def show(self, revision: int) -> None:
+        self.node.shown = max(self.node.shown, revision)
 
     def reply(self, identity: bytes, records: Sequence[bytes]) -> None:
         for frame, _ in frames_of(records):

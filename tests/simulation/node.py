@@ -16,12 +16,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from cluster.apply.catch_up import Replaced
+from cluster.apply.high_water import HighWater
 from cluster.applyd import Applyd
 from cluster.config.identity import Node as Identity
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
+from cluster.raft.listening import Listening
 from cluster.raft.log import Log
 from cluster.raft.member_changes import MemberRemoved
 from cluster.raft.participation import LogLost
@@ -38,6 +40,7 @@ from storage.requests import Limits
 from tests.simulation.disk import Disk, SimWal
 from tests.simulation.links import ApplyLink, RaftLink, WatchLink
 from tests.simulation.network import Network
+from tests.simulation.pace import Pace
 from tests.simulation.pipes import Actor, Conversation, Killed
 from tests.simulation.pubsub import Publisher
 from tests.simulation.snapshots import Fetcher, applied
@@ -47,6 +50,9 @@ from tests.storage.support import singles
 ELECTION_TICKS = 10
 RESPONSE_BYTES_MAX = 500
 """The size at which watch responses are split. It is small, so that this happens often."""
+REDIAL = 500 * MILLISECOND
+"""The longest time until a peer connects again to a member that was away (cluster/ipc/sockets.py)."""
+EMPTY_MARK = bytes(64)
 
 
 class Observer:
@@ -58,6 +64,10 @@ class Observer:
     def opened(self, node: Node) -> None: ...
     def raft_turned(self, node: Node) -> None: ...
     def apply_turned(self, node: Node) -> None: ...
+    def rebooted(self, node: Node) -> None: ...
+    def wiped(self, node: Node) -> None: ...
+    def swept(self, node: Node) -> None: ...
+    def committing(self, node: Node, turn: Turn) -> None: ...
     def changed(self, node: Node, changes: Sequence[Change], revision: int) -> None: ...
 
 
@@ -157,6 +167,7 @@ class Node:
         self.apply = Actor(world, f"apply {self.id}", 3 * self.id + 1, self._apply_turn)
         self.watch = Actor(world, f"watch {self.id}", 3 * self.id + 2, self._watch_turn)
         self.actors = (self.raft, self.apply, self.watch)
+        self.pace = Pace(world, self.apply)
         self.publisher = Publisher(world, lambda connection, frame: self.watch.receive("broadcast", connection, frame))
         self.with_raft = Conversation(world, self.apply, "apply", self.raft, "raft")
         self.with_watch = Conversation(world, self.watch, "watch", self.apply, "apply")
@@ -165,10 +176,17 @@ class Node:
         self.watchd: Watchd | None = None
         self.shown = 0
         """cluster/ipc/shown_revision.py"""
+        self.mark = bytearray(EMPTY_MARK)
+        """The file of cluster/apply/high_water.py, in the page cache."""
+        self._mark_on_disk = EMPTY_MARK
+        self.boot = 1
         self.strike: dict[str, int] = {}
         """Armed failpoints, with the number of hits that are still allowed before the process is killed."""
         self.refused = False
         """The node does not run: it was removed, has lost its disk, or does not belong to the cluster yet."""
+        self.heard = False
+        """A frame of a peer has reached the running raft process."""
+        self._reachable_at = 0
         self.new_ids: random.Random | None = None
         """Draws the ids of new members (admin.py)."""
 
@@ -204,6 +222,9 @@ class Node:
     def _start_raft(self, actor: Actor) -> None:
         """Like cluster.raftd.build. The simulated process knows the store without waiting for apply."""
         wal, found = self.disk.open(self._disk_said, self._writes)
+        self.heard = False
+        if self.disk.lost is not None:
+            self._reachable_at = self.world.now + self.world.rng.randint(0, REDIAL)
         epoch, sizes = actor.runs + 1, self._sizes
         membership, applied = self._known_members()
         changes = [e for e in self.disk.synced.entries if e.kind == EntryKind.CONFIG and e.index > applied]
@@ -238,6 +259,7 @@ class Node:
             catch_up_entries=sizes.catch_up_entries,
             session=epoch << 32,
             members_unknown=applied < found.prev[0],
+            listening=Listening(ELECTION_TICKS, ELECTION_TICKS, lambda: 0),  # the network has no connections
         )
         actor.start()
         self.world.tell(lambda: f"{actor.name} starts at {found.hard_state} log {found.prev}..{found.last_index}")
@@ -257,6 +279,7 @@ class Node:
         since = self.world.rng.randrange(1 << 20)
         keyspace = self._shells.keyspace(self.engine, first_members(self.config))
         self._report_commits(keyspace)
+        self.pace.follow(keyspace)
         self.applyd = self._shells.applyd(
             keyspace,
             ApplyLink(self),
@@ -270,6 +293,7 @@ class Node:
             clock=Clock(self.world, self.rate, since),
             rng=random.Random(f"{self.world.seed}/{self.id}/{actor.runs}"),
             fetcher=Fetcher(self),
+            high_water=HighWater(memoryview(self.mark), self.boot),
         )
         if self.new_ids is not None:
             self.applyd._changes._rng = self.new_ids
@@ -300,6 +324,7 @@ class Node:
         commit = keyspace._commit
 
         def commit_and_report(turn: Turn) -> list[Change]:
+            self.observer.committing(self, turn)
             changes = commit(turn)
             self.observer.changed(self, singles(keyspace, changes), keyspace.revision)
             return changes
@@ -336,12 +361,22 @@ class Node:
             self.publisher.died()
         self._died(self, actor)
 
-    def lose_disk(self) -> None:
-        """Kill all processes, and delete everything that the node has stored."""
+    def lose_power(self) -> None:
+        """Kill all processes, and lose the page cache and the shared memory."""
         for actor in self.actors:
             self.kill(actor, power=True)
+        self._mark_on_disk = self.world.rng.choice((self._mark_on_disk, bytes(self.mark)))
+        self.mark, self.shown = bytearray(self._mark_on_disk), 0
+        self.boot += 1
+        self.observer.rebooted(self)
+
+    def lose_disk(self) -> None:
+        """Kill all processes, and delete everything that the node has stored."""
+        self.lose_power()
         self.disk.replace()
-        self.engine, self.snapshot, self.shown = Store(), None, 0
+        self.engine, self.snapshot = Store(), None
+        self.mark, self._mark_on_disk = bytearray(EMPTY_MARK), EMPTY_MARK
+        self.observer.wiped(self)
 
     def _refuse(self, why: LogLost) -> None:
         assert self.disk.lost is not None, f"member {self.id} has lost nothing: {why}"
@@ -374,6 +409,11 @@ class Node:
         self.world.seen["failpoint struck"] += 1
         self.world.tell(lambda: f"{actor.name} ends: {why}")
         self.kill(actor, power=self.world.happens(0.3))
+
+    def from_peer(self, frame: bytes) -> None:
+        if self.world.now >= self._reachable_at:
+            self.heard = True
+            self.raft.receive("peers", b"", frame)
 
     # ---- turns
 
@@ -423,6 +463,8 @@ class Node:
             self._replace_store()
             return
         self.observer.apply_turned(self)
+        if self.pace.pause_after_step(shell):
+            self.observer.swept(self)
         self._flush(self.apply.runs)
         if not shell.idle:
             self.apply.wake()

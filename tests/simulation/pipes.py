@@ -59,6 +59,8 @@ class Actor:
     paused: bool = False
     runs: int = 0
     """How often it was started. This is its epoch, and it shows whether an event belongs to an earlier run."""
+    ticks: int = 0
+    """How many ticks it has taken since its start."""
     tick_us: int = TICK
     rate: float = 1.0
     """The speed of its member's clock: how many seconds it counts in one second."""
@@ -74,6 +76,7 @@ class Actor:
     def start(self) -> None:
         self.alive, self.paused, self._awake, self._tick_due = True, False, False, False
         self.runs += 1
+        self.ticks = 0
         self._inbox.clear()
         self._schedule_tick(self.runs)
         self.wake()
@@ -104,6 +107,7 @@ class Actor:
 
     def take_tick(self) -> bool:
         due, self._tick_due = self._tick_due, False
+        self.ticks += due
         return due
 
     def wake(self) -> None:

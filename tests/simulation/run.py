@@ -5,9 +5,6 @@
 safety.py checks every turn. After healing, each member must answer a write within RECOVERY. Then the clients stop:
 leases must end in time, all stores must hold the same bytes, and all watchers must have received all events. At the end
 the checkers replay and search the history, and lease_model.py checks the answers to the lease clients.
-
-The limits at which data is split, flushed, refused and swept are often small in a run (`Knobs`), because a run of
-seconds would not reach the real ones.
 """
 
 from __future__ import annotations
@@ -16,24 +13,11 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import cycle
 
-import cluster.apply.admission
-import cluster.apply.flushes
-import cluster.apply.lease_timer
-import cluster.apply.lessor
-import cluster.apply.raft_client
-import cluster.applyd
-import cluster.raft.feeding
-import cluster.raftd
-import cluster.watch.broadcast
-import cluster.watch.delivery
-import cluster.watchd
 import kvorum.core.watch
-import storage.cleaning
-import storage.compaction
-import storage.reads
-import storage.spans
 from cluster.config.node import NodeConfig, resolve
 from cluster.raft.core import Role
 from kvorum import errors, wire
@@ -44,15 +28,18 @@ from tests.checkers.linearizability import Undecided, check_linearizable
 from tests.checkers.replay import check_replay
 from tests.simulation.admin import Admin
 from tests.simulation.broadcast_watchers import BroadcastWatcher
-from tests.simulation.clients import Client, Habits, Hub
-from tests.simulation.faults import FaultPlan, Faults
-from tests.simulation.lease_clients import WEIGHTS, LeaseClient
+from tests.simulation.clients import MAINTENANCE, Client, Hub
+from tests.simulation.faults import Faults
+from tests.simulation.growth import Growth
+from tests.simulation.lease_clients import LeaseClient
 from tests.simulation.lease_model import SHORT, revisions_of
-from tests.simulation.network import Conditions, Network
-from tests.simulation.node import ELECTION_TICKS, Node, Shells, Sizes
+from tests.simulation.network import Network
+from tests.simulation.node import ELECTION_TICKS, Node, Shells
 from tests.simulation.operators import Operator
 from tests.simulation.pipes import TICK, Actor
+from tests.simulation.plan import Focus, Plan
 from tests.simulation.safety import Safety
+from tests.simulation.store_checks import unfinished
 from tests.simulation.stream_watchers import StreamWatcher
 from tests.simulation.world import MILLISECOND, SECOND, World
 
@@ -66,170 +53,6 @@ SILENCE = 2 * int(kvorum.core.watch.SILENCE_SECONDS) * SECOND
 
 
 @dataclass(slots=True)
-class Knobs:
-    """Limits of the shipped modules in this run."""
-
-    flush_ticks: int
-    flush_entries: int
-    floor_ticks: int
-    window_bytes: int
-    slice_bytes: int
-    entry_bytes: int
-    backlog_entries: int
-    sweep_changes: int
-    read_slice_bytes: int
-    history_bytes: int
-    expire_leases: int
-    lessor_slice: int
-    lessor_patience: float
-    checkpoint_seconds: float
-    grace_ticks: int
-    backlog_bytes: int
-    ring_bytes: int
-    delivery_bytes: int
-
-    @classmethod
-    def draw(cls, rng: random.Random) -> Knobs:
-        return cls(
-            flush_ticks=rng.choice((3, 10, 50)),
-            flush_entries=rng.choice((5, 50, 1000)),
-            floor_ticks=rng.choice((2, 10)),
-            window_bytes=rng.choice((300, 5_000, 16 << 20)),
-            slice_bytes=rng.choice((100, 1_000, 1 << 20)),
-            entry_bytes=rng.choice((100, 1_000, 1 << 20)),
-            backlog_entries=rng.choice((20, 200, 5_000)),
-            sweep_changes=rng.choice((3, 20, 1_000)),
-            read_slice_bytes=rng.choice((600, 2_000, 1 << 20)),
-            history_bytes=rng.choice((200, 2_000, 1 << 20)),
-            expire_leases=rng.choice((1, 3, 1_000)),
-            lessor_slice=rng.choice((2, 20_000)),
-            lessor_patience=rng.choice((1.0, 10.0)),
-            checkpoint_seconds=rng.choice((1.0, 5.0, 300.0)),
-            grace_ticks=rng.choice((5, 100)),
-            backlog_bytes=rng.choice((300, 3_000, 32 << 20)),
-            ring_bytes=rng.choice((0, 1_000, 1 << 20)),
-            delivery_bytes=rng.choice((100, 1 << 20)),
-        )
-
-    @contextmanager
-    def applied(self, hit: Callable[[str], None]) -> Iterator[None]:
-        """Set these limits in the shipped modules, and let their failpoints call `hit`."""
-        wanted = [
-            (cluster.apply.flushes, "FLUSH_TICKS", self.flush_ticks),
-            (cluster.apply.flushes, "FLUSH_ENTRIES", self.flush_entries),
-            (cluster.apply.admission, "ENTRY_BYTES", self.entry_bytes),
-            (cluster.apply.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
-            (cluster.applyd, "REPORT_BYTES", self.window_bytes // 8),
-            (cluster.applyd, "hit", hit),
-            (cluster.raftd, "FLOOR_TICKS", self.floor_ticks),
-            (cluster.raft.feeding, "WINDOW_BYTES", self.window_bytes),
-            (cluster.raft.feeding, "SLICE_BYTES", self.slice_bytes),
-            (cluster.raftd, "hit", hit),
-            (cluster.apply.lease_timer, "EXPIRE_WORK", self.expire_leases),
-            (cluster.apply.lease_timer, "SLICE", self.lessor_slice),
-            (cluster.apply.lease_timer, "CHECKPOINT_SECONDS", self.checkpoint_seconds),
-            (cluster.apply.lessor, "PATIENCE_SECONDS", self.lessor_patience),
-            (cluster.watch.broadcast, "GRACE_TICKS", self.grace_ticks),
-            (kvorum.core.watch, "BACKLOG_BYTES_MAX", self.backlog_bytes),
-            (cluster.watchd, "HISTORY_BYTES", self.history_bytes),
-            (cluster.watch.delivery, "HISTORY_BYTES", self.history_bytes),
-            (cluster.watch.delivery, "RING_BYTES", self.ring_bytes),
-            (cluster.watchd, "DELIVERY_BYTES", self.delivery_bytes),
-            (cluster.watch.delivery, "hit", hit),
-            (storage.compaction, "STEP_CHANGES", self.sweep_changes),
-            (storage.cleaning, "STEP_ROWS", self.sweep_changes),
-            (storage.spans, "KEYS_MAX", {3: 0, 20: 1}.get(self.sweep_changes, 5_000)),
-            (storage.reads, "SLICE_BYTES", self.read_slice_bytes),
-        ]
-        before = [(module, name, getattr(module, name)) for module, name, _ in wanted]
-        try:
-            for module, name, value in wanted:
-                setattr(module, name, value)
-            yield
-        finally:
-            for module, name, value in before:
-                setattr(module, name, value)
-
-
-@dataclass(slots=True)
-class Plan:
-    """Everything that a seed decides before the run begins."""
-
-    members: int
-    chaos: int
-    fault_plan: FaultPlan
-    habits: Habits
-    knobs: Knobs
-    usual_conditions: Conditions
-    wake_max: int
-    sizes: Sizes
-    stream_watchers: int
-    lease_clients: int
-    lease_habits: Habits
-    broadcast_watchers: int
-    broadcast_loss: float
-    broadcast_breaks: float
-    alarms: bool | None = None
-    """Whether an operator raises alarms; None: the seed decides."""
-    log_entries: int = 1 << 62
-    """With more, logs release entries that other members need."""
-    spares: int = 0
-    """How many nodes can be added to the cluster. With any, members are also removed."""
-    drift: float = 0.0
-    """How much the members' clocks may be fast or slow: 0.05 is 3 s in a minute."""
-
-    @classmethod
-    def draw(cls, rng: random.Random, seconds: int) -> Plan:
-        kinds = Faults.kinds()
-        faults = rng.sample(kinds, rng.randrange(len(kinds))) if rng.random() < 0.9 else []
-        clients, batch_max, rate = rng.choice((2, 4, 6, 8)), rng.choice((1, 3, 8)), rng.choice((10, 30, 80))
-        habits = Habits(
-            clients=clients,
-            groups=rng.choice((1, 3, 5)),
-            keys=rng.choice((1, 2, 3)),
-            batch_max=batch_max,
-            think_max=2 * clients * (batch_max + 1) * SECOND // rate,  # the mean is a quarter: World.between
-            patience_max=rng.choice((1, 4, 9)) * SECOND,
-            roam=rng.choice((0.0, 0.3, 1.0)),
-            wander=0.2 if rng.random() < 0.1 else 0.0,
-        )
-        for name in rng.sample(list(habits.weights), 3):
-            habits.weights[name] *= rng.choice((0, 3))
-        at_election = rng.choice((0.0, 0.0, 0.3, 0.8)) if faults else 0.0
-        return cls(
-            members=rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5)),
-            chaos=seconds * SECOND,
-            fault_plan=FaultPlan(
-                rng.choice((300, 1000, 3000)) * MILLISECOND, {kind: rng.randint(1, 4) for kind in faults}, at_election
-            ),
-            habits=habits,
-            knobs=Knobs.draw(rng),
-            usual_conditions=Conditions(
-                loss=rng.choice((0.0, 0.0, 0.01)),
-                twice=rng.choice((0.0, 0.0, 0.05)),
-                reorder=rng.random() < 0.3,
-                delay_max=rng.choice((1, 1, 5, 30, 150)) * MILLISECOND,
-            ),
-            wake_max=rng.choice((100, 1_000, 5_000)),
-            sizes=Sizes(
-                memory_bytes=rng.choice((0, 2_000, 16 << 20)),
-                append_bytes=rng.choice((1, 300, 1 << 20)),
-                uncommitted_bytes=rng.choice((500, 5_000, 64 << 20)),
-                timeout_ticks=rng.choice((15, 30, 70)),  # 70 with etcd's default settings
-                share_from=rng.choice((1, 1, 2)),
-            ),
-            stream_watchers=rng.choice((0, 1, 3)),
-            lease_clients=rng.choice((0, 0, 1, 2)),
-            lease_habits=replace(
-                habits, weights=dict(WEIGHTS), batch_max=3, think_max=rng.choice((400, 2_000)) * MILLISECOND
-            ),
-            broadcast_watchers=rng.choice((0, 1, 2)),
-            broadcast_loss=rng.choice((0.0, 0.0, 0.05, 0.5)),
-            broadcast_breaks=rng.choice((0.0, 0.3)),
-        )
-
-
-@dataclass(slots=True)
 class Report:
     """The result of a run. The same seed, code and plan give the same `digest`."""
 
@@ -239,6 +62,7 @@ class Report:
     virtual: float = 0.0
     operations: int = 0
     answered: int = 0
+    lease_answers: int = 0
     maybe: int = 0
     revisions: int = 0
     entries: int = 0
@@ -268,10 +92,7 @@ class Run:
         if plan is not None:
             plan(self.plan)
         else:
-            self.plan.drift = chance.choice((0.0, 0.0, 0.005, 0.02, 0.05))
-            self.plan.spares = random.Random(f"kvorum simulation {seed}, members").choice((0, 0, 0, 1, 3))
-            self.plan.sizes.catch_up_entries = chance.choice((0, 10, 100, 5_000))
-            self.plan.log_entries = chance.choice((20, 1 << 62, 1 << 62))
+            self.plan.vary(Focus.of(seed), random.Random(f"kvorum simulation {seed}, mix"))
         self.safety = Safety(self.world)
         self.network = Network(self.world, self._deliver)
         self.hub = Hub(self.world, self._from_client)
@@ -290,17 +111,24 @@ class Run:
                 shells or Shells(),
                 self.plan.sizes,
                 died=self._died,
-                reply=lambda name, frame, id=config.member_id: self.hub.to_client(id, name, frame),
-                publish=self._publish,
+                reply=partial(self._reply, config.member_id),
+                publish=partial(self._publish, config.member_id),
             )
             for config in configs
         }
         self.safety.nodes = self.nodes
-        self.admin = Admin(self.world, self.hub, self.nodes, [config.member_id for config in configs if config.joined])
+        spares = [config.member_id for config in configs if config.joined]
+        self.admin = (
+            Growth(self.world, self.hub, self.nodes, spares, self.safety.check)
+            if self.plan.grows
+            else Admin(self.world, self.hub, self.nodes, spares)
+        )
+        self.safety.on_raft_turn = self.admin.raft_turned
         for node in self.nodes.values():
             node.new_ids = self.admin.ids
-        for node in self.nodes.values():
+        for node, pause in zip(self.nodes.values(), cycle(self.plan.sweep_pauses)):
             node.others = self.nodes
+            node.pace.pause_max = pause
             node.disk.entries_max = self.plan.log_entries
         for node in self.nodes.values():
             node.rate = 1 + self.plan.drift * chance.choice((-1.0, 1.0, chance.uniform(-1, 1)))
@@ -318,6 +146,8 @@ class Run:
             self._revive,
             self.admin.can_lose_a_disk,
         )
+        if self.plan.polls:
+            self.safety.on_open = lambda node: self.world.after(0, lambda: self._poll(node))
         self.safety.on_election = self.faults.elected
         self.clients = [
             Client(self.world, self.hub, self.plan.habits, id, list(self.nodes), self.history)
@@ -408,23 +238,40 @@ class Run:
         node.hit(name)
 
     def _deliver(self, to: int, sender: int, frame: bytes) -> None:
-        self.nodes[to].raft.receive("peers", b"", frame)
+        self.nodes[to].from_peer(frame)
 
     def _from_client(self, member: int, name: bytes, frame: bytes) -> bool:
         apply = self.nodes[member].apply
+        self.safety.headers.request(member, name, frame)
         apply.receive("clients", name, frame)
         return apply.alive
 
     def _to_watch(self, member: int, name: bytes, frame: bytes) -> bool:
         watch = self.nodes[member].watch
+        self.safety.headers.request(member, name, frame)
         watch.receive("clients", name, frame)
         return watch.alive
 
-    def _publish(self, name: bytes, frame: bytes) -> bool | None:
+    def _reply(self, member: int, name: bytes, frame: bytes) -> None:
+        if name:  # else the member has called for itself
+            self.safety.headers.response(self.nodes[member], name, frame)
+        self.hub.to_client(member, name, frame)
+
+    def _publish(self, member: int, name: bytes, frame: bytes) -> bool | None:
+        if frame:
+            self.safety.headers.response(self.nodes[member], name, frame)
         for one in (*self.stream_watchers, *self.broadcast_watchers):
             if one.name == name:
                 return one.offer(frame)
         return None
+
+    def _poll(self, node: Node) -> None:
+        """Send all maintenance requests. Only the headers of the responses are checked."""
+        calls = [
+            wire.encode(method, Kind.CALL, 0, (1 << 60) + number, request.SerializeToString())
+            for number, (method, request) in enumerate(MAINTENANCE)
+        ]
+        self._from_client(node.id, b"poller %d" % node.apply.runs, b"".join(calls))
 
     def _died(self, node: Node, actor: Actor) -> None:
         """The supervisor: restart the process after a while."""
@@ -449,6 +296,7 @@ class Run:
             watcher.heal()
         for node in self.nodes.values():
             node.publisher.loss = node.publisher.breaks = 0.0
+            node.pace.pause_max = 0
         for node in self.nodes.values():
             for actor in node.actors:
                 node.start(actor)
@@ -511,7 +359,7 @@ class Run:
             if node.applyd is None or node.raftd is None:
                 return False
             keyspace = node.applyd.keyspace
-            if keyspace.applied[0] != committed or keyspace.swept < keyspace.compacted:
+            if keyspace.applied[0] != committed or unfinished(keyspace):
                 return False
             stores.append(list(node.engine.scan(b"", b"\xff")))
         self.safety.check(all(one == stores[0] for one in stores), "the stores end with different bytes")
@@ -526,6 +374,7 @@ class Run:
             virtual=self.world.now / SECOND,
             operations=len(self.history) + len(self.lease_history),
             answered=sum(op.answer is not None for op in self.history),
+            lease_answers=sum(op.answer is not None for op in self.lease_history),
             maybe=sum(op.maybe for op in self.history),
             revisions=len(events),
             entries=len(self.safety.committed) - 1,

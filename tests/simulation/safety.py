@@ -7,6 +7,8 @@
     state machine        every store applies the committed entries in order, none twice; at one index all stores have
                          the same state; the events of a revision are the same at every member and every time
     leases               every store holds the leases that the log says (lease_model.py)
+    readers              every state of a store shows exactly the committed events (store_checks.py)
+    headers              the revision and the term in a member's responses never fall (headers.py)
     acknowledgement      votes and append replies never claim more than what is on the sender's disk
 
 The checks can read all disks at once, which no member can. They remember earlier states, so that a member that forgets
@@ -20,7 +22,6 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 from zlib import crc32
 
-from cluster.applyd import RECOVERY_ELECTIONS, Applyd
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
@@ -29,10 +30,12 @@ from kvorum import etcd_pb2 as pb
 from storage import codec
 from storage.configuration import Configuration
 from storage.entry import Entry
-from storage.keyspace import Change
+from storage.keyspace import Change, Turn
 from tests.simulation.disk import Platter
+from tests.simulation.headers import Headers
 from tests.simulation.lease_model import LeaseModel
-from tests.simulation.node import ELECTION_TICKS, Node, Observer
+from tests.simulation.node import Node, Observer
+from tests.simulation.store_checks import StoreChecks, unfinished
 from tests.simulation.world import World
 
 _COMPARED = (
@@ -51,6 +54,8 @@ class Safety(Observer):
         self.world = world
         self.nodes: dict[int, Node] = {}
         self.lease_model = LeaseModel(world, self.check)
+        self.stores = StoreChecks(world, self.check, self.events_of)
+        self.headers = Headers(world, self.check)
         self.leaders: dict[int, int] = {}
         self._votes: dict[tuple[int, int], int] = {}
         self._known: dict[tuple[int, int], tuple[int, int]] = {}  # (index, term) -> (term before, content)
@@ -63,7 +68,6 @@ class Safety(Observer):
         self.truth: dict[int, list[bytes]] = {}  # by revision: encoded events
         self._parsed: dict[int, list[pb.Event]] = {}
         self._reported: dict[int, int] = {}  # by member: newest revision whose events it has reported
-        self._shown: dict[int, int] = {}  # by member: newest revision that its answers may have shown
         self._fed = 0
         self._batches: set[bytes] = set()
         self._versions: dict[bytes, tuple[list[int], list[pb.KeyValue | None]]] = {}
@@ -72,6 +76,8 @@ class Safety(Observer):
         """The newest compaction point of any store."""
         self.elections = 0
         self.on_election: Callable[[Node], None] = lambda node: None
+        self.on_open: Callable[[Node], None] = lambda node: None
+        self.on_raft_turn: Callable[[Node], None] = lambda node: None
 
     def check(self, holds: bool, what: str) -> None:
         if not holds:
@@ -118,6 +124,7 @@ class Safety(Observer):
                 self._elected(node)
         if core.commit > self._commits.get(node.id, 0):
             self._advanced(node)
+        self.on_raft_turn(node)
 
     def _elected(self, node: Node) -> None:
         assert node.raftd is not None
@@ -250,7 +257,7 @@ class Safety(Observer):
         assert node.applyd is not None
         keyspace = node.applyd.keyspace
         applied, term = keyspace.applied
-        self._shows(node, node.applyd)
+        self.headers.apply_turned(node)
         if applied == self._applied.get(node.id):
             return
         self._applied[node.id] = applied
@@ -264,22 +271,28 @@ class Safety(Observer):
         )
         self.compacted = max(self.compacted, keyspace.compacted)
         self.lease_model.agrees(keyspace, node.id)
+        if unfinished(keyspace):
+            self.stores.sample(node.id, keyspace)
 
-    def _shows(self, node: Node, applyd: Applyd) -> None:
-        """A member never shows an older revision than before, not even after a crash or to serializable reads. The only
-        exception: it cannot find out in time which revision it has shown (cluster/apply/read_index.py)."""
-        if applyd._reads.recovering:
-            return
-        revision, before = applyd.keyspace.revision, self._shown.get(node.id, 1)
-        if revision < before:
-            out_of_time = applyd.raft.ticks > RECOVERY_ELECTIONS * ELECTION_TICKS
-            self.check(out_of_time, f"member {node.id} shows revision {revision}, and has shown {before} before")
-            self.world.seen["older revision shown"] += 1
-        self._shown[node.id] = revision
+    def wiped(self, node: Node) -> None:
+        self.headers.forget(node.id)
+
+    def rebooted(self, node: Node) -> None:
+        self.headers.rebooted(node)
+
+    def swept(self, node: Node) -> None:
+        """The store has done a step of its background work."""
+        assert node.applyd is not None
+        self.stores.sample(node.id, node.applyd.keyspace)
+
+    def committing(self, node: Node, turn: Turn) -> None:
+        assert node.applyd is not None
+        self.stores.count_commit(node.applyd.keyspace, turn)
 
     def compare_stores(self) -> None:
         """Check that stores with the same applied index hold the same data, except for data that a sweep will
         delete."""
+        self.stores.check_all({id: node.applyd.keyspace for id, node in self.nodes.items() if node.applyd is not None})
         for node in self.nodes.values():
             if node.applyd is None or node.applyd.keyspace.spans.unclean:
                 continue
@@ -313,6 +326,8 @@ class Safety(Observer):
         assert node.applyd is not None
         self._reported[node.id] = node.applyd.keyspace.revision
         self._applied.pop(node.id, None)
+        self.stores.opened(node.id, node.applyd.keyspace)
+        self.on_open(node)
 
     @property
     def revision(self) -> int:

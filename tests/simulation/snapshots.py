@@ -40,6 +40,8 @@ class Fetcher:
         sender = node.others[source]
         if sender.apply.alive and not sender.apply.paused and applied(sender.engine).index >= index:
             node.world.seen["snapshot received"] += 1
+            assert sender.applyd is not None
+            node.world.seen["snapshot of an unfinished sweep"] += sender.applyd.keyspace.sweeping
             node.snapshot = sender.engine.copy()
 
     def running(self) -> bool:

@@ -1,0 +1,327 @@
+"""Everything that a seed decides before its run begins: the cluster, the limits, the operations and the faults.
+
+Each seed draws its own mix, and leaves some operations and faults out entirely ("swarm testing"). The limits at which
+data is split, flushed, refused and swept are often small (`Knobs`), because a run of seconds would not reach the real
+ones. Some states need several unlikely choices at once, so each seed also has a `Focus` that makes those choices.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import partial
+
+import cluster.apply.admission
+import cluster.apply.flushes
+import cluster.apply.lease_timer
+import cluster.apply.lessor
+import cluster.apply.raft_client
+import cluster.apply.sweeper
+import cluster.applyd
+import cluster.raft.feeding
+import cluster.raftd
+import cluster.watch.broadcast
+import cluster.watch.delivery
+import cluster.watchd
+import kvorum.core.watch
+import storage.changes
+import storage.cleaning
+import storage.compaction
+import storage.history
+import storage.keyspace
+import storage.limits
+import storage.reads
+import storage.spans
+from storage.key_counts import KeyCounts
+from tests.simulation.clients import Habits
+from tests.simulation.faults import FaultPlan, Faults
+from tests.simulation.lease_clients import WEIGHTS
+from tests.simulation.network import Conditions
+from tests.simulation.node import Sizes
+from tests.simulation.world import MILLISECOND, SECOND
+
+
+class Focus(Enum):
+    """What a run concentrates on."""
+
+    GENERAL = "general"
+    STORE = "store"
+    """Range tombstones, reused lease ids and compactions near the newest revision, with slow background work."""
+    GROWTH = "growth"
+    """A cluster that begins with one member (growth.py)."""
+    LEASES = "leases"
+    """Leases that expire and have checkpoints while the lessor changes."""
+
+    @staticmethod
+    def of(seed: int) -> Focus:
+        return (Focus.GENERAL, Focus.GENERAL, Focus.STORE, Focus.GROWTH, Focus.LEASES)[seed % 5]
+
+
+@dataclass(slots=True)
+class Knobs:
+    """Limits of the shipped modules in this run."""
+
+    flush_ticks: int
+    flush_entries: int
+    floor_ticks: int
+    window_bytes: int
+    slice_bytes: int
+    entry_bytes: int
+    backlog_entries: int
+    sweep_changes: int
+    read_slice_bytes: int
+    history_bytes: int
+    expire_leases: int
+    lessor_slice: int
+    lessor_patience: float
+    checkpoint_seconds: float
+    grace_ticks: int
+    backlog_bytes: int
+    ring_bytes: int
+    delivery_bytes: int
+    tombstone_keys: int = 5_000
+    """A request that deletes more keys writes a range tombstone (storage/spans.py)."""
+    tombstone_bytes: int = storage.limits.DELETION_BYTES
+    """So does one that deletes more bytes."""
+    prev_bytes: int = storage.changes.PREV_BYTES_MAX
+    cleaning_rows: int = 200
+    history_rows: int = 500
+    count_leaf_keys: int = 4096
+    count_step_keys: int = 2_000
+    pause_changes: int = 250
+    """So many applied changes end a pause of the sweep."""
+
+    @classmethod
+    def draw(cls, rng: random.Random) -> Knobs:
+        knobs = cls(
+            flush_ticks=rng.choice((3, 10, 50)),
+            flush_entries=rng.choice((5, 50, 1000)),
+            floor_ticks=rng.choice((2, 10)),
+            window_bytes=rng.choice((300, 5_000, 16 << 20)),
+            slice_bytes=rng.choice((100, 1_000, 1 << 20)),
+            entry_bytes=rng.choice((100, 1_000, 1 << 20)),
+            backlog_entries=rng.choice((20, 200, 5_000)),
+            sweep_changes=rng.choice((3, 20, 1_000)),
+            read_slice_bytes=rng.choice((600, 2_000, 1 << 20)),
+            history_bytes=rng.choice((200, 2_000, 1 << 20)),
+            expire_leases=rng.choice((1, 3, 1_000)),
+            lessor_slice=rng.choice((2, 20_000)),
+            lessor_patience=rng.choice((1.0, 10.0)),
+            checkpoint_seconds=rng.choice((1.0, 5.0, 300.0)),
+            grace_ticks=rng.choice((5, 100)),
+            backlog_bytes=rng.choice((300, 3_000, 32 << 20)),
+            ring_bytes=rng.choice((0, 1_000, 1 << 20)),
+            delivery_bytes=rng.choice((100, 1 << 20)),
+        )
+        knobs.tombstone_keys = {3: 0, 20: 1}.get(knobs.sweep_changes, knobs.tombstone_keys)
+        knobs.cleaning_rows = knobs.sweep_changes
+        return knobs
+
+    @contextmanager
+    def applied(self, hit: Callable[[str], None]) -> Iterator[None]:
+        """Set these limits in the shipped modules, and let their failpoints call `hit`."""
+        key_counts = partial(KeyCounts, leaf_max=self.count_leaf_keys, step_keys=self.count_step_keys)
+        wanted = [
+            (cluster.apply.flushes, "FLUSH_TICKS", self.flush_ticks),
+            (cluster.apply.flushes, "FLUSH_ENTRIES", self.flush_entries),
+            (cluster.apply.admission, "ENTRY_BYTES", self.entry_bytes),
+            (cluster.apply.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
+            (cluster.applyd, "REPORT_BYTES", self.window_bytes // 8),
+            (cluster.applyd, "hit", hit),
+            (cluster.raftd, "FLOOR_TICKS", self.floor_ticks),
+            (cluster.raft.feeding, "WINDOW_BYTES", self.window_bytes),
+            (cluster.raft.feeding, "SLICE_BYTES", self.slice_bytes),
+            (cluster.raftd, "hit", hit),
+            (cluster.apply.lease_timer, "EXPIRE_WORK", self.expire_leases),
+            (cluster.apply.lease_timer, "SLICE", self.lessor_slice),
+            (cluster.apply.lease_timer, "CHECKPOINT_SECONDS", self.checkpoint_seconds),
+            (cluster.apply.lessor, "PATIENCE_SECONDS", self.lessor_patience),
+            (cluster.watch.broadcast, "GRACE_TICKS", self.grace_ticks),
+            (kvorum.core.watch, "BACKLOG_BYTES_MAX", self.backlog_bytes),
+            (cluster.watchd, "HISTORY_BYTES", self.history_bytes),
+            (cluster.watch.delivery, "HISTORY_BYTES", self.history_bytes),
+            (cluster.watch.delivery, "RING_BYTES", self.ring_bytes),
+            (cluster.watchd, "DELIVERY_BYTES", self.delivery_bytes),
+            (cluster.watch.delivery, "hit", hit),
+            (storage.compaction, "STEP_CHANGES", self.sweep_changes),
+            (storage.cleaning, "STEP_ROWS", self.cleaning_rows),
+            (storage.spans, "KEYS_MAX", self.tombstone_keys),
+            (storage.limits, "DELETION_BYTES", self.tombstone_bytes),
+            (storage.changes, "PREV_BYTES_MAX", self.prev_bytes),
+            (storage.history, "STEP_ROWS", self.history_rows),
+            (storage.keyspace, "KeyCounts", key_counts),
+            (cluster.apply.sweeper, "CHANGES_MAX", self.pause_changes),
+            (storage.reads, "SLICE_BYTES", self.read_slice_bytes),
+        ]
+        before = [(module, name, getattr(module, name)) for module, name, _ in wanted]
+        try:
+            for module, name, value in wanted:
+                setattr(module, name, value)
+            yield
+        finally:
+            for module, name, value in before:
+                setattr(module, name, value)
+
+
+@dataclass(slots=True)
+class Plan:
+    """Everything that a seed decides before the run begins."""
+
+    members: int
+    chaos: int
+    fault_plan: FaultPlan
+    habits: Habits
+    knobs: Knobs
+    usual_conditions: Conditions
+    wake_max: int
+    sizes: Sizes
+    stream_watchers: int
+    lease_clients: int
+    lease_habits: Habits
+    broadcast_watchers: int
+    broadcast_loss: float
+    broadcast_breaks: float
+    alarms: bool | None = None
+    """Whether an operator raises alarms; None: the seed decides."""
+    log_entries: int = 1 << 62
+    """With more, logs release entries that other members need."""
+    spares: int = 0
+    """How many nodes can be added to the cluster. With any, members are also removed."""
+    drift: float = 0.0
+    """How much the members' clocks may be fast or slow: 0.05 is 3 s in a minute."""
+    polls: bool = False
+    """Each apply process gets all maintenance requests at its start, as from a script that waits for the member."""
+    grows: bool = False
+    """The spares are added as in growth.py."""
+    sweep_pauses: tuple[int, ...] = (0,)
+    """The longest pause between two steps of background work. The members take these values in turn."""
+
+    @classmethod
+    def draw(cls, rng: random.Random, seconds: int) -> Plan:
+        kinds = Faults.kinds()
+        faults = rng.sample(kinds, rng.randrange(len(kinds))) if rng.random() < 0.9 else []
+        clients, batch_max, rate = rng.choice((2, 4, 6, 8)), rng.choice((1, 3, 8)), rng.choice((10, 30, 80))
+        habits = Habits(
+            clients=clients,
+            groups=rng.choice((1, 3, 5)),
+            keys=rng.choice((1, 2, 3)),
+            batch_max=batch_max,
+            think_max=2 * clients * (batch_max + 1) * SECOND // rate,  # the mean is a quarter: World.between
+            patience_max=rng.choice((1, 4, 9)) * SECOND,
+            roam=rng.choice((0.0, 0.3, 1.0)),
+            wander=0.2 if rng.random() < 0.1 else 0.0,
+        )
+        for name in rng.sample(list(habits.weights), 3):
+            habits.weights[name] *= rng.choice((0, 3))
+        at_election = rng.choice((0.0, 0.0, 0.3, 0.8)) if faults else 0.0
+        return cls(
+            members=rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5)),
+            chaos=seconds * SECOND,
+            fault_plan=FaultPlan(
+                rng.choice((300, 1000, 3000)) * MILLISECOND, {kind: rng.randint(1, 4) for kind in faults}, at_election
+            ),
+            habits=habits,
+            knobs=Knobs.draw(rng),
+            usual_conditions=Conditions(
+                loss=rng.choice((0.0, 0.0, 0.01)),
+                twice=rng.choice((0.0, 0.0, 0.05)),
+                reorder=rng.random() < 0.3,
+                delay_max=rng.choice((1, 1, 5, 30, 150)) * MILLISECOND,
+            ),
+            wake_max=rng.choice((100, 1_000, 5_000)),
+            sizes=Sizes(
+                memory_bytes=rng.choice((0, 2_000, 16 << 20)),
+                append_bytes=rng.choice((1, 300, 1 << 20)),
+                uncommitted_bytes=rng.choice((500, 5_000, 64 << 20)),
+                timeout_ticks=rng.choice((15, 30, 70)),  # 70 with etcd's default settings
+                share_from=rng.choice((1, 1, 2)),
+            ),
+            stream_watchers=rng.choice((0, 1, 3)),
+            lease_clients=rng.choice((0, 0, 1, 2)),
+            lease_habits=replace(
+                habits, weights=dict(WEIGHTS), batch_max=3, think_max=rng.choice((400, 2_000)) * MILLISECOND
+            ),
+            broadcast_watchers=rng.choice((0, 1, 2)),
+            broadcast_loss=rng.choice((0.0, 0.0, 0.05, 0.5)),
+            broadcast_breaks=rng.choice((0.0, 0.3)),
+        )
+
+    def vary(self, focus: Focus, rng: random.Random) -> None:
+        """Draw the rest of the plan. Scenarios and mutants set what they need instead."""
+        self.drift = rng.choice((0.0, 0.0, 0.005, 0.02, 0.05))
+        self.spares = rng.choice((0, 0, 0, 1, 3))
+        self.sizes.catch_up_entries = rng.choice((0, 10, 100, 5_000))
+        self.log_entries = rng.choice((20, 1 << 62, 1 << 62))
+        self._vary_operations(rng)
+        self._vary_background_work(rng)
+        if focus is Focus.STORE:
+            self.focus_on_store(rng)
+        elif focus is Focus.GROWTH:
+            self.focus_on_growth(rng)
+        elif focus is Focus.LEASES:
+            self.focus_on_leases(rng)
+
+    def _vary_operations(self, rng: random.Random) -> None:
+        habits, leases = self.habits, self.lease_habits
+        self.polls = True
+        habits.compaction_lag = rng.choice((1, 3, 30))
+        habits.weights |= {"replace": rng.choice((0, 1, 3)), "maintenance": rng.choice((1, 4))}
+        leases.leased_keys, leases.lease_ids = rng.choice((2, 4, 9)), rng.choice((1, 2, 3))
+        leases.shared = rng.choice((0.1, 0.4, 1.0))
+        leases.weights |= {"fill": 2, "clear": 1, "reuse": 1}
+        for name in rng.sample([name for name in leases.weights if name != "grant"], 4):
+            leases.weights[name] *= rng.choice((0, 3))
+
+    def _vary_background_work(self, rng: random.Random) -> None:
+        knobs = self.knobs
+        knobs.tombstone_keys = rng.choice((0, 1, 2, 5_000))
+        knobs.cleaning_rows, knobs.history_rows = rng.choice((1, 3, 200)), rng.choice((1, 3, 500))
+        knobs.count_leaf_keys, knobs.count_step_keys = rng.choice((8, 4096)), rng.choice((2, 2_000))
+        knobs.tombstone_bytes = rng.choice((5, 50, knobs.tombstone_bytes, knobs.tombstone_bytes))
+        knobs.prev_bytes = rng.choice((30, knobs.prev_bytes))
+        knobs.pause_changes = rng.choice((10, 250))
+        self.sweep_pauses = tuple(rng.choice((0, 0, 20, 500)) * MILLISECOND for _ in range(5))
+
+    def focus_on_store(self, rng: random.Random) -> None:
+        """Most puts have a lease, there are at most two lease ids, and each member sweeps at another pace. Faults are
+        rare enough that most requests succeed."""
+        habits, leases, knobs = self.habits, self.lease_habits, self.knobs
+        self.members, self.spares, self.alarms = 3, 0, False
+        self.fault_plan.pause_mean = max(self.fault_plan.pause_mean, 2 * SECOND)
+        self.fault_plan.at_election = 0.0
+        self.fault_plan.kinds |= {"kill": 3}
+        # A member that was cut off gets a snapshot of another one's unfinished background work.
+        self.fault_plan.kinds["isolate"] = sum(self.fault_plan.kinds.values())
+        self.sizes.catch_up_entries, self.log_entries, knobs.flush_ticks, knobs.floor_ticks = 0, 5, 3, 2
+        self.usual_conditions.delay_max = min(self.usual_conditions.delay_max, 5 * MILLISECOND)
+        self.lease_clients = 2
+        habits.clients, habits.batch_max, habits.think_max = 2, 2, SECOND
+        habits.compaction_lag = rng.choice((1, 2, 5))
+        habits.weights["compact"] = sum(habits.weights.values()) // rng.choice((3, 10))
+        leases.think_max, leases.patience_max = rng.choice((800, 1_500)) * MILLISECOND, 2 * SECOND
+        leases.shared, leases.lease_ids, leases.leased_keys = 1.0, rng.choice((1, 2)), rng.choice((6, 9))
+        leases.weights |= {"keep": 1, "list": 0, "detach": 4, "fill": 5, "revoke": 2, "reuse": rng.choice((3, 9))}
+        knobs.tombstone_keys = rng.choice((1, 2, 3, 4))
+        knobs.cleaning_rows, knobs.sweep_changes = rng.choice((1, 2)), rng.choice((2, 5, 20))
+        self.sweep_pauses = tuple(pause * MILLISECOND for pause in rng.sample((0, 100, 400), 3))
+
+    def focus_on_growth(self, rng: random.Random) -> None:
+        """The founder adds a member only while it reaches all others, so faults leave it time for that."""
+        self.members, self.spares, self.grows = 1, rng.choice((3, 4)), True
+        self.fault_plan.pause_mean = max(self.fault_plan.pause_mean, rng.choice((1, 3)) * SECOND)
+        self.habits.clients = min(self.habits.clients, 4)
+
+    def focus_on_leases(self, rng: random.Random) -> None:
+        """Lessors are cut off with their proposals, and repeat them under the next leader."""
+        self.members, self.lease_clients, self.habits.clients, self.habits.batch_max = 3, 3, 1, 1
+        self.lease_habits.think_max, self.lease_habits.patience_max = 500 * MILLISECOND, 2 * SECOND
+        self.lease_habits.shared = rng.choice((0.1, 0.4))
+        self.lease_habits.weights |= {"grant": 10, "keep": 8}
+        self.knobs.checkpoint_seconds, self.knobs.lessor_patience = 1.0, 10.0
+        self.usual_conditions.delay_max = rng.choice((30, 150)) * MILLISECOND
+        self.spares, self.sizes.timeout_ticks = 0, 70
+        self.fault_plan.pause_mean, self.fault_plan.at_election = 2 * SECOND, 0.0
+        self.fault_plan.kinds = dict.fromkeys(self.fault_plan.kinds, 1) | {"transfer": 6, "depose": 12, "slow_disk": 3}
