@@ -7,6 +7,7 @@ until a seed fails. If none fails any more, the simulator has lost a check, or o
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -22,7 +23,7 @@ from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_
 from tests.simulation.disk import SimWal
 from tests.simulation.faults import FaultPlan
 from tests.simulation.node import Shells
-from tests.simulation.run import Plan
+from tests.simulation.plan import Plan
 from tests.simulation.world import MILLISECOND, SECOND
 
 
@@ -217,6 +218,34 @@ def _growing_cluster(plan: Plan) -> None:
     plan.members, plan.spares = 1, 2
 
 
+def _grown_cluster(plan: Plan) -> None:
+    """A cluster grows from one member without faults, and its founder is wiped."""
+    plan.focus_on_growth(random.Random(plan.wake_max))
+    plan.lease_clients = plan.broadcast_watchers = 0
+    plan.fault_plan.kinds = {}
+
+
+def _slow_sweeps(plan: Plan) -> None:
+    """Large lease ends, reused lease ids and compactions, while background work is unfinished."""
+    plan.lease_habits.weights |= {"clear": 1}
+    plan.focus_on_store(random.Random(plan.wake_max + plan.habits.think_max))
+
+
+def _polled_restarts(plan: Plan) -> None:
+    """Restarted processes are asked for their status at once."""
+    _restarting_processes(plan)
+    plan.polls = True
+
+
+def _late_replies(plan: Plan) -> None:
+    """Apply processes restart while the leader's replies, often refusals, are held back."""
+    plan.lease_clients = plan.broadcast_watchers = plan.stream_watchers = 0
+    plan.members, plan.sizes.uncommitted_bytes, plan.usual_conditions.delay_max = 3, 1, 30 * MILLISECOND
+    plan.habits.clients, plan.habits.batch_max, plan.habits.roam = 8, 1, 1.0
+    plan.habits.think_max = 400 * MILLISECOND
+    plan.fault_plan = FaultPlan(700 * MILLISECOND, {"late_replies": 1}, at_election=0.0)
+
+
 @dataclass(frozen=True, slots=True)
 class Mutant:
     """`seeds`: one of this many seeds must find the bug. `plan` changes a run so that the bug shows sooner. Without it,
@@ -270,6 +299,10 @@ MUTANTS = [
     _of(wrong_shells.AnswersReadsTooEarly),
     _of(wrong_shells.JoinsARunningRound, _slow_network),
     _of(wrong_shells.ShowsWhatItOpens, _restarting_processes),
+    _of(wrong_shells.HasNoHighWaterMark, _polled_restarts, seeds=5),
+    _of(wrong_shells.FoundsWithoutListening, _grown_cluster, seeds=10),
+    _of(wrong_shells.WaitsForLearners, _grown_cluster, seeds=20),
+    _of(wrong_shells.PassesOnLateReplies, _late_replies, seeds=20),
     _of(wrong_shells.RefusesWhatItSent, _lost_proposals),
     _of(wrong_shells.TakesEveryNoForFinal, _lost_proposals),
     _of(wrong_shells.MixesUpAnswers),
@@ -287,6 +320,8 @@ MUTANTS = [
     _of(wrong_stores.WritesTheIndexApart, _restarting_processes),
     _of(wrong_stores.DependsOnTheMember),
     _of(wrong_stores.SweepsTooMuch),
+    _of(wrong_stores.SweepsTheNewestFirst, _slow_sweeps, seeds=5),
+    _of(wrong_stores.DropsTheIndexOfAnEarlierLease, _slow_sweeps, seeds=10),
     _of(wrong_stores.ForgetsItsAlarms, _alarms),
     _of(wrong_stores.DoesNotHeedAlarms, _alarms),
     _of(wrong_leases.DoesNotExtend, _busy_leases),

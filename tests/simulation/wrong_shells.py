@@ -13,7 +13,7 @@ from cluster.apply.read_index import PendingReads
 from cluster.apply.replies import Replies
 from cluster.applyd import Applyd
 from cluster.ipc.messages import Committed, Install, SnapshotReady, Status
-from cluster.raft.bootstrap import Verdict
+from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.membership import NEVER
 from cluster.raft.participation import Participation
 from cluster.raft.ready import SnapshotMetadata
@@ -124,6 +124,43 @@ class ShowsWhatItOpens(Applyd):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._reads.end_recovery()
+
+
+class HasNoHighWaterMark(Applyd):
+    """A restarted process does not know what its member has shown, and answers Status from the store that it opens."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options | {"high_water": None})
+
+
+class FoundsWithoutListening(Raftd):
+    """A founder with an empty log begins a new cluster at once."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options | {"listening": None})
+
+
+class _CountsLearners(Bootstrap):
+    def admitted(self, *, may_found: bool = True) -> bool:
+        self._voters = self.peers
+        return super().admitted(may_found=may_found)
+
+
+class WaitsForLearners(Raftd):
+    """A new member waits for a majority of all its peers, so a learner that is down blocks the second voter."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._participation._bootstrap.__class__ = _CountsLearners
+
+
+class PassesOnLateReplies(Raftd):
+    """Passes replies to the requests of an earlier apply process on to its successor."""
+
+    def _attach(self, *args: Any) -> None:
+        ids = self._ids
+        super()._attach(*args)
+        self._ids = ids
 
 
 class _RefusesWhatItSent(Proposals):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from storage import codec
+from storage import codec, spans
 from storage.engine import Batch, Engine
 from storage.entry import Entry
 from storage.history import Change
@@ -87,6 +87,38 @@ class SweepsTooMuch(Keyspace):
             batch.delete(key)
             self.engine.write(batch)
         return super().sweep()
+
+
+class SweepsTheNewestFirst(Keyspace):
+    """Deletes the changes that a large lease end has ended one step before the older changes of their keys."""
+
+    def sweep(self) -> bool:
+        batch, found = Batch(), False
+        for span in () if self.spans.unclean else self.spans.all:
+            if span.lease and span.main < self.compacted:
+                for change, head in self.engine.scan(span.low, span.high):
+                    if span.ended(change, head):
+                        batch.delete(change)
+                        batch.delete(codec.revision_key(*codec.history_place(change)))
+                        found = True
+        if found:
+            self.engine.write(batch)
+        return found or super().sweep()
+
+
+class _DetachingTurn(Turn):
+    def _end_lease(self, id: int) -> None:
+        listed = self.leases.keys(id)
+        super()._end_lease(id)
+        if len(listed) <= spans.KEYS_MAX:
+            self.leases.detach_all(id, listed)
+
+
+class DropsTheIndexOfAnEarlierLease(Keyspace):
+    """The end of a lease deletes the index entries that cleaning needs for an earlier lease with the same id."""
+
+    def begin(self, *, prev: bool = True, first: Entry | None = None) -> Turn:
+        return _as(_DetachingTurn, super().begin(prev=prev, first=first))
 
 
 class ForgetsItsAlarms(Keyspace):
