@@ -19,11 +19,17 @@ KNOWN = {
     "TakesEveryAnswerToItsAttach": 10,
 }
 """Seeds that find bugs which others rarely find. The search begins there. A wrong entry only makes it slower."""
+FIXED = (
+    "HasNoHighWaterMark",
+    "SweepsTheNewestFirst",
+)
+"""The mutants of `make test`: some for each kind of check, and quick to find. `make soak` runs the others."""
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(12)
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize(
+    "mutant", [pytest.param(one, id=one.name, marks=() if one.name in FIXED else pytest.mark.soak) for one in MUTANTS]
+)
 def test_the_mutant_is_caught(mutant: Mutant) -> None:
     """A simulator that no longer finds an old bug is broken."""
     for seed in (KNOWN.get(mutant.name, 0), *range(mutant.seeds)):
@@ -32,3 +38,7 @@ def test_the_mutant_is_caught(mutant: Mutant) -> None:
             assert not wrong[0].startswith(_CANNOT_RUN), f"{mutant.name} does not run any more: {wrong[0]}"
             return
     pytest.fail(f"{mutant.name} was not caught within {mutant.seeds} seeds: no check found its bug")
+
+
+def test_the_lists_name_only_mutants_that_exist() -> None:
+    assert {*FIXED, *KNOWN} <= {mutant.name for mutant in MUTANTS}

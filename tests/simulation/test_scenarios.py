@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from cluster.raft.message import MessageType
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import State, Watch
@@ -24,12 +25,12 @@ from tests.simulation.lease_model import FIRST_ID, LATE
 from tests.simulation.network import Conditions
 from tests.simulation.node import Node, Shells
 from tests.simulation.pipes import TICK
-from tests.simulation.run import ELECTION, Plan, Probe, Run
+from tests.simulation.plan import Plan
+from tests.simulation.run import ELECTION, Probe, Run
 from tests.simulation.world import MILLISECOND, SECOND
 from tests.simulation.wrong_broadcasts import AnswersNoSubscription
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
-pytestmark = pytest.mark.in_turn(3)
+SEEDS = pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (1, 2))])
 
 
 def _calm(plan: Plan) -> None:
@@ -274,8 +275,7 @@ def test_the_cluster_serves_again_after_a_power_loss_of_all_members(seed: int) -
     """D2: within three election timeouts. The check of the history would find a lost write."""
     with _healthy_cluster(seed) as (run, _):
         for node in run.nodes.values():
-            node.kill(node.raft, power=True)
-            node.kill(node.apply, power=True)
+            node.lose_power()
         run.let(SECOND)
         for node in run.nodes.values():
             node.start(node.raft)
@@ -384,6 +384,40 @@ def test_a_paused_raft_process_answers_repeated_attach_requests_once(seed: int) 
         assert node.applyd is not None
         assert node.applyd.keyspace.applied[0] > 0
         assert _until_a_write(run, [node.id]) <= ELECTION // 4
+
+
+@SEEDS
+def test_a_late_refusal_does_not_fail_the_write_of_the_next_apply_process(seed: int) -> None:
+    """K10: each apply process numbers its batches from 1. The leader's refusal of one process's first batch arrives
+    when the first batch of the next process is in the log."""
+
+    def one_uncommitted_entry(plan: Plan) -> None:
+        _calm(plan)
+        plan.habits.clients, plan.sizes.uncommitted_bytes, plan.knobs.flush_ticks = 0, 1, 3
+
+    with _healthy_cluster(seed, plan=one_uncommitted_entry) as (run, leader):
+        follower = run.nodes[_others(run, leader)[0]]
+
+        def restart_apply() -> None:
+            follower.kill(follower.apply)
+            follower.start(follower.apply)
+            run.let(2 * TICK)
+
+        restart_apply()
+        for node in run.nodes.values():
+            node.disk.sync_min = node.disk.sync_max = TICK
+        run.network.clog(leader.id, follower.id)
+        for node in (leader, follower):
+            Probe(run, node.id).ask()
+            run.let(TICK // 4)
+        assert any(frame[1] == MessageType.PROPOSE_REPLY for frame in run.network.clogged[leader.id, follower.id])
+        restart_apply()
+        Probe(run, follower.id).ask()
+        write = run.history[-1]
+        run.let(TICK // 4)
+        run.network.unclog(leader.id, follower.id)
+        run.let(ELECTION)
+        assert write.answer is not None, write
 
 
 def test_probes_are_part_of_the_history() -> None:

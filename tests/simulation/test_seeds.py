@@ -16,13 +16,14 @@ import pytest
 
 from tests.simulation.__main__ import attempt, main, replay_command
 from tests.simulation.faults import Faults
+from tests.simulation.plan import Focus
 from tests.simulation.run import Report
-from tests.today import new_seeds, part
+from tests.today import new_seeds
 
-TODAYS = part(range(100, 400), 30)
-REACHING = (107, 124, 134, 158, 187, 206, 223, 258)
-"""These reached everything in RARE when the test was written."""
-RARE = (
+FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4}
+"""How many seeds of each focus `make test` runs: the first ones of SEEDS. `make soak` runs the others."""
+SEEDS = range(100, 400)
+GENERAL_STATES = (
     "batch committed again",
     "clocks that disagree",
     "log read from disk",
@@ -43,6 +44,45 @@ RARE = (
     "watch canceled by compaction",
     "watch progress",
     "watcher's queue full",
+    "response during recovery",
+    "no leader after a power loss",
+    "event received by broadcast",
+    "publication dropped",
+    "subscriber reconnected",
+    "broadcast watcher compacted",
+    "broadcast watcher's queue full",
+    "watch paused",
+    "membership changed: MEMBER_ADD",
+    "membership changed: MEMBER_REMOVE",
+)
+STORE_STATES = (
+    "range tombstone",
+    "large lease end",
+    "tombstone during a sweep",
+    "lease id reused during cleaning",
+    "lease id ended again during cleaning",
+    "compaction at the newest revision",
+    "compaction at a tombstone",
+    "compaction during a sweep",
+    "compaction during cleaning",
+    "members differ in their sweeps",
+    "members differ in their cleaning",
+    "snapshot of an unfinished sweep",
+    "store opened during a sweep",
+    "store opened during cleaning",
+    "store checked during a sweep",
+    "store checked during cleaning",
+    "backup restored during background work",
+)
+GROWTH_STATES = (
+    "membership changed: MEMBER_PROMOTE",
+    "membership changed: MEMBER_REMOVE",
+    "second voter added beside a learner that is down",
+    "founder wiped",
+    "member refused after its disk was lost",
+    "store replaced",
+)
+LEASE_STATES = (
     "LeaseNotFound",
     "lease found dead",
     "lease ran out",
@@ -50,22 +90,18 @@ RARE = (
     "lessor named",
     "entry of an old lessor",
     "checkpoint taken back",
-    "event received by broadcast",
-    "publication dropped",
-    "subscriber reconnected",
-    "broadcast watcher compacted",
-    "broadcast watcher's queue full",
-    "watch paused",
 )
+RARE = {
+    Focus.GENERAL: GENERAL_STATES,
+    Focus.STORE: STORE_STATES,
+    Focus.GROWTH: GROWTH_STATES,
+    Focus.LEASES: LEASE_STATES,
+}
+"""The states that the fixed seeds of each focus must reach (World.seen)."""
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", TODAYS)
-def test_a_cluster_with_faults_keeps_its_promises(seed: int) -> None:
-    """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (section 15 of DESIGN.md) and Raft's five properties. The faults:
-    crashes, pauses, partitions, lost and repeated messages, clocks at different speeds, power loss, torn writes, failed
-    syncs, full and slow disks, and clients that stop reading."""
-    keeps_its_promises(seed)
+def seeds_of(focus: Focus) -> list[int]:
+    return [seed for seed in SEEDS if Focus.of(seed) is focus]
 
 
 def keeps_its_promises(seed: int) -> Report:
@@ -76,24 +112,32 @@ def keeps_its_promises(seed: int) -> Report:
 
 
 @pytest.mark.long
-def test_a_few_seeds_reach_all_faults_and_rare_events() -> None:
-    """Without faults, or without answers to the clients, every run would pass."""
-    reports: list[Report] = []
-    faults: Counter[str] = Counter()
-    seen: Counter[str] = Counter()
-    for seed in (*REACHING, *range(100, 160)):
-        reports.append(keeps_its_promises(seed))
-        faults.update(reports[-1].faults)
-        seen.update(reports[-1].seen)
-        missing = {kind for kind in (*Faults.kinds(), "at_election") if faults[kind] < 10}
-        missing |= {name for name in RARE if not seen[name]}
-        if not missing:
-            break
-    assert not missing
-    assert sum(report.answered for report in reports) > sum(report.operations for report in reports) / 5
-    assert sum(report.elections for report in reports) > 3 * len(reports)
-    assert sum(report.maybe for report in reports) > 15 * len(reports)
-    assert sum(report.received for report in reports) > 15 * len(reports)
+@pytest.mark.parametrize("focus", Focus, ids=lambda focus: focus.value)
+def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focus) -> None:
+    """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (section 15 of DESIGN.md) and Raft's five properties. The faults:
+    crashes, pauses, partitions, lost and repeated messages, clocks at different speeds, power loss, torn writes, failed
+    syncs, full and slow disks, and clients that stop reading.
+
+    Without faults, or without responses to the clients, every run would pass. So the runs must also reach each rare
+    state. If one is missing, make it more likely in plan.py."""
+    reports = [keeps_its_promises(seed) for seed in seeds_of(focus)[: FIXED[focus]]]
+    seen = sum((report.seen for report in reports), Counter[str]())
+    assert [state for state in RARE[focus] if not seen[state]] == [], "these states were never reached"
+    operations = sum(report.operations for report in reports)
+    assert sum(report.answered + report.lease_answers for report in reports) > operations / 5
+    if focus is Focus.GENERAL:
+        faults = sum((Counter(report.faults) for report in reports), Counter[str]())
+        assert [kind for kind in (*Faults.kinds(), "at_election") if faults[kind] < 10] == []
+        assert sum(report.answered for report in reports) > operations / 5
+        assert sum(report.elections for report in reports) > 3 * len(reports)
+        assert sum(report.maybe for report in reports) > 15 * len(reports)
+        assert sum(report.received for report in reports) > 15 * len(reports)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", sorted(seed for focus in Focus for seed in seeds_of(focus)[FIXED[focus] :]))
+def test_further_seeds_keep_the_promises(seed: int) -> None:
+    keeps_its_promises(seed)
 
 
 def test_the_same_seed_gives_the_same_run() -> None:
@@ -125,10 +169,9 @@ def test_a_seed_does_not_depend_on_the_hash_seed() -> None:
     assert output[0] == output[1] == output[2]
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_a_failing_seed_prints_the_command_that_repeats_it(capsys: pytest.CaptureFixture[str]) -> None:
     """The repeated run fails in the same way, at the same microsecond."""
-    assert main(["--seeds", "0:2", "--mutant", "TellsTheRevisionOfNow"]) == 1
+    assert main(["--seeds", "0:2", "--mutant", "HasNoHighWaterMark"]) == 1
     lines = capsys.readouterr().out.splitlines()
     failure, replay = lines[0], next(line for line in lines if line.startswith("replay: "))
     command = replay.removeprefix("replay: python -m tests.simulation ").split()
