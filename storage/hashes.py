@@ -118,7 +118,8 @@ def _state_hashes(
     of_leases = yield from _of_pairs(leases, 0, meter)
     of_index = 0
     if index is not None:
-        of_index = _PRESENT | (yield from _of_pairs(index, 0, meter))
+        of_index = yield from _of_pairs(index, 0, meter)
+        of_index |= _PRESENT
     return StateHashes(_PRESENT | keys, _PRESENT | of_leases, of_index, names != names_in_history or not counted)
 
 
