@@ -12,10 +12,10 @@ from cluster.config.node import resolve
 from cluster.ipc.raft_link import TOLD_MAX, RaftLink
 from cluster.ipc.snapshot_relay import FETCHERS_MAX, make_pass
 from cluster.ipc.transport import Ticker
+from cluster.raft.peers import LINKS_MAX
 from cluster.runtime.metrics import RaftBoard
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.configuration import MEMBERS_MAX
 from tests.conftest import PortBlock
 
 
@@ -25,8 +25,8 @@ def test_there_is_a_socket_for_each_of_the_most_members(tmp_path: Path, ports: P
     reader, writer = os.pipe()
     link = RaftLink(config, RaftBoard(), reader)
     urls = {id: f"http://127.0.0.1:{ports.base + id}" for id in range(1, 190)}
-    present = {id: urls[id] for id in range(1, MEMBERS_MAX)}
-    removed = {id: urls[id] for id in range(MEMBERS_MAX, 190)}
+    present = {id: urls[id] for id in range(1, LINKS_MAX)}
+    removed = {id: urls[id] for id in range(LINKS_MAX, 190)}
     link.connect(present, removed)
     for id in removed:
         link.send_removed(id, 1)
