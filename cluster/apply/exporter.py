@@ -28,17 +28,20 @@ from cluster.apply.snapshots import HAVE_MAX, NO_SIZE, SIZE_BYTES, Order
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.process_manager import spawn
-from storage import export
+from storage import damage, export
 from storage.checkpoint import Checkpoint, remove_copies
 from storage.failpoint import hit
 from storage.keyspace import Keyspace
 from storage.rocks import RocksEngine
+from storage.rocks_errors import StoreDamaged
 
 NICE = 10
 PIPE_BYTES = 1 << 20
 """How far the export is ahead of its reader. Linux allows this size to every user."""
 
 WRITE_BYTES = 64 << 10
+VERIFY_BYTES = 1 << 20
+"""Rows that are verified for each piece of a file. More than a piece has, because tables are compressed."""
 _LABEL = re.compile(r"[0-9]{1,20}\.sst\.[0-9a-f]{16}")
 """storage.checkpoint.File.label of a table."""
 
@@ -127,6 +130,8 @@ def main(argv: Sequence[str]) -> int:
             try:
                 hit("export.begin")
                 size, pieces = _files(store, mark, argv[4:]) if int(argv[3]) else _database(store, mark)
+            except StoreDamaged:
+                raise
             except OSError as error:
                 log.warn(f"cannot export the store: {error}")
                 out.write(NO_SIZE.to_bytes(SIZE_BYTES, "little") + f"could not be started: {error}".encode())
@@ -138,6 +143,9 @@ def main(argv: Sequence[str]) -> int:
                 out.write(piece)
     except BrokenPipeError:  # the apply process has closed the pipe
         return 0
+    except StoreDamaged as found:
+        damage.report(store, found)  # the apply process logs it, and has the store replaced
+        return 1
     return 0
 
 
@@ -148,7 +156,21 @@ def _database(store: Path, mark: int) -> tuple[int, Iterator[bytes]]:
 
 
 def _files(store: Path, mark: int, have: Sequence[str]) -> tuple[int, Iterator[bytes]]:
-    return Checkpoint.take(store, mark).stream(frozenset(have))
+    size, pieces = Checkpoint.take(store, mark).stream(frozenset(have))
+    return size, _verified(pieces, RocksEngine.view(store))
+
+
+def _verified(pieces: Iterator[bytes], view: RocksEngine) -> Iterator[bytes]:
+    """Hold back the last piece until all rows have been read. The checksums of the stream are made from the files as
+    they are, so they would let a damaged table spread to another member. Raises StoreDamaged."""
+    slices, held = view.verify(VERIFY_BYTES), next(pieces)
+    for piece in pieces:
+        yield held
+        held = piece
+        next(slices, None)
+    for _ in slices:
+        pass
+    yield held
 
 
 if __name__ == "__main__":

@@ -1,0 +1,46 @@
+"""An export that meets a damaged table reports it to the apply process, and sends no complete snapshot."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from cluster.apply.snapshots import SIZE_BYTES
+from kvorum import etcd_pb2 as pb
+from kvorum import wire
+from storage import damage
+from storage.codec import pack_proposal
+from storage.export import CHECKSUM_BYTES
+from storage.keyspace import Keyspace
+from storage.rocks import RocksEngine
+from storage.rocks_errors import StoreDamaged
+
+
+def is_complete(store: Path, member: int) -> bool:
+    command = [sys.executable, "-m", "cluster.apply.exporter", str(store), "1", "1", str(member)]
+    done = subprocess.run(command, capture_output=True, cwd=Path(__file__).parents[2], timeout=120)
+    assert not done.stderr
+    return len(done.stdout) == SIZE_BYTES + int.from_bytes(done.stdout[:SIZE_BYTES], "little") + CHECKSUM_BYTES
+
+
+@pytest.mark.parametrize("member", [0, 2], ids=["backup", "member"])
+def test_an_export_reports_a_damaged_table(tmp_path: Path, member: int) -> None:
+    store = tmp_path / "store"
+    with closing(RocksEngine(store)) as engine:
+        puts = [pb.PutRequest(key=b"%d" % at, value=b"<%d>" % at + os.urandom(2000)) for at in range(60)]
+        batch = b"".join(wire.encode(wire.Method.PUT, wire.Kind.CALL, 0, 1, put.SerializeToString()) for put in puts)
+        turn = Keyspace(engine).begin()
+        turn.apply(1, 1, pack_proposal(1, 1, 1, batch))
+        turn.commit()
+    assert is_complete(store, member)
+    damage.raise_reported(store)
+    (table,) = store.glob("*.sst")
+    table.write_bytes(table.read_bytes().replace(b"<30>", b"<31>"))
+    assert not is_complete(store, member)
+    with pytest.raises(StoreDamaged, match=table.name):
+        damage.raise_reported(store)
