@@ -30,6 +30,6 @@ class ShownRevision:
     def get(self) -> int:
         return self._cell[0]
 
-    def set(self, revision: int, *, may_fall: bool = False) -> None:
-        if may_fall or revision > self._cell[0]:
+    def set(self, revision: int) -> None:
+        if revision > self._cell[0]:
             self._cell[0] = revision

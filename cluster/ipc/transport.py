@@ -287,8 +287,8 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self._sockets.send_local(self._watch, message, self._watch_identity)
 
-    def show(self, revision: int, *, may_fall: bool = False) -> None:
-        self._shown.set(revision, may_fall=may_fall)
+    def show(self, revision: int) -> None:
+        self._shown.set(revision)
 
     def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
         sent = 0

@@ -85,8 +85,8 @@ class ApplydHarness:
     def to_watch(self, message: Message) -> None:
         raise AssertionError("there is no watch process")
 
-    def show(self, revision: int, *, may_fall: bool = False) -> None:
-        self.shown = revision if may_fall else max(self.shown, revision)
+    def show(self, revision: int) -> None:
+        self.shown = max(self.shown, revision)
 
     def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
         self.inbox.setdefault(identity, []).extend(wire.decode(b"".join(records)))

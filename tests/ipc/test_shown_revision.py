@@ -7,11 +7,9 @@ from pathlib import Path
 from cluster.ipc.shown_revision import ShownRevision
 
 
-def test_a_process_that_restarts_takes_a_revision_back_only_on_purpose(tmp_path: Path) -> None:
+def test_a_process_that_restarts_takes_no_revision_back(tmp_path: Path) -> None:
     reader = ShownRevision(str(tmp_path))
     assert reader.get() == 0
     ShownRevision(str(tmp_path)).set(2**62 + 1)
     ShownRevision(str(tmp_path)).set(7)
     assert reader.get() == 2**62 + 1
-    ShownRevision(str(tmp_path)).set(7, may_fall=True)
-    assert reader.get() == 7
