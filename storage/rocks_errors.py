@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import errno
-import os
 import re
 
-_MISSING = re.compile(rf"(?s)(?=.*{os.strerror(errno.ENOENT)}).*(\d\.sst|MANIFEST-\d)")
+_MISSING = re.compile(r"(?s)(?=.*No such file or directory).*(\d\.sst|MANIFEST-\d)")
 
 
 class StoreInUse(OSError):
@@ -20,9 +19,9 @@ class StoreDamaged(OSError):
 def translated(error: Exception) -> OSError:
     """The error to raise for one of rocksdict. A full disk gets its errno, because the disk is not broken then."""
     text = str(error)
-    if os.strerror(errno.ENOSPC) in text:
+    if "No space left on device" in text:
         return OSError(errno.ENOSPC, text)
-    if os.strerror(errno.EDQUOT) in text:
+    if "Disk quota exceeded" in text:
         return OSError(errno.EDQUOT, text)
     # RocksDB also says "Corruption" when it cannot open a table for a reason that is not the table's.
     if _MISSING.match(text) or (text.startswith("Corruption") and "IO error" not in text):

@@ -34,7 +34,7 @@ SHARED = {"kvorum.wire", "kvorum.errors", "kvorum.etcd_pb2", "kvorum.json_codec"
 
 BELOW = {"kvorum": set[str](), "native": set[str](), "storage": {"native"}, "cluster": {"storage", "native"}}
 
-IMPURE_IN_STORAGE = {"rocks.py", "journal.py", "failpoint.py", "checkpoint.py", "replacement.py"}
+IMPURE_IN_STORAGE = {"rocks.py", "journal.py", "failpoint.py", "checkpoint.py", "replacement.py", "damage.py"}
 FORBIDDEN_IN_PURE = {
     *("time", "datetime", "secrets", "uuid"),  # different in every run
     *("os", "io", "pathlib", "tempfile", "shutil", "mmap", "fcntl"),  # files
