@@ -75,13 +75,18 @@ def small_disk(directory: Path, mebibytes: int) -> Iterator[Path]:
 def fill(directory: Path, but: int = 0) -> Path:
     """Fill the file system of `directory`, except `but` bytes. Returns the file."""
     ballast = directory / "ballast"
-    for left in reversed(range(5)):
-        with open(ballast, "wb") as file:
+    with open(ballast, "wb") as file:
+        size = 0
+        for _ in range(1000):  # in steps, because a node takes some of the space meanwhile
             found = os.statvfs(directory)
+            left = found.f_bavail * found.f_frsize - but
+            if left <= 0:
+                return ballast
+            step = max(4096, left // 8192 * 4096)
             try:
-                os.posix_fallocate(file.fileno(), 0, max(4096, found.f_bavail * found.f_frsize - but))
-                break
-            except OSError as error:  # a node may have taken some of the space meanwhile
-                if error.errno != errno.ENOSPC or not left:
+                os.posix_fallocate(file.fileno(), size, step)
+                size += step
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
                     raise
-    return ballast
+    raise AssertionError(f"{directory} does not fill up")
