@@ -205,7 +205,6 @@ class Changes:
             if kv is not None:
                 self._note(found, key, kv, listed)
         else:
-            self._cost.total += limits.SCAN_BYTES
             room = max(spans.KEYS_MAX - self._sub, 0)
             for row, kv in _existing(self._overlay.entries(key, end)):
                 self._cost.total += _removal_cost(row) + len(kv)
@@ -257,6 +256,8 @@ class Changes:
         if self.responds:
             overlay = self._overlay
             answer = _listed(overlay.entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
+            if self.spans and self.spans[-1].main > self.revision:  # not the first one of this record
+                answer = _begun(answer)
         if self.tells_prev:
             for gone, kv in self._overlay.changed(key, end):
                 self._first.setdefault(gone, kv or b"")
@@ -351,6 +352,16 @@ def _existing(entries: Entries) -> Iterator[tuple[bytes, bytes]]:
     for entry in entries:
         if entry is not None:
             yield entry
+
+
+def _begun(steps: Steps[bytes]) -> Answer:
+    """Run the first step, so that a short range closes its cursor. An open one keeps values of any size in memory."""
+    try:
+        next(steps)
+    except StopIteration as end:
+        body: bytes = end.value
+        return body
+    return steps
 
 
 def _counted(items: Iterator[object]) -> Steps[bytes]:

@@ -6,7 +6,9 @@ them. So the result is an upper bound, and a refused request has changed nothing
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
+from operator import itemgetter
 from typing import Protocol
 
 from kvorum import etcd_pb2 as pb
@@ -32,11 +34,12 @@ class Store(View, Protocol):
 class Estimate:
     """Adds operations to the cost of the current request, in their order. Raises like Cost."""
 
-    __slots__ = ("_cost", "_store", "_written")
+    __slots__ = ("_cost", "_deleted", "_store", "_written")
 
     def __init__(self, store: Store) -> None:
         self._store, self._cost = store, store.cost
         self._written: dict[bytes, int] = {}  # size of key and value, for the puts so far
+        self._deleted: list[tuple[bytes, bytes | None]] = []  # the ranges deleted so far: disjoint, and in order
 
     def put(self, request: pb.PutRequest) -> None:
         key = request.key
@@ -48,11 +51,37 @@ class Estimate:
             self._written[key] = len(key) + len(request.value)
 
     def delete(self, request: pb.DeleteRangeRequest) -> None:
-        """Without prev_kv, a range is not measured: storage.changes bounds its work."""
+        """Without prev_kv, storage.changes bounds the work for the keys of a range. So only those count that the
+        request has deleted before: they are still stored, and each further deletion visits them again."""
         if not request.range_end:
             self._examine(request.key, request.prev_kv)
         elif request.prev_kv:
             self._scan(self._store.latest, pb.RangeRequest(key=request.key, range_end=request.range_end))
+        else:
+            self._cost.examine(0, limits.SCAN_BYTES)
+            for start, end in self._add_deleted(request.key, codec.span_end(request.key, request.range_end)):
+                self._scan(self._store.latest, pb.RangeRequest(key=start, range_end=end or b"\0", count_only=True))
+
+    def _add_deleted(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes | None]]:
+        """Note a deleted range. Returns the parts of it that were noted before."""
+        if end is not None and end <= start:
+            return []
+        ranges = self._deleted
+        low = high = bisect_left(ranges, start, key=itemgetter(0))
+        if low and _is_before(start, ranges[low - 1][1]):
+            low -= 1
+        while high < len(ranges) and _is_before(ranges[high][0], end):
+            high += 1
+        common = ranges[low:high]
+        whole = (start, end)
+        if common:
+            first, last = common[0][0], common[-1][1]
+            ends_inside = end is not None and _is_before(end, last)
+            whole = (min(start, first), last if ends_inside else end)
+            common[0] = (max(start, first), common[0][1])
+            common[-1] = (common[-1][0], end if ends_inside else last)
+        ranges[low:high] = [whole]
+        return common
 
     def range(self, request: pb.RangeRequest) -> None:
         """Its revision must be readable."""
@@ -118,6 +147,10 @@ def newest_size(engine: Engine, key: bytes) -> int:
     """The size of the key's newest change, without reading its value."""
     found = engine.first(codec.history_start(key), codec.history_end(key))
     return 0 if found is None else codec.size_in_history(found[1])
+
+
+def _is_before(key: bytes, end: bytes | None) -> bool:
+    return end is None or key < end
 
 
 def _shown(kv: bytes, request: pb.RangeRequest) -> int:

@@ -11,8 +11,9 @@ restart, so an unbounded request would stop the whole cluster for good. Each req
     an entry has cost ENTRY_BYTES        ──▶ its remaining records are not applied; their proposer sends them again
     a deletion exceeds DELETION_BYTES    ──▶ it is stored as a range tombstone (storage.spans), which reads no values
 
-So deleting is never refused for the size of the data, unless the response must contain it. The largest examined value
-counts against no limit of a request, so a single value of any allowed size can always be read or copied.
+So deleting is never refused for the size of the data, unless the response must contain it or the request deletes it
+twice. The largest examined value counts against no limit of a request, so a single value of any allowed size can always
+be read or copied.
 
 A cost depends only on the request and on the data as clients see it. It does not depend on caches, on background work,
 or on whether this member builds the response. So all members refuse the same requests. native/fast_path.c computes the

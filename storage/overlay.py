@@ -132,7 +132,10 @@ class Overlay:
     def _left(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes]]:
         """The ranges of rows without the cleared ones, which may have a million deleted rows."""
         parts = [_rows(start, end)]
+        begin, stop = parts[0]
         for low, high in self._cleared:
+            if high <= begin or stop <= low:
+                continue
             left: list[tuple[bytes, bytes]] = []
             for first, last in parts:
                 left += [(first, min(last, low)), (max(first, high), last)]
