@@ -49,6 +49,8 @@ class Growth(Admin):
             self.world.tell(lambda: "-- the founder is wiped")
             self.world.seen["founder wiped"] += 1
             self._founder.lose_disk()
+            for actor in self._founder.actors:  # together, so that it could begin before its peers have redialed
+                self._founder.start(actor)
             return None
         if not self.spares:
             return None

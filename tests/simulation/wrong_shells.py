@@ -180,8 +180,8 @@ class _TakesEveryNoForFinal(Proposals):
 
 
 class _MixesUp(Proposals):
-    def complete(self, number: int, now: int) -> list[Caller]:
-        callers = super().complete(number, now)
+    def complete(self, *args: Any) -> list[Caller]:
+        callers = super().complete(*args)
         alike = len({caller.method for caller in callers}) == 1
         return callers[1:] + callers[:1] if alike else callers
 
