@@ -137,7 +137,11 @@ def test_a_founder_whose_store_does_not_open_finds_the_members_that_joined_later
 @pytest.mark.parametrize("filler", [pytest.param("puts", marks=soak), "another program"])
 def test_a_full_disk_takes_writes_again_after_a_deletion_and_a_compaction(tmp_path: Path, filler: str) -> None:
     cluster = Cluster(tmp_path, nodes=1)
-    with small_disk(cluster.data_dir(0), 700) as disk, cluster, tied(cluster, 0, 60.0) as client:
+    with (
+        small_disk(cluster.data_dir(0), 700 if filler == "puts" else 1100) as disk,
+        cluster,
+        tied(cluster, 0, 60.0) as client,
+    ):
 
         def accepts(key: str, size: int) -> bool:
             with contextlib.suppress(errors.NoSpace):
@@ -145,10 +149,12 @@ def test_a_full_disk_takes_writes_again_after_a_deletion_and_a_compaction(tmp_pa
                 return True
             return False
 
-        for number in range(1000 if filler == "puts" else 120):
+        for number in range(1000 if filler == "puts" else 200):
             if not accepts(f"key/{number * 37 % 1000}", 500_000):
                 break
         if filler != "puts":
+            client.defragment()  # so no running compaction frees space later
+            client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 200 MB")
             apply = cluster.pid(0, "apply")
             fill(disk, but=30 << 20)
             with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
