@@ -17,11 +17,33 @@ KNOWN = {
     "StaysAlone": 9,
     "TakesAnyCompletion": 17,
     "TakesEveryAnswerToItsAttach": 10,
+    "WaitsForLearners": 3,
 }
 """Seeds that find bugs which others rarely find. The search begins there. A wrong entry only makes it slower."""
 FIXED = (
+    "SkipsTheLogCheck",
+    "CountsItselfBeforeTheSync",
+    "SaysDurableTooEarly",
+    "ChangesAtAppend",
+    "AnswersBeforeTheCommit",
+    "ReadsWithoutAsking",
     "HasNoHighWaterMark",
+    "FoundsWithoutListening",
+    "WaitsForLearners",
+    "PassesOnLateReplies",
+    "RefusesWhatItSent",
+    "TellsOfProgressTooEarly",
+    "CutsWithinARevision",
+    "GivesUpTheLogTooEarly",
+    "SweepsTooMuch",
     "SweepsTheNewestFirst",
+    "DropsTheIndexOfAnEarlierLease",
+    "ForgetsItsAlarms",
+    "EndsTooEarly",
+    "DoesNotDetach",
+    "GrantsOverTheLiving",
+    "TearsRevisions",
+    "ResumesTooLate",
 )
 """The mutants of `make test`: some for each kind of check, and quick to find. `make soak` runs the others."""
 
@@ -32,7 +54,7 @@ FIXED = (
 )
 def test_the_mutant_is_caught(mutant: Mutant) -> None:
     """A simulator that no longer finds an old bug is broken."""
-    for seed in (KNOWN.get(mutant.name, 0), *range(mutant.seeds)):
+    for seed in dict.fromkeys((KNOWN.get(mutant.name, 0), *range(mutant.seeds))):
         wrong = attempt(seed, mutant=mutant).wrong
         if wrong:
             assert not wrong[0].startswith(_CANNOT_RUN), f"{mutant.name} does not run any more: {wrong[0]}"
