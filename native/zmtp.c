@@ -19,6 +19,7 @@ enum {
     EVENTS_MAX = 64,
     PAUSE_MS = 100,       /* until the next accept(), if there was no free descriptor */
     HANDSHAKES_MAX = 512, /* at the same time; one more ends the oldest */
+    HANDSHAKES_MIN = 16,  /* see handshakes_max */
     STEPS_MAX = 8, /* of handshakes with TLS or CURVE in one round: one takes up to 1 ms, and messages are waiting */
 };
 
@@ -100,6 +101,13 @@ void zmtp_end(struct zmtp *z, struct connection *c) {
     if (z->dial) dial_again(z->dial);
 }
 
+/* A low connections_max means that the process has few descriptors, and a handshake takes one, too. */
+static uint32_t handshakes_max(const struct zmtp *z) {
+    uint32_t half = z->limits.connections_max / 2;
+    if (!z->limits.connections_max || half > HANDSHAKES_MAX) return HANDSHAKES_MAX;
+    return half < HANDSHAKES_MIN ? HANDSHAKES_MIN : half;
+}
+
 /* False: no memory. */
 static bool begin(struct zmtp *z, int fd) {
     uint32_t slot = z->vacant;
@@ -128,7 +136,7 @@ static bool begin(struct zmtp *z, int fd) {
     z->slots[slot] = c;
     z->vacant = slot + 1;
     zmtp_list(c, &z->handshaking);
-    if (z->handshaking.count > HANDSHAKES_MAX) {
+    if (z->handshaking.count > handshakes_max(z)) {
         struct connection *oldest = TAILQ_FIRST(&z->handshaking.all);
         zmtp_refuse(z, oldest, "too many connections wait for their handshake");
         zmtp_end(z, oldest);

@@ -45,7 +45,8 @@ struct zmtp_limits {
     uint64_t message_max; /* bytes of a received message; a peer that sends a larger one is disconnected. 0: no limit */
     uint32_t queue_max;   /* messages queued for one peer; a ROUTER's queue is also full at 16 MiB. 0: no limit */
     uint32_t connections_max; /* ROUTER: open ones that are not local; 0: no limit. One more ends the one that has sent nothing
-                                 for longest. Those that have never sent a message may take only a quarter of the places */
+                                 for longest. Those that have never sent a message may take only a quarter of the places.
+                                 Half as many more, 16 to 512, may be in their handshake */
     uint32_t retry_ms;    /* DEALER: the first pause between attempts to connect; it doubles ... */
     uint32_t retry_ms_max; /* ... up to this */
     uint32_t queue_offline; /* DEALER: queue messages while there is no connection, instead of refusing them */

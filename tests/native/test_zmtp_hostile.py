@@ -101,6 +101,16 @@ def test_a_flood_of_connections_without_a_handshake_keeps_nobody_out(path: Place
         connection.close()
 
 
+def test_a_port_with_few_connections_has_few_handshakes(ports: PortBlock) -> None:
+    """Otherwise they take the descriptors that the limit keeps for the process's files."""
+    port = Place("127.0.0.1", str(ports.base))
+    listener, strangers = port.listener(connections_max=60), [port.connect(b"") for _ in range(90)]
+    until(lambda: listener.refusals() == 60, listener)
+    until(lambda: [is_closed(one) for one in strangers] == [True] * 60 + [False] * 30)
+    for connection in strangers:
+        connection.close()
+
+
 @pytest.mark.parametrize("said", [b"", frame(b"hello")], ids=["silent", "who speak"])
 def test_a_flood_of_connections_ends_none_that_is_in_use(ports: PortBlock, said: bytes) -> None:
     """Whoever comes is served, and whoever speaks now and then stays. Silent strangers get a quarter of the places."""
