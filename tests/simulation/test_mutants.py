@@ -12,11 +12,13 @@ _CANNOT_RUN = ("AttributeError", "NameError", "TypeError", "ImportError")
 
 
 KNOWN = {
-    "InstallsBeforeTheLogBeginsThere": 45,
-    "ReadsBeforeItsFirstCommit": 25,
-    "StaysAlone": 9,
-    "TakesAnyCompletion": 17,
-    "TakesEveryAnswerToItsAttach": 10,
+    "FeedsAnySession": 16,
+    "InstallsBeforeTheLogBeginsThere": 27,
+    "ReadsBeforeItsFirstCommit": 1,
+    "StaysAlone": 4,
+    "TakesAnyCompletion": 1,
+    "TakesEveryAnswerToItsAttach": 5,
+    "TakesEveryNoForFinal": 12,
     "WaitsForLearners": 3,
 }
 """Seeds that find bugs which others rarely find. The search begins there. A wrong entry only makes it slower."""
