@@ -23,7 +23,7 @@ from storage import codec, limits, spans
 from storage.alarms import Alarms
 from storage.alarms import Changes as AlarmChanges
 from storage.codec import State as Applied
-from storage.engine import Batch, Engine
+from storage.engine import Batch, Engine, step_keys
 from storage.history import Change, Past
 from storage.leases import Changes as LeaseChanges
 from storage.leases import Leases
@@ -281,15 +281,20 @@ class Changes:
 
     def _end_lease(self, id: int) -> None:
         """Delete its keys at one revision, in order, and the lease with them."""
-        keys = self._existing_keys(id) if self._unclean else self.leases.keys(id, spans.KEYS_MAX + 1)
-        size = sum([len(key) for key in keys]) if self._limited else 0
-        if len(keys) > spans.KEYS_MAX or size > limits.DELETION_BYTES:
-            last = keys[-1] if self._unclean else self.leases.last_key(id)
-            self._cost.total += limits.KEY_BYTES * spans.KEYS_MAX
-            self._overlay.end_lease(id, self.revision + 1)
-            self._add(Span(self.revision + 1, self._sub, keys[0], last + b"\0", id))
-        elif keys:
-            self._cost.total += sum([_removal_cost(key) for key in keys])
+        existing, size = self._lease_keys(id), 0
+        keys: list[bytes] = []
+        for key in existing:
+            keys.append(key)
+            size += len(key)
+            if len(keys) > spans.KEYS_MAX or (self._limited and size > limits.DELETION_BYTES):
+                last = max(existing, default=key) if self._unclean else self.leases.last_key(id)
+                self._cost.total += limits.KEY_BYTES * spans.KEYS_MAX
+                self._overlay.end_lease(id, self.revision + 1)
+                self._add(Span(self.revision + 1, self._sub, keys[0], last + b"\0", id))
+                self.leases.end(id)
+                return
+        if keys:
+            self._cost.total += sum([_removal_cost(each) for each in keys])
             self.leases.detach_all(id, keys)  # only these: storage.cleaning needs the other entries of the index
             self._remove_all(keys, self._previous_values(keys), None)
         self.leases.end(id)
@@ -299,9 +304,18 @@ class Changes:
         """The lists of leases' keys may have keys that don't exist any more (storage.cleaning)."""
         return bool(self.spans or self._stored.unclean)
 
-    def _existing_keys(self, id: int) -> list[bytes]:
-        """All keys of a lease, whatever its list says. How far the cleaning is must not matter for what is written."""
-        keys = self.leases.keys(id)
+    def _lease_keys(self, id: int) -> Iterator[bytes]:
+        """The keys of a lease in order, whatever its list says. How far the cleaning is must not matter for what is
+        written."""
+        listed = self.leases.keys(id)
+        return self._existing_keys(id, listed) if self._unclean else listed
+
+    def _existing_keys(self, id: int, listed: Iterator[bytes]) -> Iterator[bytes]:
+        while keys := step_keys(listed, spans.KEYS_MAX + 1):
+            yield from self._not_deleted(id, keys)
+
+    def _not_deleted(self, id: int, keys: list[bytes]) -> list[bytes]:
+        """Of a part of a lease's list, the keys that no span has deleted."""
         for span in (*self._stored.unclean, *self.spans):
             if span.lease == id:
                 keys = self._held(id, keys)

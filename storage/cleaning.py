@@ -14,11 +14,12 @@ the history of its range, as they always are for the deletion of a range. Pure.
 
 from __future__ import annotations
 
-from itertools import islice
+from collections.abc import Iterator
 
 from storage import codec
-from storage.engine import Batch, Engine
+from storage.engine import Batch, Engine, step_keys, step_rows
 from storage.leases import INDEX, INDEX_END, key_of_lease, keys_end
+from storage.overlay import FETCH_KEYS
 from storage.spans import Span, is_ended
 
 STEP_ROWS = 200
@@ -43,30 +44,37 @@ def step(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], curso
 
 def _by_index(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
     start = key_of_lease(span.lease, b"")
-    entries = list(islice(engine.scan_keys(cursor or start, keys_end(span.lease)), STEP_ROWS + 1))
-    rows = [b"k" + entry[len(start) :] for entry in entries[:STEP_ROWS]]
-    for entry, row, kv in zip(entries, rows, engine.get_many(rows), strict=False):
+    index = engine.scan_keys(cursor or start, keys_end(span.lease))
+    entries = step_keys(index, STEP_ROWS)
+    rows = [b"k" + entry[len(start) :] for entry in entries]
+    for entry, row, kv in zip(entries, rows, _values(engine, rows), strict=True):
         if kv is not None and is_ended(ending, kv):
             batch.delete(row)
         elif kv is not None and codec.lease_of(kv) == span.lease:
             continue  # a new lease with the same id
         batch.delete(entry)
-    return entries[STEP_ROWS] if len(entries) > STEP_ROWS else b""
+    return next(index, b"")
 
 
 def _by_history(engine: Engine, batch: Batch, span: Span, ending: dict[int, int], cursor: bytes) -> bytes:
     if not span.lease and engine.first(INDEX, INDEX_END) is None:
         return b""  # no key has a lease
-    rows = list(islice(engine.scan(cursor or span.low, span.high), STEP_ROWS + 1))
+    rows = engine.scan(cursor or span.low, span.high)
     leased = []
-    for change, head in rows[:STEP_ROWS]:
+    for change, head in step_rows(rows, STEP_ROWS):
         lease = codec.lease_in_history(head)
         if lease and span.ended(change, head):
             leased.append((lease, codec.history_owner(change)))
-    for (lease, key), kv in zip(leased, engine.get_many([b"k" + key for _, key in leased]), strict=True):
+    for (lease, key), kv in zip(leased, _values(engine, [b"k" + key for _, key in leased]), strict=True):
         if kv is not None and codec.lease_of(kv) == lease:
             if not is_ended(ending, kv):
                 continue  # it was put again
             batch.delete(b"k" + key)
         batch.delete(key_of_lease(lease, key))
-    return rows[STEP_ROWS][0] if len(rows) > STEP_ROWS else b""
+    return next(rows, (b"", b""))[0]
+
+
+def _values(engine: Engine, rows: list[bytes]) -> Iterator[bytes | None]:
+    """Loads few at a time, because they may be of any size."""
+    for at in range(0, len(rows), FETCH_KEYS):
+        yield from engine.get_many(rows[at : at + FETCH_KEYS])

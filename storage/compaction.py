@@ -42,12 +42,11 @@ survived. Pure.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from storage import codec
 from storage.codec import Sweep, Visit
-from storage.engine import Batch, Engine
+from storage.engine import Batch, Engine, is_step_full, step_rows
 from storage.spans import Span
 
 STEP_CHANGES = 500
@@ -65,7 +64,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, compacted: int, spans: Sequ
     """Add one step's deletions to `batch`, which the caller writes with the new cursor (`save`). None: nothing is left
     to do.
 
-    A step visits STEP_CHANGES changes, and the rest of the last row. `spans`: all that are stored, in order.
+    A step visits STEP_CHANGES changes, fewer with long keys, and the rest of the last row. `spans`: all that are
+    stored, in order.
     """
     if sweep.target == sweep.done:
         if compacted <= sweep.done:
@@ -73,13 +73,13 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, compacted: int, spans: Sequ
         sweep = _next_span(Sweep(sweep.done, compacted), spans)
     if sweep.span:
         return _sweep_span(engine, batch, sweep, spans)
-    target, visited = sweep.target, 0
+    target, visited, size = sweep.target, 0, 0
     after = Sweep(target, target)
     looked_up: dict[bytes, Visit] = {}  # by key
     scanned: dict[bytes, tuple[bytes, bytes]] = {}  # of each key, the oldest and the newest change to visit
     for row, packed in engine.scan(codec.visits_key(sweep.main, sweep.sub), codec.VISITS_END):
         main, sub = codec.revision_place(row)  # of the row's last change
-        if visited >= STEP_CHANGES:
+        if is_step_full(visited, STEP_CHANGES, size):
             after = Sweep(sweep.done, target, main, sub)
             break
         for change, age in codec.visits_in(packed):
@@ -87,6 +87,7 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, compacted: int, spans: Sequ
             if revision > target:
                 break
             visited += 1
+            size += len(change)
             if revision == target:
                 # A group of their own. A scan from here to older ones would meet what a span at the target has ended,
                 # which stays.
@@ -149,17 +150,18 @@ def _sweep_span(engine: Engine, batch: Batch, sweep: Sweep, spans: Sequence[Span
 def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, span: Span) -> Step:
     """Delete changes that a span below the target has ended, each with all older changes of its key. The cursor `span`
     of the result is empty at the end of the range."""
-    freed = 0
+    freed = size = 0
     run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
     run_end = b""
     for visited, (change, head) in enumerate(engine.scan(sweep.span, span.high)):
         if run and change >= run_end:
             freed += _delete(batch, run)
             run = []
-        if visited == STEP_CHANGES:
+        if is_step_full(visited, STEP_CHANGES, size):
             if run:
                 return _free_oldest(engine, batch, sweep._replace(span=run[0][0], older=run_end), freed)
             return Step(sweep._replace(span=change), freed)
+        size += len(change)
         if run:
             run.append((change, head))
         elif span.ended(change, head):
@@ -170,7 +172,7 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, span: Span) -> Step:
 def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step:
     """Delete the oldest STEP_CHANGES changes of a key that has more than one step can delete. The stored cursor stays
     at the newest of them until that is deleted too. `freed`: by this step so far."""
-    rows = list(islice(engine.scan(sweep.span, sweep.older, reverse=True), STEP_CHANGES))
+    rows = step_rows(engine.scan(sweep.span, sweep.older, reverse=True), STEP_CHANGES)
     last = rows[-1][0]
     if last == sweep.span:
         after = sweep._replace(span=codec.older_end(last), older=b"")
@@ -191,10 +193,11 @@ def _delete(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
 
 def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, span: Span) -> Step:
     """Delete the values that a span exactly at the target has ended. Returns like `_free_ended`."""
-    freed = 0
+    freed = size = 0
     for visited, (change, head) in enumerate(engine.scan(sweep.span, span.high)):
-        if visited == STEP_CHANGES:
+        if is_step_full(visited, STEP_CHANGES, size):
             return Step(sweep._replace(span=change), freed)
+        size += len(change)
         main, sub = codec.history_place(change)
         if main < sweep.target and span.ended(change, head) and head and head[1:2] != b"\0":  # it still has its value
             batch.put(change, codec.history_head(head[:1] + b"\0", codec.lease_in_history(head)))

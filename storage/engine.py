@@ -10,6 +10,36 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
+STEP_BYTES = 4 << 20
+"""Of keys. A step of work on many rows ends there, since a key may be as large as a request."""
+
+
+def is_step_full(count: int, count_max: int, size: int) -> bool:
+    """Whether a step ends that has taken `count` rows, whose keys have `size` bytes."""
+    return count >= count_max or size >= STEP_BYTES
+
+
+def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
+    """The next keys, for one step. The others stay in `keys`."""
+    found, size = [], 0
+    for key in keys:
+        found.append(key)
+        size += len(key)
+        if is_step_full(len(found), count_max, size):
+            break
+    return found
+
+
+def step_rows(rows: Iterator[tuple[bytes, bytes]], count_max: int) -> list[tuple[bytes, bytes]]:
+    """Like `step_keys`, for rows with small values."""
+    found, size = [], 0
+    for row in rows:
+        found.append(row)
+        size += len(row[0])
+        if is_step_full(len(found), count_max, size):
+            break
+    return found
+
 
 class Batch:
     """Changes that are written together. Later changes of a key win. Keys and values are any bytes; values may be

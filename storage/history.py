@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from kvorum import errors
 from storage import codec
-from storage.engine import Engine
+from storage.engine import Engine, is_step_full
 from storage.reads import Entries
 from storage.spans import Span, Spans, is_uncovered, span_of
 
@@ -180,17 +180,20 @@ def _changes(
             events.append(event)
             places.append(None if before is None else before.find(codec.event_key(event)))
             continue
-        for steps, entry in enumerate(deleted[place], 1):
+        steps = size = 0
+        for entry in deleted[place]:
+            steps += 1
             if entry is not None:
                 key = codec.history_owner(entry[0])
+                size += len(key)
                 events.append(codec.delete_event(key, revision))
                 if before is None or codec.revision_place(entry[1])[0] < revision:
                     places.append(entry[1])
                 else:
                     places.append(before.find(key))  # the same request has put it first
-            if steps % STEP_ROWS == 0 or (before is not None and len(events) >= STEP_VALUES):
+            if is_step_full(steps, STEP_ROWS, size) or (before is not None and len(events) >= STEP_VALUES):
                 yield from _with_prev(engine, revision, events, places if before is not None else [])
-                events, places = [], []
+                events, places, steps, size = [], [], 0, 0
     yield from _with_prev(engine, revision, events, places if before is not None else [])
 
 

@@ -21,11 +21,12 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
 from storage import codec
-from storage.engine import Engine
+from storage.engine import Engine, is_step_full
 
 LEAF_MAX = 4096
 """A larger leaf is divided into eight, for which its keys are scanned. So the creation of a key costs one scanned key,
@@ -35,6 +36,8 @@ STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
 REPLAY_MAX = 500_000
 """The most changes that are read at a start."""
+REPLAY_STEPS = 16
+"""Their keys may have so many times storage.engine.STEP_BYTES."""
 _HEAD = struct.Struct("<QI")
 """A checkpoint: its revision and number of leaves. Then their sizes, the lengths of their bounds, and the bounds."""
 
@@ -148,9 +151,10 @@ class KeyCounts:
         """Count some more keys, as of the last commit."""
         if self._reached is None:
             return
-        rows = list(islice(self._engine.scan_keys(b"k" + self._reached, codec.LATEST_END), self._step_keys + 1))
-        self._append([row[1:] for row in rows[: self._step_keys]])
-        self._reached = rows[self._step_keys][1:] if len(rows) > self._step_keys else None
+        rows = self._engine.scan_keys(b"k" + self._reached, codec.LATEST_END)
+        self._append(islice(rows, self._step_keys))
+        following = next(rows, None)
+        self._reached = None if following is None else following[1:]
 
     def checkpoint(self, revision: int) -> bytes | None:
         """The value of the row codec.KEY_COUNTS, for the last commit, which has made `revision`. None: not all keys are
@@ -172,13 +176,16 @@ class KeyCounts:
         created: list[bytes] = []
         deleted: list[bytes] = []
         since = self._engine.scan(codec.revision_key(revision + 1, 0), codec.revision_key(state.revision + 1, 0))
+        size = 0
         for number, (_, event) in enumerate(since):
-            if number == REPLAY_MAX or codec.is_span(event):
+            if is_step_full(number, REPLAY_MAX, size // REPLAY_STEPS) or codec.is_span(event):
                 return
             if codec.is_deletion(event):
                 deleted.append(codec.event_key(event))
+                size += len(deleted[-1])
             elif codec.parse_event(event).kv.version == 1:
                 created.append(codec.event_key(event))
+                size += len(created[-1])
         numbers, at = struct.unpack_from(f"<{2 * count}I", row, _HEAD.size), _HEAD.size + 8 * count
         self._bounds, self._sizes, self._reached = [], list(numbers[:count]), None
         for length in numbers[count:]:
@@ -191,11 +198,11 @@ class KeyCounts:
         """Begin anew."""
         self._bounds, self._sizes, self._reached = [], [], b""
 
-    def _append(self, keys: list[bytes]) -> None:
-        piece, first = self._leaf_max // 8, len(self._sizes)
-        for at in range(0, len(keys), piece):
-            self._bounds.append(keys[at] if self._bounds else b"")
-            self._sizes.append(len(keys[at : at + piece]))
+    def _append(self, rows: Iterator[bytes]) -> None:
+        first = len(self._sizes)
+        bounds, sizes = self._leaves(rows)
+        self._bounds += bounds if first or not bounds else [b"", *bounds[1:]]
+        self._sizes += sizes
         if not self._bounds:
             self._bounds, self._sizes = [b""], [0]
         self._sums.rebuild(self._sizes, first)
@@ -208,7 +215,15 @@ class KeyCounts:
         behind = leaf + 1
         end = self._bounds[behind] if behind < len(self._bounds) else self._reached
         rows = self._engine.scan_keys(b"k" + self._bounds[leaf], codec.LATEST_END if end is None else b"k" + end)
-        keys, piece = [row[1:] for row in rows], self._leaf_max // 8
-        starts = range(0, len(keys), piece)
-        self._bounds[leaf:behind] = [self._bounds[leaf], *[keys[at] for at in starts[1:]]]
-        self._sizes[leaf:behind] = [min(piece, len(keys) - at) for at in starts]
+        bounds, sizes = self._leaves(rows)
+        self._bounds[leaf:behind] = [self._bounds[leaf], *bounds[1:]]
+        self._sizes[leaf:behind] = sizes
+
+    def _leaves(self, rows: Iterator[bytes]) -> tuple[list[bytes], list[int]]:
+        """The first keys and the sizes of new leaves for these `k` rows. Keeps no other key, since keys may be long."""
+        bounds, count, piece = [], 0, self._leaf_max // 8
+        for row in rows:
+            if count % piece == 0:
+                bounds.append(row[1:])
+            count += 1
+        return bounds, [min(piece, count - at) for at in range(0, count, piece)]

@@ -48,7 +48,6 @@ _LESSOR_ID = struct.Struct("<QQQ")
 _KEYS_AT = len(_KEYS) + _ID.size
 _MASK = (1 << 64) - 1
 _SORTED_MAX = 5000
-KEYS_ALL = 1 << 62
 
 
 def _lease_key(id: int) -> bytes:
@@ -98,9 +97,13 @@ class Leases:
             if remaining:
                 self.remaining[id] = remaining
 
-    def keys(self, id: int, most: int = KEYS_ALL) -> list[bytes]:
-        """The keys in the index of a lease, in order; the first `most`. Keyspace.attached has only those that exist."""
-        return [key[_KEYS_AT:] for key in islice(self._attached(id), most)]
+    def keys(self, id: int) -> list[bytes]:
+        """The keys in the index of a lease, in order. Keyspace.attached has only those that exist."""
+        return list(self.scan(id))
+
+    def scan(self, id: int) -> Iterator[bytes]:
+        """The same, one at a time."""
+        return _names(self._attached(id))
 
     def backwards(self, id: int) -> Iterator[bytes]:
         """The keys attached to a lease, the last one first."""
@@ -163,6 +166,12 @@ class Leases:
 def _names(attached: Iterator[bytes]) -> Iterator[bytes]:
     for key in attached:
         yield key[_KEYS_AT:]
+
+
+def _unchanged(names: Iterator[bytes], changed: dict[bytes, bool]) -> Iterator[bytes]:
+    for key in names:
+        if key not in changed:
+            yield key
 
 
 def _held(names: Iterator[bytes], holds: Callable[[bytes], bool]) -> Iterator[bytes | None]:
@@ -269,13 +278,12 @@ class Changes:
         for key in keys:
             delete(start + key)
 
-    def keys(self, id: int, most: int = KEYS_ALL) -> list[bytes]:
-        """The keys attached to a lease now, in order; the first `most` at least."""
-        changed = self.keys_of.get(id)
+    def keys(self, id: int) -> Iterator[bytes]:
+        """The keys attached to a lease now, in order. The lease must not change while they are read."""
+        stored, changed = self._leases.scan(id), self.keys_of.get(id)
         if changed is None:
-            return self._leases.keys(id, most)
-        before = self._leases.keys(id, most + len(changed))
-        return sorted({key for key in before if changed.get(key, True)} | {key for key, on in changed.items() if on})
+            return stored
+        return iter(merge(_unchanged(stored, changed), sorted([key for key, on in changed.items() if on])))
 
     def last_key(self, id: int) -> bytes:
         """The last key attached to a lease now, which has one."""

@@ -59,8 +59,7 @@ class Overlay:
         return kv
 
     def _keep(self, key: bytes, kv: bytes | None) -> None:
-        if kv is not None:
-            self._room -= len(kv)
+        self._room -= len(key if kv is None else kv)
         self.set(key, kv)
 
     def set(self, key: bytes, kv: bytes | None) -> None:

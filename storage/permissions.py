@@ -116,7 +116,7 @@ def _range(permission: pb.Permission) -> Range:
     return permission.key, span_end(permission.key, permission.range_end)
 
 
-Attached = Callable[[int], Sequence[bytes]]
+Attached = Callable[[int], Iterable[bytes]]
 """The keys that are attached to a lease."""
 
 

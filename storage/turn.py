@@ -27,7 +27,7 @@ Pure.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -363,15 +363,15 @@ class Turn(Changes):
         if rights is not None:
             check(rights, request, partial(self._attached, set()))
 
-    def _attached(self, checked: set[int], lease: int) -> list[bytes]:
+    def _attached(self, checked: set[int], lease: int) -> Iterator[bytes]:
         """The keys of a lease for a permission check, the same on every member. There are none for a lease that the
         request has `checked` already."""
         if lease in checked:
-            return []
+            return
         checked.add(lease)
-        keys = self._existing_keys(lease) if self._unclean else self.leases.keys(lease)
-        self._cost.total += sum([limits.KEY_BYTES + len(key) for key in keys])
-        return keys
+        for key in self._lease_keys(lease):
+            self._cost.total += limits.KEY_BYTES + len(key)
+            yield key
 
     def _look_up(self, batch: bytes) -> dict[int, Any]:
         """Fetch together what the store has of the keys that the batch needs, as far as there is room, and cache their

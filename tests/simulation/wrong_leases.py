@@ -239,8 +239,8 @@ class _PutsWithoutDetaching(Turn):
 
 class _EndsInAnyOrder(Turn):
     def _end_lease(self, id: int) -> None:
-        keys = self.leases.keys(id)
-        self.leases.keys = lambda *_: keys[::-1]  # type: ignore[method-assign]
+        keys = list(self.leases.keys(id))
+        self.leases.keys = lambda *_: reversed(keys)  # type: ignore[method-assign]
         super()._end_lease(id)
         del self.leases.keys
 

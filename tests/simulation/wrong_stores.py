@@ -108,7 +108,7 @@ class SweepsTheNewestFirst(Keyspace):
 
 class _DetachingTurn(Turn):
     def _end_lease(self, id: int) -> None:
-        listed = self.leases.keys(id)
+        listed = list(self.leases.keys(id))
         super()._end_lease(id)
         if len(listed) <= spans.KEYS_MAX:
             self.leases.detach_all(id, listed)
