@@ -15,7 +15,7 @@ from pathlib import Path
 
 from cluster.cli import progress
 from cluster.runtime.exits import Exit
-from storage import export, journal
+from storage import damage, export, journal
 from storage.codec import UnknownFormat
 from storage.keyspace import Keyspace
 from storage.rocks import RocksEngine
@@ -32,10 +32,11 @@ def main(data_dir: str, output: str) -> int:
     if target.exists():
         return _refused(f"{target} exists already")
     try:
+        damage.verify(where / "store")
         engine = RocksEngine(where / "store")
     except StoreInUse:
         return _refused(f"the node of {where} is running: stop it first")
-    except OSError as error:
+    except (OSError, UnknownFormat) as error:
         return _refused(f"cannot open the store in {where}: {error}")
     try:
         keyspace = Keyspace(engine)

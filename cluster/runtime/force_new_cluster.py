@@ -32,7 +32,7 @@ from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum import etcd_pb2 as pb
-from storage import replacement
+from storage import damage, replacement
 from storage.codec import UnknownFormat
 from storage.configuration import Configuration, encode
 from storage.entry import Entry, EntryKind, HardState
@@ -76,6 +76,7 @@ def open_store(store: Path, begin: int) -> RocksEngine:
     snapshot = replacement.ready(store)
     if snapshot is not None and snapshot.index == begin:
         replacement.install(store)
+    damage.verify(store)
     return RocksEngine(store)
 
 
@@ -117,8 +118,8 @@ def main(argv: list[str]) -> int:
         with closing(journal), closing(open_store(Path(config.store_dir), found.prev[0])) as engine:
             OwnLog(config.data_dir, journal.log_id, is_new=not found.last_index)  # raises if the log was refused
             return force(config, journal, found, Keyspace(engine, first_members(config)))
-    except (Damaged, UnknownFormat, UnusableDataDir) as damage:
-        log.error(str(damage))
+    except (Damaged, UnknownFormat, UnusableDataDir) as unusable:
+        log.error(str(unusable))
         return Exit.DAMAGED
     except OSError as error:
         log.error(f"--force-new-cluster: {error}")
