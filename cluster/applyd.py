@@ -180,7 +180,9 @@ class Applyd:
         link.show(keyspace.revision)
         self.feed = Feed(keyspace, link.to_watch, first_session=epoch << 32)
         self.raft = raft = RaftClient(keyspace, node.member_id, epoch, link.to_raft, election_ticks, high_water)
-        self._outbox = outbox = Outbox(link.reply, board.replies_dropped.add, self._gone)
+        self._outbox = outbox = Outbox(
+            link.reply, board.replies_dropped.add, self._gone, lambda identity: address(identity) == ""
+        )
         self._replies = replies = Replies(node, raft, outbox, lambda caller: self._ranges.drop(caller), audit)
         self._reads = PendingReads()
         self._recovery = Recovery(keyspace, raft, self._reads, RECOVERY_ELECTIONS * election_ticks)

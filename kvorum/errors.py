@@ -352,7 +352,8 @@ class Stopped(Ambiguous):
 
 
 class ResponseLost(Ambiguous):
-    """Takes the place of ReturnsTooMuch while the cluster has members that do not know that limit."""
+    """Takes the place of ReturnsTooMuch while the cluster has members that do not know that limit, and of a large
+    response for which the connection has no room."""
 
     code, text = Code.INTERNAL, "kvorum: the write was applied, but its response is too large to send"
 

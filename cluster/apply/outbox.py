@@ -2,7 +2,7 @@
 
     put ──▶ answers of this turn ──flush──▶ the client's ZeroMQ queue ──▶ client
                   ▲                               │ full
-                  └──────────── unsent ◀──────────┘ up to UNSENT_BYTES_MAX and one more answer; the rest is dropped
+                  └──────────── unsent ◀──────────┘ up to UNSENT_BYTES_MAX and one more answer
 
 A request of 20 bytes may have an answer of 20 MB, and one frame may hold ten thousand such requests. So a read begins
 only when there is room for its answer. Its request, which is small, waits while
@@ -13,8 +13,9 @@ only when there is room for its answer. Its request, which is small, waits while
 
 So the memory for a client that sends requests and never reads is bounded: its ZeroMQ queue of sockets.ANSWERS_MAX
 messages, the unsent answers, one long read, and requests. Writes cannot wait, because their answers exist as soon as
-they are applied. If there is no room for these answers, they are dropped and counted, and the client must find out what
-has happened to its writes. Pure.
+they are applied. If there is no room for these answers, the large ones are replaced by the error ResponseLost. Only if
+even the short ones do not fit, they are dropped, and the client must find out what has happened to its writes. Both
+cases are counted. A gateway has all etcd clients on one connection, so more is kept for it. Pure.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from itertools import islice
 from typing import Final
 
 from cluster.apply.callers import Caller
-from kvorum import wire
-from kvorum.wire import Method
+from kvorum import errors, wire
+from kvorum.wire import Kind, Method
 from storage.requests import lone_key
 
 TURN_BYTES: Final = wire.BATCH_BYTES_MAX
@@ -34,11 +35,16 @@ TURN_BYTES: Final = wire.BATCH_BYTES_MAX
 UNSENT_BYTES_MAX = 2 * wire.BATCH_BYTES_MAX
 """Unsent answers that are kept for a client, not counting the largest one. The reads of a turn produce less, so only
 answers to writes are ever dropped."""
+LOCAL_UNSENT_BYTES_MAX = UNSENT_BYTES_MAX + (64 << 20)
+"""The same for a process of this node. It has room for the responses to one log entry (storage/limits.py)."""
 WAITING_MAX = 100_000
 WAITING_BYTES_MAX = 64 << 20
 """Reads that wait here, of all clients. More are refused."""
 RETRIES_PER_TURN = 16
 """Clients with unsent answers to which a turn tries to send again."""
+_LOST: Final = errors.ResponseLost.text.encode()
+_SHORT_BYTES: Final = 256
+"""A response up to this size is not worth replacing."""
 
 
 class _Slow:
@@ -67,6 +73,7 @@ class Outbox:
       reply: sends records to a client. Returns those for which its queue has no room, or None if the client is gone.
       dropped: called with the number of answers that were dropped.
       gone: called for each client that is gone.
+      is_local: whether a client is a process of this node.
     """
 
     def __init__(
@@ -74,8 +81,9 @@ class Outbox:
         reply: Callable[[bytes, list[bytes]], list[bytes] | None],
         dropped: Callable[[int], None],
         gone: Callable[[bytes], None] = lambda identity: None,
+        is_local: Callable[[bytes], bool] = lambda identity: False,
     ) -> None:
-        self._reply, self._dropped, self._gone = reply, dropped, gone
+        self._reply, self._dropped, self._gone, self._is_local = reply, dropped, gone, is_local
         self.unlimited = True
         """Every read may begin now: there is no slow client, and this turn has room. Saves a call for each read."""
         self._out: dict[bytes, list[bytes]] = {}
@@ -136,11 +144,22 @@ class Outbox:
         return self._slow.setdefault(identity, _Slow())
 
     def _keep(self, identity: bytes, left: list[bytes]) -> None:
-        count, size = len(left), sum(map(len, left)) - max(map(len, left))
-        while size > UNSENT_BYTES_MAX:
-            size -= len(left.pop())
-        if count > len(left):
-            self._dropped(count - len(left))
+        limit = LOCAL_UNSENT_BYTES_MAX if self._is_local(identity) else UNSENT_BYTES_MAX
+        largest = max(left, key=len)
+        excess = sum(map(len, left)) - len(largest) - limit
+        if excess > 0:
+            lost, at = 0, len(left)
+            while excess > 0 and at:
+                at -= 1
+                record = left[at]
+                if len(record) > _SHORT_BYTES and record is not largest and _is_write_response(record):
+                    left[at] = _response_lost(record)
+                    excess -= len(record) - len(left[at])
+                    lost += 1
+            while excess > 0:
+                excess -= len(left.pop())
+                lost += 1
+            self._dropped(lost)
         self._slow_client(identity).unsent = left
 
     def _remove_if_done(self, identity: bytes, slow: _Slow) -> None:
@@ -218,6 +237,18 @@ class Outbox:
         if slow is not None:
             slow.scanning = False
             self._remove_if_done(identity, slow)
+
+
+def _is_write_response(record: bytes) -> bool:
+    """Whether this is the successful response to a write that can return stored values."""
+    _, method, kind, status, _ = wire.HEADER.unpack_from(record)
+    return method in (Method.PUT, Method.DELETE_RANGE, Method.TXN) and kind == Kind.REPLY and not status
+
+
+def _response_lost(record: bytes) -> bytes:
+    """The error that takes the place of this response."""
+    _, method, kind, _, id = wire.HEADER.unpack_from(record)
+    return wire.encode(method, kind, errors.ResponseLost.code, id, _LOST)
 
 
 def _is_quick(caller: Caller, payload: bytes) -> bool:
