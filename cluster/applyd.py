@@ -211,7 +211,16 @@ class Applyd:
             rng=rng,
         )
         self._members = members = Maintenance(
-            keyspace, node, raft, reader, replies, self._quota, catch_up, limits.max_request_bytes, measure
+            keyspace,
+            node,
+            raft,
+            reader,
+            replies,
+            self._quota,
+            catch_up,
+            self._recovery,
+            limits.max_request_bytes,
+            measure,
         )
         self._changes = changes = MembershipChanges(
             keyspace, raft, reader, replies, strict=strict_reconfig, learners_max=learners_max, rng=rng
@@ -266,6 +275,7 @@ class Applyd:
             self._ranges,
             logins,
             origins,
+            self._recovery,
             clock,
             limits,
             local,

@@ -26,6 +26,7 @@ from cluster.apply.quota import Quota
 from cluster.apply.raft_client import RaftClient
 from cluster.apply.range_streams import RangeStreams
 from cluster.apply.reader import Reader
+from cluster.apply.recovery import Recovery
 from cluster.apply.replies import Replies
 from cluster.apply.requests import parsed
 from cluster.ipc.origins import Origins
@@ -83,6 +84,7 @@ class Admission:
         ranges: RangeStreams,
         logins: Logins,
         origins: Origins,
+        recovery: Recovery,
         clock: Callable[[], float],
         limits: Limits,
         local: Mapping[int, Callable[[Caller, bytes], None]],
@@ -91,7 +93,7 @@ class Admission:
     ) -> None:
         self._board, self._raft, self._reader, self._replies = board, raft, reader, replies
         self._quota, self._lessor, self._ranges = quota, lessor, ranges
-        self._logins, self._origins, self._clock = logins, origins, clock
+        self._logins, self._origins, self._recovery, self._clock = logins, origins, recovery, clock
         self._late: dict[bytes, _Late] = {}
         self._late_bytes = 0
         self._limits, self._local, self._audited = limits, local, audited
@@ -265,6 +267,7 @@ class Admission:
             raise errors.Unimplemented(f"kvorum: a record of kind {kind} is not a call")
         local = self._local.get(method)
         if local is not None:
+            self._recovery.check(method)
             local(caller, payload)
             return None
         if method not in wire.METHODS or method == Method.WATCH:

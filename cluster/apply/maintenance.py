@@ -16,6 +16,7 @@ from cluster.apply.membership import described, lowest_version
 from cluster.apply.quota import Quota
 from cluster.apply.raft_client import RaftClient
 from cluster.apply.reader import Reader
+from cluster.apply.recovery import Recovery
 from cluster.apply.replies import Replies
 from cluster.apply.requests import parsed
 from cluster.apply.space import sizes
@@ -49,12 +50,13 @@ class Maintenance:
         replies: Replies,
         quota: Quota,
         catch_up: CatchUp,
+        recovery: Recovery,
         request_bytes_max: int,
         measure: Callable[[], Sequence[pb.Metric]],
     ) -> None:
         self._keyspace, self._node, self._raft = keyspace, node, raft
         self._reader, self._replies, self._quota, self._catch_up = reader, replies, quota, catch_up
-        self._request_bytes_max, self._measure = request_bytes_max, measure
+        self._request_bytes_max, self._measure, self._recovery = request_bytes_max, measure, recovery
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
@@ -99,7 +101,7 @@ class Maintenance:
             metrics=self._measure() if request.metrics else (),
             cluster_version=self.cluster_version if request.cluster else "",
         )
-        if request.changes:
+        if request.changes and not self._recovery.behind:  # an old store cannot tell who may see keys
             count = min(request.changes, CHANGES_MAX)
             found = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
             reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in found)

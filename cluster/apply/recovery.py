@@ -10,6 +10,9 @@ A store that was lost cannot reach the mark without a snapshot, and no store can
 held for `wait_ticks` at most. Status and Hello then respond with the revision of the mark, and reads of the store
 time out instead of showing the past. All other responses with a revision need a commit or a read index.
 
+Until the store reaches the mark, it may have auth off or old permissions, and old members. Writes are checked when they
+are applied, and reads when they are done. The other calls that depend on that state are refused.
+
 After a reboot the mark is only a lower bound, so requests are held until a read index is applied. Without a leader the
 member continues after `wait_ticks` from the commit index in its WAL, as etcd does. Only then can a revision fall:
 after a power loss, by the last entries that were applied. Pure.
@@ -22,11 +25,17 @@ from typing import Final
 from cluster.apply.raft_client import RaftClient
 from cluster.apply.read_index import PendingReads
 from cluster.ipc.transport import ClientFrame
+from kvorum import errors
+from kvorum.wire import Method
 from storage.keyspace import Keyspace
 
 HELD_BYTES_MAX = 8 << 20
 """With more than this, the held requests are admitted."""
 _FRAME_OVERHEAD_BYTES: Final = 128
+BEHIND: Final = "kvorum: this member is rebuilding its store"
+_NEED_PRESENT_STATE: Final = frozenset(
+    (Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.DEFRAGMENT, Method.MOVE_LEADER, Method.MEMBER_LIST)
+)
 
 
 class Recovery:
@@ -46,6 +55,16 @@ class Recovery:
     def busy(self) -> bool:
         """Whether the next turn can admit held requests."""
         return self.active and bool(self._held) and not self._reads.recovering
+
+    @property
+    def behind(self) -> bool:
+        """The store lacks entries that this member has applied before."""
+        return self.active and not self._replayed
+
+    def check(self, method: int) -> None:
+        """Raises Unavailable if the store is too old to check or respond to this call."""
+        if self.behind and method in _NEED_PRESENT_STATE:
+            raise errors.Unavailable(BEHIND)
 
     def admit(self, frames: list[ClientFrame]) -> list[ClientFrame]:
         """Take the frames of this turn, after its entries were applied. Returns those to be served now, in order."""

@@ -7,7 +7,7 @@ import pytest
 from cluster.apply import recovery
 from cluster.apply.high_water import HighWater
 from cluster.applyd import RECOVERY_ELECTIONS
-from cluster.ipc.messages import Attached, Committed, Replay, Status
+from cluster.ipc.messages import Ask, Attached, Committed, Replay, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -146,3 +146,29 @@ def test_held_requests_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         harness.turn(ClientFrame(b"c", STATUS))
     assert len(harness.inbox[b"c"]) == 10
     assert revisions(harness) == {1: 4}
+
+
+@pytest.mark.parametrize(
+    "method",
+    [Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.DEFRAGMENT, Method.MOVE_LEADER, Method.MEMBER_LIST],
+    ids=lambda method: method.name,
+)
+def test_store_that_is_behind_refuses_calls_that_only_its_own_state_would_check(method: Method) -> None:
+    """An empty store has auth off and knows only the first members."""
+    harness = Predecessor().successor()
+    harness.attach(leader=2, term=5)
+    harness.tick(WAIT)
+    harness.turn(ClientFrame(b"c", wire.encode(method, Kind.CALL, 0, 1, b"\x08\x01" * (method != Method.MEMBER_LIST))))
+    assert harness.answers() == {1: (errors.Unavailable.code, recovery.BEHIND.encode())}
+    assert not harness.sent_to_raft(Ask)
+
+
+def test_store_that_is_behind_names_no_keys_in_its_status() -> None:
+    before = Predecessor()
+    harness = before.successor()
+    harness.attach(leader=0)
+    harness.tick(WAIT)
+    request = wire.encode(Method.STATUS, Kind.CALL, 0, 1, pb.StatusRequest(changes=10).SerializeToString())
+    for entries, names_keys in ((before.log[:2], False), (before.log[2:], True)):
+        harness.turn(Committed(1, entries), ClientFrame(b"c", request))
+        assert bool(pb.StatusResponse.FromString(harness.answers()[1][1]).changes) == names_keys
