@@ -150,6 +150,7 @@ class Raftd:
         session: int = 0,
         strict_reconfig: bool = True,
         members_unknown: bool = False,
+        had_other_voters: bool = False,
         tick_seconds: float = 0.1,
         listening: Listening | None = None,
     ) -> None:
@@ -157,6 +158,7 @@ class Raftd:
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
         # The store has not all entries before the log, so its membership may be an old one. This member must not lead.
         self._members_unknown = members_unknown
+        self._had_other_voters = had_other_voters  # by the damaged store that is being replaced
         self._election_ticks, self._listening = election_ticks, listening
         self._store_ends = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
@@ -383,10 +385,11 @@ class Raftd:
 
     def _check_log(self) -> None:
         """Raises LogLost. A lost store names only the first members. If that is this member alone, the cluster may have
-        grown since and have a snapshot for it, so it listens for the others before it gives up."""
+        grown since and have a snapshot for it, so it listens for the others before it gives up. If the store was set
+        aside as damaged, the others are known to exist, and it waits for them."""
         log, listening = self.core.log, self._listening
-        listens = self._members_unknown and listening is not None and not listening.is_over(self._ticks, 0)
-        alone = self._peers.newest.voters == {self.core.id} and not listens
+        listens = self._had_other_voters or (listening is not None and not listening.is_over(self._ticks, 0))
+        alone = self._peers.newest.voters == {self.core.id} and not (self._members_unknown and listens)
         check_log(log.first_index, log.last_index, self._store_ends[0], self._store_ends[1], alone=alone)
 
     @property

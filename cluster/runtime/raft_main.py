@@ -28,6 +28,7 @@ from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import RaftBoard
 from cluster.runtime.process import Process, exit_for
 from storage.configuration import Configuration, decode
+from storage.damage import aside
 from storage.entry import Entry, EntryKind
 from storage.journal import Damaged, Journal, JournalFailed, NoSpace, Recovered
 
@@ -87,6 +88,7 @@ def build(
         catch_up_entries=node.snapshot_catchup_entries,
         strict_reconfig=node.strict_reconfig_check,
         members_unknown=applied < first - 1,
+        had_other_voters=aside(Path(node.store_dir)).exists(),
         tick_seconds=node.heartbeat_ms / 1000,
         listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
     )
