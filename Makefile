@@ -16,7 +16,7 @@ help:
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make check   lint, types, and the tests that start no cluster"
-	@echo "make test    lint, types and all tests: a quarter of an hour"
+	@echo "make test    lint, types and the tests: a quarter of an hour"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
 	@echo "make bench   kvorum and etcd side by side, into ops/bench/ (an hour)"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
@@ -54,7 +54,7 @@ lint:
 soak:
 	@ops/install.sh test
 	@ops/install.sh soak
-	$(PYTEST) -m "(soak or in_turn) and not alone"
+	$(PYTEST) -m "soak and not alone"
 	$(PYTHON) -m pytest -m alone
 
 bench:

@@ -16,8 +16,6 @@ import hypothesis
 import pytest
 import zmq
 
-from tests.today import TODAY, is_for_today
-
 hypothesis.settings.register_profile("any machine", deadline=None)
 hypothesis.settings.load_profile("any machine")  # a slow machine must not fail a test
 
@@ -35,28 +33,25 @@ def pytest_xdist_auto_num_workers() -> int:
     return 2 * len(os.sched_getaffinity(0))
 
 
-def choose_todays(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Of a test with several cases that is marked in_turn(n), leave out those that are not for today. A test without
-    cases names its turn: in_turn(n, nth=1). Cases that were asked for by name are run, and so are all with
-    `-m in_turn`, as `make soak` does."""
-    if "in_turn" in config.option.markexpr or config.option.keyword or any("::" in path for path in config.args):
-        return
+def mark_unsampled_cases(items: list[pytest.Item]) -> None:
+    """Of a test that is marked `sample`, `make test` runs the cases with the given ids, or `every` nth one. The other
+    cases are for `make soak`."""
     seen: Counter[str] = Counter()
-    chosen, left_out = [], []
     for item in items:
-        mark, (test, bracket, _) = item.get_closest_marker("in_turn"), item.nodeid.partition("[")
-        nth = mark.kwargs.get("nth", None if not bracket else 0) if mark else None
-        runs = mark is None or nth is None or is_for_today(seen[test] + nth, mark.args[0])
-        (chosen if runs else left_out).append(item)
-        seen[test] += 1
-    items[:] = chosen
-    config.hook.pytest_deselected(items=left_out)
+        if mark := item.get_closest_marker("sample"):
+            test, _, case = item.nodeid.partition("[")
+            every = mark.kwargs.get("every")
+            chosen = seen[test] % every == 0 if every else case.removesuffix("]") in mark.args
+            if not chosen:
+                item.add_marker(pytest.mark.soak)
+            seen[test] += 1
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+@pytest.hookimpl(tryfirst=True)  # before -m selects
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run tests that share a fixture of their module in one process, one after the other (`--dist loadgroup`). Begin
     with the long tests, so that the run does not end with one of them on a single core."""
-    choose_todays(config, items)
+    mark_unsampled_cases(items)
     for item in items:
         fixtures = item._fixtureinfo.name2fixturedefs if isinstance(item, pytest.Function) else {}
         if any(found[-1].scope == "module" for found in fixtures.values()):
@@ -75,8 +70,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for passed in terminalreporter.stats.get("passed", ()):
         for name, number in passed.user_properties:
             terminalreporter.write_line(f"{passed.nodeid}: {number:,} {name}")
-    day = os.environ[TODAY]
-    terminalreporter.write_line(f"Long tests ran their part for {day}. To run the same part again, set {TODAY}={day}.")
 
 
 PORTS_FROM, PORTS_TO = 20_000, 32_000

@@ -59,7 +59,6 @@ def test_there_is_a_build_of_these_sources() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(6)
 @pytest.mark.parametrize("first", range(3))
 def test_the_same_tests_pass(first: int) -> None:
     done = run(

@@ -16,7 +16,6 @@ from kvorum.wire import Method
 from storage.requests import Limits
 from tests.migration.memory import Clock, Cluster
 from tests.storage.support import delete_op, put_op
-from tests.today import part
 
 
 class Killed(BaseException):
@@ -75,7 +74,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("small")
-@pytest.mark.parametrize("seed", part(range(2000), 50))
+@pytest.mark.parametrize("seed", range(50))
 @pytest.mark.long
 def test_a_copier_may_die_at_any_time(seed: int) -> None:
     """While others write, compact the history, and end leases, and while it is finished after they have stopped.
@@ -116,8 +115,8 @@ def test_a_copier_may_die_at_any_time(seed: int) -> None:
 
 @pytest.mark.soak
 @pytest.mark.usefixtures("small")
-def test_a_copier_may_die_at_any_time_on_every_day() -> None:
-    for seed in range(2000):
+def test_a_copier_may_die_at_any_time_with_more_seeds() -> None:
+    for seed in range(50, 2000):
         print("seed", seed)  # shown if it fails
         test_a_copier_may_die_at_any_time(seed)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.system.realclients import installs
-from tests.system.realclients.test_go_client import GO
+from tests.system.realclients.go_programs import GO
 
 DASHBOARD, ALERTS = "go.etcd.io/etcd/v3@v3.5.21", "go.etcd.io/etcd/v3@v3.6.0"
 """The newest versions of which the proxy has the module, and of the dashboard the newest that needs no library."""

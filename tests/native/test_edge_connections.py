@@ -225,7 +225,6 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.in_turn(10, nth=5)
 @pytest.mark.long
 def test_ten_thousand_connections_are_held_and_others_served() -> None:
     """Each uses less than 30 kB, and all are freed when their clients disconnect."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.today import SOAK_SECONDS
+from tests.soak_time import SOAK_SECONDS
 
 from . import fuzz
 
@@ -61,7 +61,7 @@ def objects(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], dict[st
     return of
 
 
-@pytest.mark.in_turn(3)
+@pytest.mark.sample(every=3)
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "source", "line", "error", "told"),

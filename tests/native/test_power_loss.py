@@ -65,7 +65,6 @@ def records_found(found: State, expected: Expected, at_least: int, at_most: int)
     raise AssertionError(f"not a state between record {at_least} and {at_most}: {brief}")
 
 
-@pytest.mark.in_turn(2)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long
 def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed: int) -> None:

@@ -20,7 +20,6 @@ BUILDS = {
 }
 
 
-@pytest.mark.in_turn(2)
 @pytest.mark.long
 @pytest.mark.parametrize("build", BUILDS)
 def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
@@ -43,7 +42,7 @@ def test_the_list_of_sources_is_complete() -> None:
 
 EDGE_SUBJECTS = ("", "_calls", "_connections", "_gzip", "_hostile", "_http1", "_memory", "_tls", "_tracing")
 EDGE_TESTS = [*(f"test_edge{subject}.py" for subject in EDGE_SUBJECTS), "test_relay.py"]
-POLLER_TESTS = [f"test_{name}.py" for name in ("poller", "zmtp", "zmtp_curve", "zmtp_hostile", "zmtp_tls")]
+POLLER_TESTS = ["test_poller.py", *sorted(path.name for path in Path(__file__).parent.glob("test_zmtp*.py"))]
 
 
 def runtime(name: str) -> str | None:
@@ -61,7 +60,7 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     for name in ("native", "tests/native"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=leave_out)
     (tmp_path / "tests/system").mkdir()
-    needed = ("tests/__init__.py", "tests/conftest.py", "tests/today.py")
+    needed = ("tests/__init__.py", "tests/conftest.py")
     for name in (*needed, "tests/system/__init__.py", "tests/system/zmtp.py"):
         shutil.copy(ROOT / name, tmp_path / name)
     for module in (ROOT / "native").glob("_*.so"):
@@ -77,7 +76,8 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     options = "detect_leaks=0:abort_on_error=0:quarantine_size_mb=16"
     environment |= {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
     paths = [f"tests/native/{name}" for name in tests]
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), *paths]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not soak", "-p", "no:cacheprovider"]
+    command += ["--rootdir", str(tmp_path), *paths]
     check = f"import native._{part} as module; print(module.__file__)"
     found = subprocess.run([sys.executable, "-c", check], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert found.stdout.startswith(str(tmp_path)), found
@@ -86,7 +86,7 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(4)
+@pytest.mark.sample("calls")
 @pytest.mark.parametrize(
     ("part", "files"),
     [("edge", EDGE_TESTS[:4]), ("poller", POLLER_TESTS), ("edge", EDGE_TESTS[4:])],
@@ -97,7 +97,6 @@ def test_the_sockets_pass_their_tests_under_sanitizers(tmp_path: Path, part: str
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(4, nth=3)
 def test_the_fast_path_passes_its_tests_under_sanitizers(tmp_path: Path) -> None:
     passes_its_tests("fast_path", ["test_fast_path.py"], tmp_path)
 

@@ -144,7 +144,6 @@ class Liar:
         return Floor(3, number) if kind is Floor else kind(3, number, dice.randbytes(dice.randrange(20)))
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("seed", range(60))
 def test_no_message_from_a_peer_ends_the_process(seed: int) -> None:
     """Random false messages between the normal events of the node. The core's assertions are always on."""

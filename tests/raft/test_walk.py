@@ -19,7 +19,7 @@ SEEDS = 400
 STEPS = 500
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("0")
 @pytest.mark.parametrize("chunk", range(5))
 @pytest.mark.long
 def test_random_walks_break_no_promise(chunk: int) -> None:
@@ -112,7 +112,7 @@ STALE_LEADERS = {"nodes": 5, "learners": 0, "read": 12, "part": 4, "crash": 1, "
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(4)
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize(
     ("mutant", "habits"),
     [

@@ -18,7 +18,7 @@ from tests.simulation.__main__ import attempt, main, replay_command
 from tests.simulation.faults import Faults
 from tests.simulation.plan import Focus
 from tests.simulation.run import Report
-from tests.today import new_seeds
+from tests.soak_time import new_seeds
 
 FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4}
 """How many seeds of each focus `make test` runs: the first ones of SEEDS. `make soak` runs the others."""

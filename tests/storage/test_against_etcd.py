@@ -19,7 +19,7 @@ from tests.storage.comparable import bare, tamed
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import METHOD_OF, Store
 
-pytestmark = [pytest.mark.in_turn(10), pytest.mark.long]
+pytestmark = [pytest.mark.sample("0"), pytest.mark.long]
 
 PATHS = {
     Method.RANGE: "kv/range",

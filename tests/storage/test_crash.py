@@ -29,7 +29,6 @@ from storage.keyspace import Keyspace
 from storage.memory import MemoryEngine
 from storage.rocks import RocksEngine
 from tests.storage.support import contents, entry
-from tests.today import part
 
 KEYS = 300
 
@@ -142,10 +141,10 @@ def cycles(path: Path, count: int, seed: int) -> list[int]:
     return found
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 @pytest.mark.long
 def test_kill_leaves_an_exact_prefix(tmp_path: Path) -> None:
-    found = cycles(tmp_path / "store", 15, seed=part(range(10), 1)[0])
+    found = cycles(tmp_path / "store", 15, seed=5)
     assert found == sorted(found)
     assert found[-1] > 50, "the children got nowhere"
 

@@ -70,7 +70,6 @@ def digest(engine: Engine) -> str:
     return found.hexdigest()
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("seed", range(4))
 def test_turns_and_sweeps_make_no_difference_to_the_bytes(
     engine: Engine, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -106,7 +105,7 @@ def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(4)
+@pytest.mark.sample("1")
 @pytest.mark.parametrize("seed", range(4))
 def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever prefix survives, applying the log from the applied index on gives the same answers and the same bytes

@@ -47,7 +47,6 @@ class Store:
                 assert found is not None or not self.keyspace.key_counts.complete
 
 
-@pytest.mark.in_turn(2)
 @pytest.mark.parametrize("seed", range(20))
 def test_counts_are_right_after_every_turn(seed: int) -> None:
     """Also in transactions, when leases end, and after compactions and crashes."""

@@ -178,7 +178,6 @@ def test_a_cut_file_is_refused() -> None:
             restore.restore(opened(data[:size]), MemoryEngine())
 
 
-@pytest.mark.in_turn(3, nth=2)
 @pytest.mark.long
 def test_a_flipped_bit_is_refused_or_changes_what_it_hit() -> None:
     """Without the checksum a changed value can't be seen. Only Damaged is raised, and no walk is endless."""

@@ -66,7 +66,7 @@ def expect_no_snapshot_for_strangers(cluster: Cluster, patch: pytest.MonkeyPatch
     eventually(lambda: "refused a snapshot to a stranger who claimed to be this member" in cluster.log(2))
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_a_cluster_with_auth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A token is good on every member, a member that was away gets the store from the others, and the pages for probes
     need no user."""
@@ -107,7 +107,6 @@ def test_a_cluster_with_auth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         expect_no_snapshot_for_strangers(cluster, monkeypatch)
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_who_guesses_passwords_locks_out_only_the_own_address(tmp_path: Path) -> None:
     """Over every port: etcd's clients share the gateway's connection, but not its address."""
 
@@ -180,7 +179,7 @@ class SelfSignedCluster(Cluster):
         super().start(node, wait=wait, settings=own | (settings or {}), **more)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_signed_tokens_are_good_on_every_member(tmp_path: Path) -> None:
     """--auth-token=jwt: for calls, watches and elections, also after a restart of the member."""
     key = tmp_path / "tokens.key"

@@ -60,7 +60,6 @@ def port(cluster: Cluster, name: str, node: int = 0) -> int:
 # ---- below messages
 
 
-@pytest.mark.in_turn(2)
 @pytest.mark.parametrize("name", PORTS)
 def test_any_bytes_at_any_port_are_dropped_or_answered(cluster: Cluster, name: str) -> None:
     """An invalid connection ends at once. One that stops in the middle of its handshake ends after a timeout."""

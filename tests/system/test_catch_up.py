@@ -37,12 +37,14 @@ def fill(cluster: Cluster, word: str, count: int = 50, size: int = 1000) -> None
 
 def shorten_logs(cluster: Cluster, *nodes: int) -> None:
     """A snapshot for a client has the store flushed. Then the log releases its entries, unless an active member lacks
-    them."""
+    them. So all stores are flushed before any log can be short."""
+    committed = {}
     for node in nodes:
-        committed = cluster.metric(node, "etcd_server_proposals_committed_total")
+        committed[node] = cluster.metric(node, "etcd_server_proposals_committed_total")
         with kvorum.client([cluster.endpoint(node)], discover=False, timeout=30.0) as client:
             client.snapshot(io.BytesIO())
-        released = committed - int(SETTINGS["snapshot-catchup-entries"])
+    for node in nodes:
+        released = committed[node] - int(SETTINGS["snapshot-catchup-entries"])
         eventually(
             lambda node=node, released=released: cluster.metric(node, "kvorum_raft_log_first_index") > released,
             what="a shorter log",
@@ -77,7 +79,6 @@ def leave_behind(cluster: Cluster, size: int = 1000) -> int:
     return away
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_a_member_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None:
     """Its watches miss nothing."""
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
@@ -92,7 +93,7 @@ def test_a_member_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None
         assert history_of(cluster.endpoint(away), 1, last) == history_of(cluster.endpoint((away + 1) % 3), 1, last)
 
 
-@pytest.mark.in_turn(6, nth=1)
+@pytest.mark.soak
 def test_the_logs_stay_small_while_a_member_is_away(tmp_path: Path) -> None:
     """400 MB are written. What a log keeps for others has a limit, however many entries that are."""
     with Cluster(tmp_path, nodes=3, settings={"snapshot-catchup-entries": "1000000"}) as cluster:
@@ -111,7 +112,7 @@ def test_the_logs_stay_small_while_a_member_is_away(tmp_path: Path) -> None:
         assert sizes[-1] <= 128, sizes
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_a_watch_goes_on_over_the_replacement_of_the_store(tmp_path: Path) -> None:
     """The paused process still gets as many entries as a leader sends without an answer."""
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
@@ -132,7 +133,6 @@ def test_a_watch_goes_on_over_the_replacement_of_the_store(tmp_path: Path) -> No
         assert received(cluster, behind) == 1
 
 
-@pytest.mark.in_turn(2, nth=0)
 def test_a_member_that_lost_its_store_gets_one_from_the_others(tmp_path: Path) -> None:
     """Its log begins behind a snapshot, so it cannot make the store anew."""
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
@@ -146,7 +146,7 @@ def test_a_member_that_lost_its_store_gets_one_from_the_others(tmp_path: Path) -
         assert received(cluster, victim) == 1
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_a_new_member_gets_a_snapshot(tmp_path: Path) -> None:
     """Its own store is empty, and so it does not know where the others are."""
     with ChangingCluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
@@ -161,7 +161,7 @@ def test_a_new_member_gets_a_snapshot(tmp_path: Path) -> None:
         assert len(cluster.hashes()) == 1
 
 
-@pytest.mark.in_turn(5)
+@pytest.mark.sample("everything")
 @pytest.mark.parametrize("process", ["raft", "apply", "fetcher", "source", "everything"])
 def test_a_process_that_is_killed_during_the_transfer_only_delays_it(tmp_path: Path, process: str) -> None:
     """20 MB at 4 MB a second."""
@@ -232,7 +232,6 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluste
         yield cluster
 
 
-@pytest.mark.in_turn(5)
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared
@@ -245,7 +244,6 @@ def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointC
     expect_same_contents(cluster)
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_a_source_that_dies_while_it_copies_its_store_leaves_no_copy(shared: FailpointCluster) -> None:
     cluster = shared
     away = leave_behind(cluster)

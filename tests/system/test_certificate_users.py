@@ -139,7 +139,6 @@ CALLS: dict[str, Message] = {
 }
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize(
     "names",
     [("ada",), ("root", "ada"), ("ada", "root"), ("eve",), (), ("root\0",), ("root\0ada",), ("Ada",), (" ada",)],

@@ -8,8 +8,6 @@ import time
 from functools import cached_property
 from pathlib import Path
 
-import pytest
-
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -67,7 +65,6 @@ def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> 
             assert client.get("held")[0] == b""
 
 
-@pytest.mark.in_turn(2, nth=0)
 def test_steps_of_clocks_harm_nothing(tmp_path: Path) -> None:
     """No election, no failed write, no lease that ends early or never, no watch that misses an event."""
     written, over = itertools.count(1), threading.Event()

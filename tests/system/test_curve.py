@@ -190,7 +190,7 @@ def test_kvorumctl_has_keys_by_flags_and_environment(cluster: CurveCluster) -> N
     assert "needs CURVE keys" in run("get", "ctl").stderr
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_junk_before_the_handshake_harms_nobody(cluster: CurveCluster) -> None:
     key = cluster.key("beside")
     curve = zmtp.GREETING.replace(b"NULL\0", b"CURVE")

@@ -29,7 +29,7 @@ SLOW |= {"KvorumSlowDisk", "KvorumSlowNetwork", "KvorumDiskNearlyFull"}
 """Alerts that other tests on this machine may cause for a moment. They would fire after ten minutes."""
 
 
-@pytest.mark.in_turn(10, nth=7)
+@pytest.mark.soak
 @pytest.mark.long
 @pytest.mark.skipif(PROMETHEUS is None, reason="this distribution has no Prometheus")
 def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_path: Path, ports: PortBlock) -> None:

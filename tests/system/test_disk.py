@@ -111,7 +111,6 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
 # ---- broken disks: the node ends, and the others continue
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize(("call", "nth"), [*(("sync", nth) for nth in (1, 2, 3, 6, 25)), ("write", 3), ("write", 90)])
 def test_an_error_of_the_log_s_disk_ends_the_node_and_loses_nothing_acknowledged(
     tmp_path: Path, call: str, nth: int
@@ -143,7 +142,6 @@ def test_an_error_of_the_log_s_disk_ends_the_node_and_loses_nothing_acknowledged
         cluster.close()
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_a_sync_of_the_store_that_fails_ends_the_node_and_loses_nothing_acknowledged(tmp_path: Path) -> None:
     """T14: a thread of RocksDB does the flush. Its failure must end the whole process."""
     with Disks(tmp_path, nodes=1, settings={"heartbeat-interval": "10"}) as cluster:  # flushed every 3 s
@@ -262,7 +260,6 @@ def test_a_disk_that_is_filled_by_writes_refuses_them_in_time(tmp_path: Path) ->
         assert "Traceback" not in cluster.log(0)
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(tmp_path: Path) -> None:
     """The leader has not one byte left. Another member has space for its data but none for its log, which must release
     its oldest segment to go on. It may refuse its own clients until that is done. The third member refuses no

@@ -39,7 +39,7 @@ def test_an_example_prints_what_it_should(endpoints: str, name: str) -> None:
     assert (done.stdout, done.stderr) == (TOLD[name], "")
 
 
-@pytest.mark.in_turn(3)
+@pytest.mark.sample("session")
 @pytest.mark.parametrize("name", TOLD)
 def test_an_example_without_a_cluster_says_so_in_one_line(name: str) -> None:
     command = [sys.executable, "-m", f"kvorum.examples.{name}", "127.0.0.1:1"]

@@ -57,7 +57,6 @@ def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path) -> None:
         assert etcdctl(etcd, "put", "after", "v")["header"]["revision"] == ours.header.revision + 1
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_a_store_behind_its_log_is_refused(tmp_path: Path) -> None:
     """After a kill the store may lack acknowledged writes, which an export would lose."""
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
@@ -88,7 +87,6 @@ def test_another_directory_is_refused(tmp_path: Path) -> None:
     assert (done.returncode, "contains no store" in done.stderr) == (64, True)
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_etcd_knows_the_users_of_a_snapshot(tmp_path: Path) -> None:
     snapshot = tmp_path / "snapshot.db"
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:

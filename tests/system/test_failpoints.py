@@ -152,7 +152,6 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
             watcher.close()
 
 
-@pytest.mark.in_turn(5)
 @pytest.mark.parametrize("point", STRUCK)
 def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str) -> None:
     """On the leader, then on a follower. The process dies in the middle of its work, and again after each restart until
@@ -174,7 +173,6 @@ def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str) -
             shared.expect_service(load)
 
 
-@pytest.mark.in_turn(5)
 @pytest.mark.parametrize("point", [point for point in STRUCK if POINTS[point] != "supervisor"])
 def test_a_sleep_exactly_here_breaks_no_promise(shared: SharedCluster, point: str) -> None:
     """On the leader, for longer than an election. It continues in the middle of work that is no longer its own."""
@@ -195,7 +193,6 @@ def sleeps(pid: int) -> bool:
     return Path(f"/proc/{pid}/syscall").read_text().split()[0] in ("230", "115")
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_crash_while_the_log_lets_go_of_segments_loses_nothing(tmp_path: Path) -> None:
     """A log releases segments that its own store has on disk. No released entry may be needed later.
 

@@ -137,7 +137,7 @@ def site(tmp_path: Path, cluster: Cluster) -> Iterator[Site]:
         yield Site(running.port, cluster)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_programs_move_while_they_write_and_return(site: Site, cluster: Cluster) -> None:
     one, one_finish = commands("Program by program")
     copy, finish, back, back_finish = commands("Live")

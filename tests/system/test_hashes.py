@@ -77,7 +77,6 @@ def over_grpc(cluster: Cluster, node: int, method: Method, request: Any) -> Any:
         return call(request, timeout=60, wait_for_ready=True)
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_all_members_agree_until_one_of_them_is_tampered_with(cluster: Cluster) -> None:
     revision = 0
     for seed in range(3):

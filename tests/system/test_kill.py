@@ -102,7 +102,6 @@ def trio(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
         print(f"{trio.judge.judged} calls were judged")
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("process", PROCESSES)
 def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str) -> None:
     """First on the leader, then on a follower, then on the third node, whatever its role is then."""
@@ -117,7 +116,6 @@ def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str) -> N
             trio.expect_service(load, node, since, f"{process} of a {role} killed", term)
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("process", ["raft", "apply", "watch"])
 def test_a_process_is_paused_for_longer_than_an_election(trio: Trio, process: str) -> None:
     """T6: a process that continues must not answer from its old state."""

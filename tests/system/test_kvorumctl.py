@@ -205,7 +205,7 @@ USERS: list[str | tuple[str, bytes]] = [
 ]
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("keys")
 @pytest.mark.parametrize("session", [SESSION, USERS], ids=["keys", "users"])
 def test_the_same_commands_print_the_same_and_exit_alike(
     cluster: Cluster, etcd: str, session: list[str | tuple[str, bytes]]
@@ -247,7 +247,7 @@ def watch(command: list[str], change: list[list[str]], expected_lines: int) -> s
     return normalized(out)
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize(
     ("flags", "lines"),
     [("--prefix", 12), ("--prefix --prev-kv", 16), ("--prefix --hex", 12), ("--prefix -w fields --prev-kv", 56)],
@@ -341,7 +341,7 @@ def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
     return int(found[1])
 
 
-@pytest.mark.in_turn(3)
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize(
     ("words", "stdin"),
     [
@@ -516,7 +516,6 @@ LOCKS = [
 ]
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_locks_and_elections_print_the_same_and_exit_alike(cluster: Cluster, etcd: str) -> None:
     differences = []
     for command in LOCKS:
@@ -541,7 +540,6 @@ HELD = [
 ]
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize(("command", "lines"), HELD)
 def test_what_is_held_is_shown_as_etcdctl_shows_it(cluster: Cluster, etcd: str, command: str, lines: int) -> None:
     shown = []

@@ -98,7 +98,6 @@ def test_minimum_and_maximum(client: kvorum.Client) -> None:
         client.lease_grant(60, client.lease_grant(60, -77).ID)
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("process", ["apply", "raft", "all"])
 def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, process: str) -> None:
     """After the death of the leader, or of its apply process, every lease gets its whole time again."""
@@ -124,7 +123,7 @@ def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, proc
             trio.start(leader)
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("apply")
 @pytest.mark.parametrize("process", ["apply", "raft"])
 def test_a_leader_that_sleeps_past_a_lease_ends_nothing_that_others_have_renewed(trio: Cluster, process: str) -> None:
     """L6, etcd #17425: when it continues, it sees expired leases, but its entries have no effect."""
@@ -148,7 +147,7 @@ def test_a_leader_that_sleeps_past_a_lease_ends_nothing_that_others_have_renewed
         client.revoke_lease(lease.ID)
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_leases_keep_their_time_while_leaders_are_killed_and_paused(trio: Cluster) -> None:
     """L1, L2, L6, L8: for every way to lose a leader, and when a paused one continues."""
     trio.await_ready()

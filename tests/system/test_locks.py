@@ -205,7 +205,7 @@ def test_a_lock_without_a_lease_gets_one_that_expires(clients: tuple[Client, Cli
     assert one.get(b"orphan/") == []
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("kvorum-cancelled", "kvorum-late", "kvorum-disconnected")
 @pytest.mark.parametrize("how", ["cancelled", "late", "disconnected"])
 def test_a_cancelled_lock_call_leaves_the_queue(clients: tuple[Client, Client], how: str) -> None:
     one, two = clients

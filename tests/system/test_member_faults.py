@@ -41,7 +41,6 @@ def trio(tmp_path: Path) -> Iterator[ChangingCluster]:
         yield cluster
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_changes_at_several_members_at_once_are_made_one_after_the_other(trio: ChangingCluster) -> None:
     """Only one learner is allowed, so of three that are added at once two are refused. URLs change one by one."""
 
@@ -78,7 +77,6 @@ def removed(cluster: ChangingCluster, node: int, id: int) -> bool:
 VICTIMS = ["leader's raft", "leader's apply", "leader", "own raft", "own apply"]
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster) -> None:
     """The member that was asked answers, or ends the connection. The change is made once or never."""
 
@@ -109,7 +107,7 @@ def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster) -> None
             trio.ask(Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=learner))
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_a_member_that_never_starts_can_be_removed(trio: ChangingCluster) -> None:
     for learner in (True, False):
         request = pb.MemberAddRequest(peerURLs=[NOWHERE], isLearner=learner)
@@ -121,7 +119,7 @@ def test_a_member_that_never_starts_can_be_removed(trio: ChangingCluster) -> Non
     trio.join(3)
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("leader")
 @pytest.mark.parametrize("stays", ["leader", "follower"])
 def test_one_of_two_members_remains(tmp_path: Path, stays: str) -> None:
     with ChangingCluster(tmp_path, nodes=2) as cluster:
@@ -134,7 +132,7 @@ def test_one_of_two_members_remains(tmp_path: Path, stays: str) -> None:
         cluster.start(1 - goes)  # alone, without asking the other
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_a_cluster_of_two_with_one_dead_refuses_changes(tmp_path: Path) -> None:
     with ChangingCluster(tmp_path, nodes=2) as cluster:
         cluster.join(1)
@@ -146,7 +144,6 @@ def test_a_cluster_of_two_with_one_dead_refuses_changes(tmp_path: Path) -> None:
         assert len(eventually(lambda: cluster.listed(0))) == 2
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_member_with_an_old_copy_of_its_data_or_none_is_refused(trio: ChangingCluster) -> None:
     old = trio.data_dir(2).with_name("old")
     trio.destroy(2)
@@ -168,7 +165,7 @@ def test_a_member_with_an_old_copy_of_its_data_or_none_is_refused(trio: Changing
     assert "has already been bootstrapped" in trio.log(2)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_the_directory_of_a_removed_member_is_refused_even_for_a_new_one(trio: ChangingCluster) -> None:
     """Its URL was added again, but the old directory was not deleted."""
     trio.remove(2)
@@ -181,7 +178,7 @@ def test_the_directory_of_a_removed_member_is_refused_even_for_a_new_one(trio: C
     assert trio.request(2, Method.STATUS, pb.StatusRequest()).isLearner  # type: ignore[attr-defined]
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_a_node_does_not_join_another_cluster(tmp_path: Path, trio: ChangingCluster) -> None:
     with ChangingCluster(tmp_path / "other", nodes=1) as other:
         trio.ask(Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=[trio.url(3)], isLearner=True))
@@ -192,7 +189,7 @@ def test_a_node_does_not_join_another_cluster(tmp_path: Path, trio: ChangingClus
         assert f"{trio.places[3].url(local.STEP_PEER)} is no member of the cluster" in trio.log(3)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_a_node_gives_up_when_garbage_answers(trio: ChangingCluster) -> None:
     """A program that isn't kvorum listens at the address of the only member."""
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -215,7 +212,7 @@ def test_a_node_gives_up_when_garbage_answers(trio: ChangingCluster) -> None:
         server.shutdown(socket.SHUT_RDWR)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_members_change_while_processes_die(tmp_path: Path) -> None:
     """Under load, with a random process killed every moment. At the end all members agree, and no write is lost."""
     dice = random.Random(7)
@@ -249,7 +246,7 @@ def test_members_change_while_processes_die(tmp_path: Path) -> None:
         assert not {*written} - found
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
     """`kvorumctl member replace`: interrupted, killed, then run to its end, and once more."""
     old, name, url = trio.id(2), trio.places[3].name, trio.url(3)
@@ -275,7 +272,7 @@ def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
     assert {member.name for member in trio.listed(3)} == {trio.places[node].name for node in (0, 1, 3)}
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_changes_of_several_clients_are_made_once_or_never(tmp_path: Path) -> None:
     """While members die and pause. After a pause, a member applies several changes at once."""
     dice, over = random.Random(1), threading.Event()

@@ -128,7 +128,6 @@ class Writer:
             number += 1
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_a_cluster_grows_and_shrinks_under_load(tmp_path: Path) -> None:
     """1 -> 3 -> 5 -> 3 -> 1. The members that are removed are the old ones, the leader among them."""
     with ChangingCluster(tmp_path, nodes=5) as cluster, Writer(cluster.endpoints) as writer:
@@ -154,7 +153,6 @@ def pair(tmp_path: Path) -> Iterator[ChangingCluster]:
         yield cluster
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_a_learner_gets_everything_and_counts_for_nothing(pair: ChangingCluster) -> None:
     with kvorum.client([pair.endpoint(0)], discover=False) as client:
         client.put("a", "1")
@@ -181,7 +179,7 @@ def test_a_wrong_initial_cluster_is_refused_with_the_difference(pair: ChangingCl
     assert f"{pair.places[2].url(local.STEP_PEER)} is no member of the cluster" in log
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_an_added_member_that_is_started_as_new_is_told_what_to_do(pair: ChangingCluster) -> None:
     """--initial-cluster-state existing was forgotten. The directory that this has made is refused afterwards, too."""
     pair.ask(Method.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=pair.id(1)))
@@ -194,7 +192,6 @@ def test_an_added_member_that_is_started_as_new_is_told_what_to_do(pair: Changin
     pair.begin(2, members=[0, 1, 2])
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_a_removed_member_that_comes_back_is_told_so_and_harms_nobody(pair: ChangingCluster) -> None:
     """It was down when it was removed, so its own store doesn't know."""
     id = pair.id(1)
@@ -223,7 +220,6 @@ def test_a_member_moves_to_another_address(pair: ChangingCluster) -> None:
     assert [[*member.peerURLs] for member in pair.listed(1) if id == member.ID] == [[moved]]
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_the_last_survivor_goes_on_alone(pair: ChangingCluster) -> None:
     """--force-new-cluster. The flag may stay: the second start with it changes nothing."""
     pair.ask(Method.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=pair.id(1)))
@@ -250,7 +246,7 @@ def test_the_last_survivor_goes_on_alone(pair: ChangingCluster) -> None:
     assert len(pair.hashes()) == 1
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_the_member_with_the_highest_priority_leads(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"leader-priority": "5"}) as cluster:
         follower = (cluster.leader() + 1) % 3
@@ -271,7 +267,7 @@ class NamedCluster(Cluster):
         super().start(node, wait=wait, settings={**named, **(settings or {})}, **more)
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_members_find_each_other_by_name(tmp_path: Path) -> None:
     """--initial-cluster n1=http://HOST:PORT, as in Kubernetes and with Docker."""
     with NamedCluster(tmp_path) as cluster, kvorum.client(cluster.endpoints, timeout=30) as client:

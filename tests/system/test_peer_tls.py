@@ -9,8 +9,6 @@ import ssl
 import threading
 from pathlib import Path
 
-import pytest
-
 import kvorum
 from cluster.cli import local
 from tests.native.tls_files import TlsFiles
@@ -116,7 +114,6 @@ class EncryptedCluster(Cluster):
         super().close()
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_members_with_mutual_tls_show_nothing_on_the_wire(tmp_path: Path) -> None:
     """They elect and replicate, one gets a snapshot after it was away, and all go on with renewed certificates."""
     with EncryptedCluster(tmp_path / "cluster", TlsFiles(tmp_path / "tls")) as cluster:

@@ -174,7 +174,6 @@ def test_refusals_are_those_of_etcd_over_both_protocols(
     assert (record.kind, record.status, record.payload.decode()) == (Kind.STREAM_CLOSE, code, text)
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_stalled_readers_use_little_memory_and_can_continue(
     cluster: Cluster, channel: grpc.Channel, native: Native
 ) -> None:
@@ -267,7 +266,7 @@ def test_the_asyncio_client_reads_it_too(cluster: Cluster) -> None:
     asyncio.run(asyncio.wait_for(run(), 60))
 
 
-@pytest.mark.in_turn(4)
+@pytest.mark.sample("simple")
 @pytest.mark.parametrize("format", ["simple", "json", "fields", "protobuf"])
 def test_kvorumctl_prints_the_same_with_it_as_without(cluster: Cluster, format: str) -> None:
     words = [f"--endpoints={cluster.endpoint(0)}", "get", "big/00", "big/002", "-w", format, "--command-timeout=60s"]

@@ -454,7 +454,6 @@ def test_only_the_leader_transfers_leadership(tmp_path_factory: pytest.TempPathF
             end.close()
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_without_a_quorum_every_write_gets_an_error(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:

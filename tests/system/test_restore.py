@@ -145,7 +145,7 @@ def assert_same(ours: Client, theirs: Client, compacted: int) -> None:
         assert 4500 < mine.TTL <= mine.grantedTTL
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("snapshot save")
 @pytest.mark.parametrize("copied", [False, True], ids=["snapshot save", "member/snap/db"])
 def test_kvorum_goes_on_where_an_etcd_was(tmp_path: Path, copied: bool) -> None:
     with (
@@ -172,7 +172,6 @@ def test_kvorum_goes_on_where_an_etcd_was(tmp_path: Path, copied: bool) -> None:
             assert ours.range().header.revision == answers[0], "and it survives a crash"
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_a_cluster_comes_back_from_its_snapshot(tmp_path: Path) -> None:
     """Three members from one file. One that is restored again later has forgotten what it promised, and is refused; one
     that was restored from another file is not heard."""

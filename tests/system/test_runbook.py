@@ -135,7 +135,7 @@ def copy_backups(machines: list[Machine]) -> None:
         shutil.copytree(machines[0].root / "var/backups", machine.root / "var/backups", dirs_exist_ok=True)
 
 
-@pytest.mark.in_turn(3, nth=2)
+@pytest.mark.soak
 def test_from_etcd_to_kvorum_and_back_to_a_backup(tmp_path: Path, machines: list[Machine]) -> None:
     machines = machines[:3]
     client_urls = f"http://{machines[0].address}:2379"
@@ -224,7 +224,6 @@ class Members:
         shutil.rmtree(self.new.root / "var/lib/kvorum/data")
 
 
-@pytest.mark.in_turn(3, nth=0)
 def test_members_are_replaced_removed_and_added(machines: list[Machine]) -> None:
     for machine in machines[:3]:
         machine.run("systemctl start kvorum")
@@ -272,7 +271,7 @@ def test_a_backup_is_restored_after_a_replacement(machines: list[Machine]) -> No
         assert sorted(member.name for member in client.members) == ["n1", "n2", "n4"]
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_a_running_cluster_gets_encrypted(machines: list[Machine]) -> None:
     """ "Encrypt what members send each other": certificates, then one member after the other."""
     title, machines = "Encrypt what members send each other", machines[:3]

@@ -146,7 +146,6 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> No
                 assert etcdctl(etcd, "put", "after", "v")["header"]["revision"] == head + 1
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(tmp_path: Path) -> None:
     """It has all writes that were acknowledged before it began, whole transactions, and nothing else."""
     stop = threading.Event()
@@ -232,7 +231,7 @@ def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.soak
 @pytest.mark.parametrize("way", [by_json, by_grpc])
 def test_a_stalled_snapshot_waits_and_delays_no_other_client(
     large: Cluster, way: Callable[[str], Iterator[pb.SnapshotResponse]]
@@ -301,7 +300,7 @@ def kvorumctl(cluster: Cluster, *words: str | Path) -> subprocess.CompletedProce
     )
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_kvorumctl_and_the_clients_take_the_same_and_read_what_etcd_has_saved(small: Cluster, tmp_path: Path) -> None:
     saved = [tmp_path / name for name in ("etcdctl", "kvorumctl", "sync", "aio")]
     with kvorum.client(small.endpoints, timeout=30) as client:
@@ -386,7 +385,7 @@ def test_an_export_that_cannot_open_the_store_says_why(tmp_path: Path) -> None:
         )
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("apply")
 @pytest.mark.parametrize("process", ["apply", "gateway"])
 def test_a_dead_process_leaves_no_files_and_the_next_snapshot_is_complete(
     slow: Cluster, tmp_path: Path, process: str

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from tests.soak_time import SOAK_SECONDS
 from tests.system.soak import Soak
-from tests.today import SOAK_SECONDS
 
 
 @pytest.mark.soak

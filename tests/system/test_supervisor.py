@@ -248,7 +248,6 @@ def open_files(pid: int, prefix: str) -> set[str]:
     return {file for file in found if file.startswith(prefix)}
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_child_is_not_started_beside_a_predecessor_that_still_holds_its_lock(node: Node) -> None:
     """cluster/config/data_dir.py: a process in an uninterruptible fsync could still write."""
     node.start()

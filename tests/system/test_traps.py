@@ -55,7 +55,7 @@ def tied(cluster: Cluster, node: int, timeout: float = 10.0) -> kvorum.Client:
 # ---- T1: applied index and data in different atomic units
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_a_store_that_was_killed_is_what_the_log_says_up_to_its_applied_index(tmp_path: Path) -> None:
     """T1. The values are so large that the store flushes all the time. After a kill it must be exactly the log up to
     its own applied index, byte for byte."""

@@ -14,9 +14,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.cluster import ROOT, Cluster, eventually
 
-EARLIER = "a5e7f24d67e8ab35fc1f035eae4502f34a39af29"
-"""A commit with the same formats of the log and the store. Whoever changes a format names the last one before, and sees
-here whether its members can still be replaced one by one."""
+EARLIER = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
+"""The newest release. Its members must be replaceable one by one."""
 
 
 class Writer(threading.Thread):
@@ -44,7 +43,6 @@ class Writer(threading.Thread):
         self._client.close()
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_path: Path) -> None:
     """cluster/apply/departure.py"""
     with Cluster(tmp_path) as cluster:
@@ -69,7 +67,6 @@ class Versions(Cluster):
         return [*python, "-m", "cluster.cli.main", *arguments]
 
 
-@pytest.mark.in_turn(10, nth=8)
 @pytest.mark.long
 def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
     """An upgrade, the way back for one of them, and the rest of the upgrade."""

@@ -70,7 +70,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
         yield SharedCluster(cluster)
 
 
-@pytest.mark.in_turn(3)
+@pytest.mark.sample("apply", "watch")
 @pytest.mark.parametrize("process", PROCESSES)
 def test_watchers_get_every_event_once_although_processes_die(shared: SharedCluster, process: str) -> None:
     """W1 to W5, W7, W8. A watcher of each kind begins at each node, at the first revision."""
@@ -221,7 +221,6 @@ with kvorum.client(sys.argv[1], timeout=60.0) as client:
 """
 
 
-@pytest.mark.in_turn(3, nth=2)
 def test_lost_publications_are_fetched(tmp_path: Path) -> None:
     """T7: a client does not read while more is published than all queues hold. Other clients get it."""
     count, value = 2_000, bytes(24 << 10)
@@ -258,7 +257,6 @@ def test_lost_publications_are_fetched(tmp_path: Path) -> None:
                 sleeper.kill()
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_watch_from_now_on_repeats_nothing_that_its_client_knows(tmp_path: Path) -> None:
     """Also during the pause of the watch process after it has sent events. etcd's watch also begins at the present
     revision."""

@@ -42,7 +42,7 @@ def cluster(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Clus
         yield made
 
 
-@pytest.mark.in_turn(3, nth=0)
+@pytest.mark.soak
 def test_fifty_watchers_get_exactly_the_history(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     """W1 to W9."""
     output = run_with_faults(cluster, Judge(cluster), name="watchers", seconds=SECONDS)
@@ -99,7 +99,6 @@ def test_the_check_of_a_watcher_finds_errors() -> None:
     assert log([received[2:]], 0, since=4), "before it was asked for"
 
 
-@pytest.mark.in_turn(3, nth=1)
 def test_a_leader_that_is_cut_off_acknowledges_nothing_and_comes_back(network: Network, tmp_path: Path) -> None:
     """D5, D6, and the cut really works. After it a watch at the minority gets the events that it has missed."""
     with PartitionedCluster(tmp_path, network) as cluster:

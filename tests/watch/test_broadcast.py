@@ -379,7 +379,6 @@ def expected(world: BroadcastWorld, watch: Watch, start: int) -> list[tuple[int,
     return found
 
 
-@pytest.mark.in_turn(3)
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.long
 def test_a_subscriber_gets_every_change_once_and_in_order_whatever_publications_are_lost(

@@ -29,7 +29,7 @@ def told(endpoint: str, compression: grpc.Compression) -> list[object]:
     return output
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_compressed_requests(both: Pair) -> None:
     for compression in (grpc.Compression.NoCompression, grpc.Compression.Gzip, grpc.Compression.Deflate):
         ours, theirs = told(both.kvorum[0], compression), told(both.etcd[0], compression)

@@ -396,7 +396,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-cluster", "3.5-auth")
 @pytest.mark.parametrize(
     "steps", [KEYS, LEASES, CLUSTER, AUTH, COMPACTION], ids=["keys", "leases", "cluster", "auth", "compaction"]
 )
@@ -564,7 +564,7 @@ def mirrored(of: Ctl, to: Ctl) -> list[str]:
     return copied
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.soak
 def test_mirrors(ctls: tuple[Ctl, Ctl]) -> None:
     """Within each cluster, and from one to the other."""
     mine, real = ctls
@@ -576,7 +576,7 @@ def test_mirrors(ctls: tuple[Ctl, Ctl]) -> None:
     assert mirrored(mine, real) == expected
 
 
-@pytest.mark.in_turn(2)
+@pytest.mark.soak
 def test_much_data(begun: tuple[str, Pair]) -> None:
     """10,000 keys of a kilobyte, by fifty clients; it asks /metrics for the memory."""
     checked(begun, "datascale", "PASS: Approximate system memory used")

@@ -20,7 +20,6 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> str:
     return go_programs.build(go_programs.SOURCE, tmp_path_factory.mktemp("goclient"))
 
 
-@pytest.mark.in_turn(6, nth=0)
 def test_the_go_client_gets_the_same_results(both: Pair, program: str) -> None:
     def walk(endpoints: list[str]) -> subprocess.CompletedProcess[str]:
         command = [program, ",".join(endpoints)]

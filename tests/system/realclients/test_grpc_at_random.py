@@ -16,7 +16,6 @@ from tests.storage.comparable import tamed_for_all
 from tests.storage.requests_at_random import Dice
 from tests.system.realclients.calls import Members
 from tests.system.realclients.pairs import NODES, Pair
-from tests.today import part
 
 REQUESTS = 600
 """The number of requests for each seed. Each takes about 3 ms on an idle machine."""
@@ -34,8 +33,8 @@ def clusters(both: Pair) -> Iterator[tuple[Members, Members]]:
     theirs.close()
 
 
-@pytest.mark.in_turn(3, nth=0)
-@pytest.mark.parametrize("seed", part(range(4), 1))
+@pytest.mark.sample("0")
+@pytest.mark.parametrize("seed", range(4))
 def test_answers_agree(clusters: tuple[Members, Members], seed: int) -> None:
     ours, theirs = clusters
     dice, member, refused, sure = Dice(seed), 0, 0, False

@@ -64,7 +64,7 @@ def test_a_namespace_is_a_prefix(cluster: Cluster, proxy: str) -> None:
     assert etcdctl(proxy, "get", "b").stdout == ""
 
 
-@pytest.mark.in_turn(3, nth=1)
+@pytest.mark.soak
 def test_many_watchers_cost_the_cluster_one(cluster: Cluster, proxy: str) -> None:
     """They go on when the node behind them is gone."""
     shape, over = METHODS[Method.WATCH], threading.Event()

@@ -178,7 +178,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.in_turn(3)
+@pytest.mark.sample("3.5-changes")
 @pytest.mark.parametrize("steps", [WRONG, BAD_URLS, CHANGES], ids=["wrong", "bad-urls", "changes"])
 def test_commands(clusters: Clusters, client: str, steps: list[Step]) -> None:
     if client == "kvorumctl" and steps is BAD_URLS:

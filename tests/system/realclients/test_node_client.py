@@ -35,7 +35,7 @@ def modules() -> Path:
     return installs.kept("nodeclient", "".join((SOURCE / name).read_text() for name in PACKAGES), install)
 
 
-@pytest.mark.in_turn(6, nth=1)
+@pytest.mark.soak
 def test_the_node_client_gets_the_same_results(both: Pair, modules: Path) -> None:
     def walk(endpoints: list[str]) -> subprocess.CompletedProcess[str]:
         return subprocess.run(

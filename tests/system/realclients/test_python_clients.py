@@ -28,7 +28,7 @@ NEEDS = {
 SECONDS = 240.0
 
 
-@pytest.mark.in_turn(6, nth=3)
+@pytest.mark.sample("python_etcd3")
 @pytest.mark.parametrize("client", NEEDS)
 def test_the_client_gets_the_same_results(both: Pair, client: str) -> None:
     python, program = installs.python_with(client, NEEDS[client]), Path(__file__).parent / f"{client}.py"
@@ -36,7 +36,7 @@ def test_the_client_gets_the_same_results(both: Pair, client: str) -> None:
     compare([[python, program, *endpoints[0].split(":")] for endpoints in both])
 
 
-@pytest.mark.in_turn(6, nth=4)
+@pytest.mark.soak
 def test_python_etcd3_with_users_gets_the_same_results(tmp_path: Path) -> None:
     """Over TLS: without it, grpc sends no token."""
     python = installs.python_with("python_etcd3", NEEDS["python_etcd3"])

@@ -111,7 +111,7 @@ def run(suite: tuple[str, Path], directory: Path, endpoint: str, pids: list[int]
 
 
 @pytest.mark.long
-@pytest.mark.in_turn(6, nth=2)
+@pytest.mark.soak
 def test_its_tests_pass_as_on_etcd(tmp_path: Path, suite: tuple[str, Path]) -> None:
     cluster = Cluster(tmp_path / "kvorum", NODES)
     cluster.places = [place._replace(name=f"pifpaf{number}") for number, place in enumerate(cluster.places, 1)]

@@ -24,14 +24,14 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvorum import etcd_pb2 as pb
+from tests.soak_time import new_seeds
 from tests.storage.comparable import tamed_for_all
 from tests.storage.requests_at_random import LEASES, Dice
 from tests.system.realclients.calls import Members, WatchStream, events_of
 from tests.system.realclients.pairs import pair
-from tests.today import new_seeds, part
 
 CHOSEN = os.environ.get("KVORUM_SEQUENCES")
-SEQUENCES = range(2000)
+SEQUENCES = range(200)
 PAIRS = 2
 """The number of pairs of clusters. Several run at once, because etcd delays a watch of the past by up to 100 ms."""
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -236,10 +236,9 @@ def chosen(otherwise: Iterable[int]) -> Iterable[int]:
     return range(*map(int, CHOSEN.split(":"))) if CHOSEN else otherwise
 
 
-@pytest.mark.in_turn(3, nth=2)
 @pytest.mark.long
 def test_sequences(tmp_path: Path) -> None:
-    play_all(chosen(part(SEQUENCES, 200)), [tmp_path / str(i) for i in range(PAIRS)])
+    play_all(chosen(SEQUENCES), [tmp_path / str(i) for i in range(PAIRS)])
 
 
 def test_a_compaction_right_after_a_watch_of_the_past_without_events(tmp_path: Path) -> None:
