@@ -255,7 +255,7 @@ class Changes:
         answer: Answer = b""
         if self.responds:
             overlay = self._overlay
-            answer = _listed(overlay.entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
+            answer = _listed(overlay.lasting_entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
             if self.spans and self.spans[-1].main > self.revision:  # not the first one of this record
                 answer = _begun(answer)
         if self.tells_prev:

@@ -8,6 +8,7 @@ from itertools import chain
 from typing import Final
 
 from storage import codec
+from storage.ended_rows import EndedRows
 from storage.engine import Engine
 from storage.reads import Entries, Latest
 from storage.spans import is_ended
@@ -32,6 +33,7 @@ class Overlay:
         self._engine, self._ending = engine, ending
         self._below = Latest(engine, ending)
         self.kvs: dict[bytes, bytes | None] = {}
+        self._ended_rows: EndedRows | None = None
         self._room = CACHE_BYTES  # for values that are looked up
         self._order: list[bytes] | None = None  # the keys of `kvs`, kept sorted from the first range on
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of `k` rows that are deleted below
@@ -112,7 +114,16 @@ class Overlay:
         return None
 
     def entries(self, start: bytes, end: bytes | None) -> Entries:
-        """As in State. The first part of each pair is one byte and the user key."""
+        """As in State, but only until the turn is committed. The first part of each pair is one byte and the user
+        key."""
+        if not self._ending:
+            return self.lasting_entries(start, end)
+        ended = self._ended_rows = self._ended_rows or EndedRows(self._engine)
+        below = chain.from_iterable([ended.others(self._ending, first, last) for first, last in self._left(start, end)])
+        return _merged(below, self.changed(start, end))
+
+    def lasting_entries(self, start: bytes, end: bytes | None) -> Entries:
+        """Like `entries`, also after the commit."""
         over = self.changed(start, end)
         below = self._below.entries(start, end)
         if self._cleared:
@@ -123,9 +134,9 @@ class Overlay:
         return None
 
     def items(self, start: bytes, end: bytes | None) -> Iterator[object]:
-        """Like `entries`, for those who only count them."""
+        """Like `lasting_entries`, for those who only count them."""
         if self._ending or self.changed(start, end):
-            return self.entries(start, end)
+            return self.lasting_entries(start, end)
         return chain.from_iterable([self._engine.scan_keys(first, last) for first, last in self._left(start, end)])
 
     def _left(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes]]:

@@ -182,6 +182,23 @@ def test_permission_check_of_a_lease_counts_its_keys_once_for_each_request(fille
     assert [result.status for result in outcome.results] == [0] * 5
 
 
+def test_an_entry_visits_the_rows_of_an_ended_lease_once(filled, monkeypatch):
+    monkeypatch.setattr(spans, "KEYS_MAX", 5)
+    filled.put(KEYS[20], b"kept")
+    filled.revoke(7)
+    visited, scan = Counter(), filled.engine.scan
+
+    def counting(start, end):
+        for row in scan(start, end):
+            visited[row[0]] += 1
+            yield row
+
+    monkeypatch.setattr(filled.engine, "scan", counting)
+    response = write(filled, txn(*[range_op(b"d/", key) for key in KEYS[::3]], *[range_op(**ALL)] * 20))
+    assert [each.response_range.count for each in response.responses[1:]] == [0] * 7 + [1] * 27
+    assert {visited[b"k" + key] for key in KEYS if key != KEYS[20]} == {1}
+
+
 def test_scan_of_the_past_counts_versions_but_not_compacted_ones(filled):
     for _ in range(700):
         filled.put(b"hot")

@@ -20,6 +20,7 @@ import pytest
 
 import storage.cleaning
 import storage.compaction
+import storage.ended_rows
 import storage.history
 import storage.key_counts
 import storage.limits
@@ -143,6 +144,7 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a few keys "very many", and a few rows a step of background work or a slice of a read."""
     monkeypatch.setattr(storage.spans, "KEYS_MAX", draw.choice([0, 1, 1, 2, 2, 2, 3, 3, 5000]))
     monkeypatch.setattr(storage.limits, "DELETION_BYTES", draw.choice([4, 400, 1 << 20]))
+    monkeypatch.setattr(storage.ended_rows, "GAP_BYTES", 1000)  # two rows
     monkeypatch.setattr(storage.cleaning, "STEP_ROWS", draw.choice([1, 2, 4]))
     monkeypatch.setattr(storage.compaction, "STEP_CHANGES", draw.choice([1, 2, 5, 12]))
     monkeypatch.setattr(storage.history, "STEP_ROWS", draw.choice([1, 2]))

@@ -1,0 +1,35 @@
+"""Scans that seek over remembered runs of ended rows, against a plain filter."""
+
+from __future__ import annotations
+
+import random
+from itertools import islice
+
+from kvorum import etcd_pb2 as pb
+from storage import ended_rows
+from storage.ended_rows import EndedRows
+from storage.engine import Batch
+from storage.memory import MemoryEngine
+from storage.spans import is_ended
+
+
+def test_scans_return_exactly_the_rows_that_are_not_ended(monkeypatch):
+    monkeypatch.setattr(ended_rows, "GAP_BYTES", 1000)
+    gaps = 0
+    for seed in range(100):
+        dice, engine, batch = random.Random(seed), MemoryEngine(), Batch()
+        rows = sorted({b"k" + bytes(dice.choices(b"\0ab", k=dice.randint(1, 4))) for _ in range(40)})
+        for row in rows:
+            kv = pb.KeyValue(key=row[1:], mod_revision=2, lease=dice.choice([0, 1, 1, 1, 2]))
+            batch.put(row, kv.SerializeToString())
+        engine.write(batch)
+        scans, ending = EndedRows(engine), {1: 3}
+        for number in range(30):
+            if number == 15:
+                ending = {1: 3, 2: 4}
+            start, end = sorted(dice.sample([b"k", *rows, b"l"], 2))
+            most = dice.choice([1, 3, 100])
+            expected = [pair for pair in engine.scan(start, end) if not is_ended(ending, pair[1])]
+            assert list(islice(scans.others(ending, start, end), most)) == expected[:most]
+        gaps += len(scans._starts)
+    assert gaps > 300
