@@ -4,7 +4,7 @@
 # `make soak` needs: a browser, and debootstrap to make bare machines. ops/install is for servers.
 #
 # apt-get installs the system packages that are missing: Python 3.11 with venv and headers, a C compiler, nghttp2, OpenSSL
-# and zlib with their headers, and for the tests curl and Debian's etcdctl. Nothing else outside .venv/ is changed.
+# and zlib with their headers, and for the tests curl, iproute2 and Debian's etcdctl. Nothing else outside .venv/ is changed.
 # Prometheus is only unpacked into .venv/prometheus/: installed, Debian's package would start a service.
 # A second run only compiles what was edited: a stamp in .venv/ holds the checksum of the files that the installation
 # depends on.
@@ -85,6 +85,7 @@ headers=$(.venv/bin/python -c 'import os, sysconfig; print(os.path.join(sysconfi
 has_header() { echo "#include <$1>" | cc -E -x c - > /dev/null 2>&1; }
 has_header nghttp2/nghttp2.h && has_header openssl/ssl.h && has_header zlib.h || apt libnghttp2-dev libssl-dev zlib1g-dev
 [ "$what" != test ] || command -v curl > /dev/null || apt curl
+[ "$what" != test ] || command -v ip > /dev/null || apt iproute2
 # Not every distribution has etcdctl. Its tests are skipped if it is missing.
 [ "$what" != test ] || [ -x /usr/bin/etcdctl ] || ! apt-cache show etcd-client > /dev/null 2>&1 || apt etcd-client
 
