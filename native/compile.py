@@ -67,7 +67,7 @@ MODULES = {
         "kvorum.wire",
         *_in("native", "fast_path key_cache row_encoder scanner"),
         *_in("storage", "alarms changes cleaning codec compaction configuration cursors engine entry failpoint"),
-        *_in("storage", "costs ended_rows hashes limits write_buffer"),
+        *_in("storage", "costs ended_rows hashes limits results write_buffer"),
         *_in("storage", "history key_counts keyspace leases overlay permissions places reads requests spans turn txn"),
     ],
     "raft": [

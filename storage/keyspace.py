@@ -14,7 +14,7 @@ the store is at some earlier entry, and applying the log from there leads to the
 on a clock, a random number, or local configuration.
 
 Modules: codec (bytes), requests (rules), reads, key_counts, history, spans (large deletions), hashes, leases, alarms,
-auth, txn, changes, turn, overlay, cleaning, compaction. Pure.
+auth, limits, costs, txn, changes, turn, results, overlay, cleaning, compaction. Pure.
 """
 
 from __future__ import annotations
@@ -39,8 +39,9 @@ from storage.leases import Leases
 from storage.membership import NOBODY, Membership
 from storage.permissions import Permissions
 from storage.reads import Counts, Latest, Meter, Page, State, Steps, paged, ranged
+from storage.results import Outcome, Result, refusal
 from storage.spans import Spans
-from storage.turn import Outcome, Result, Turn, refusal
+from storage.turn import Turn
 
 __all__ = ["Change", "Keyspace", "Outcome", "Result", "Scan", "Turn"]
 

@@ -36,7 +36,7 @@ from storage.alarms import CORRUPT
 from storage.configuration import members
 from storage.keyspace import Keyspace, Scan
 from storage.reads import Steps
-from storage.turn import Check
+from storage.results import Check
 
 SWEEP_SECONDS = 600
 """How much longer than this member another one may take for the same sweep."""

@@ -43,7 +43,7 @@ from storage import auth, requests
 from storage.auth import Auth
 from storage.keyspace import Keyspace
 from storage.permissions import Rights, check
-from storage.turn import Token
+from storage.results import Token
 
 TOKEN_BYTES_MAX = 2048
 SLOT_MAX = 65535

@@ -27,7 +27,7 @@ from kvorum.wire import Kind, Method
 from storage import codec, requests
 from storage.keyspace import Keyspace, Result, Scan
 from storage.reads import Page
-from storage.turn import refusal
+from storage.results import refusal
 
 FIRST_KEYS = 10
 """Keys in the first part. It is small, as in etcd, so that the client gets it soon."""

@@ -1,4 +1,4 @@
-"""Who belongs to a cluster, and which endpoint reaches each member.
+"""The members of a cluster, and which endpoint reaches each member.
 
     endpoints ──Hello──▶ the first that responds ──MemberList──▶ every member, by id
     each member's endpoint ──Hello, MemberList──▶ this member, of this cluster, with the same members?

@@ -31,7 +31,8 @@ from kvorum.wire import Kind, Method
 from storage.codec import origin_of, pack_proposal
 from storage.entry import Entry
 from storage.leases import LessorId
-from storage.turn import Result, Turn
+from storage.results import Result
+from storage.turn import Turn
 from tests.apply.harness import ELECTION, TIMEOUT, ApplydHarness, attached, get, proposals, put
 
 

@@ -27,7 +27,7 @@ from cluster.watchd import Watchd
 from kvorum import wire
 from storage import codec
 from storage.history import Change
-from storage.turn import Result
+from storage.results import Result
 
 
 class FeedsAnySession(Applyd):

@@ -10,7 +10,7 @@ from storage.entry import Entry
 from storage.history import Change
 from storage.keyspace import Keyspace, Turn
 from storage.membership import Membership
-from storage.turn import Outcome
+from storage.results import Outcome
 
 T = TypeVar("T", bound=Turn)
 
