@@ -16,8 +16,8 @@ import hypothesis
 import pytest
 import zmq
 
-hypothesis.settings.register_profile("any machine", deadline=None)
-hypothesis.settings.load_profile("any machine")  # a slow machine must not fail a test
+hypothesis.settings.register_profile("any machine", deadline=None, derandomize=True)
+hypothesis.settings.load_profile("any machine")  # the same examples in every run, and no failure for slowness
 
 # Without cached bytecode each process of a node compiles its modules at its start: 0.5 s of CPU time.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
