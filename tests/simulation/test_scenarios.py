@@ -403,6 +403,7 @@ def test_a_late_refusal_does_not_fail_the_write_of_the_next_apply_process(seed: 
             follower.start(follower.apply)
             run.let(2 * TICK)
 
+        run.let(4 * ELECTION)  # the members' publications compete for the one uncommitted entry
         restart_apply()
         for node in run.nodes.values():
             node.disk.sync_min = node.disk.sync_max = TICK
