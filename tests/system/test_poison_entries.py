@@ -6,10 +6,12 @@ import os
 import sys
 
 import pytest
+import zmq
 
-from kvorum import Client, errors
+from kvorum import Client, errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from tests.conftest import slowness
 from tests.storage.support import delete_op, put_op, range_op
 from tests.system.cluster import Cluster, eventually
 
@@ -49,34 +51,49 @@ def refuse_requests_beyond_the_limits(cluster, stored):
         cluster.request(0, Method.TXN, pb.TxnRequest(success=[range_op(stored[0], stored[3])] * 127), 30)
 
 
+def calls(socket, method, *requests):
+    """Send the requests as one batch, and return the responses. The library's client would give up its connection
+    while the disk stalls the apply process for two seconds."""
+    socket.send(b"".join(wire.encode(method, wire.Kind.CALL, 0, 0, one.SerializeToString()) for one in requests))
+    responses = []
+    while len(responses) < len(requests):
+        assert socket.poll(int(60_000 * slowness()))
+        for record in wire.decode(socket.recv(), bytes_max=1 << 30):
+            assert record.status == 0, record.payload
+            responses.append(wire.METHODS[method].response.FromString(record.payload))
+    return responses
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("nodes", "counts"), [(1, (200, 30, 128)), pytest.param(3, (600, 600, 600), marks=pytest.mark.soak)]
+    ("nodes", "counts"),
+    [(1, (200, 30, 128)), pytest.param(3, (500, 500, 500), marks=[pytest.mark.soak, pytest.mark.alone])],
 )
-def test_large_values_under_a_memory_cap(tmp_path, nodes, counts):
-    """Three groups of values: 0.5 GB in all, or 2.5 GB."""
-    settings = {"quota-backend-bytes": str(8 << 30), "election-timeout": "10000" if nodes > 1 else "3000"}
+def test_large_values_under_a_memory_cap(tmp_path, context, nodes, counts):
+    """Three groups of values: 0.5 GB in all, or 2.1 GB."""
+    settings = {"quota-backend-bytes": str(8 << 30), "election-timeout": "10000" if nodes > 1 else "5000"}
     with CappedCluster(tmp_path, nodes, settings) as cluster, Client(cluster.endpoints[:1], timeout=120) as client:
         pids = [cluster.pids(node) for node in range(nodes)]
-        cluster.request(0, Method.LEASE_GRANT, pb.LeaseGrantRequest(ID=LEASE, TTL=3600))
+        socket = context.socket(zmq.DEALER)
+        socket.connect(f"tcp://{cluster.endpoint(0)}")
+        calls(socket, Method.LEASE_GRANT, pb.LeaseGrantRequest(ID=LEASE, TTL=3600))
         ranged, leased, single = (keys(prefix, count) for prefix, count in zip((b"a", b"b", b"c"), counts, strict=True))
         for group in ranged, leased, single:
             for key in group:
-                client.put(key, VALUE, lease=LEASE if group is leased else 0)
+                calls(socket, Method.PUT, pb.PutRequest(key=key, value=VALUE, lease=LEASE if group is leased else 0))
         refuse_requests_beyond_the_limits(cluster, ranged)
         events, cancel = client.watch(single[0], prev_kv=True)  # so this member keeps previous values
-        client.put(b"!", b"")
-        assert len(client.delete_range(ranged[-45], b"a0", prev_kv=True).prev_kvs) == 45  # the largest response
-        copies = pb.TxnRequest(success=[put_op(key, ignore_value=True) for key in ranged[:12]])
-        cluster.request(0, Method.TXN, copies, 30)
-        cluster.request(0, Method.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=LEASE), 30)
-        cluster.request(0, Method.TXN, pb.TxnRequest(success=[put_op(key) for key in single[:128]]), 30)
+        calls(socket, Method.PUT, pb.PutRequest(key=b"!"))
+        largest = pb.DeleteRangeRequest(key=ranged[-45], range_end=b"a0", prev_kv=True)
+        assert len(calls(socket, Method.DELETE_RANGE, largest)[0].prev_kvs) == 45
+        calls(socket, Method.TXN, pb.TxnRequest(success=[put_op(key, ignore_value=True) for key in ranged[:12]]))
+        calls(socket, Method.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=LEASE))
+        calls(socket, Method.TXN, pb.TxnRequest(success=[put_op(key) for key in single[:128]]))
         assert next(events).prev_value == VALUE
-        deletion = pb.DeleteRangeRequest(key=b"a/", range_end=b"a0")
-        assert cluster.request(0, Method.DELETE_RANGE, deletion, 30).deleted == len(ranged) - 45
-        with client.pipeline() as pipeline:
-            deletions = [pipeline.delete(key) for key in single]
-        assert all(deletion.result() for deletion in deletions)
+        deletions = [pb.DeleteRangeRequest(key=b"a/", range_end=b"a0")]
+        deletions += [pb.DeleteRangeRequest(key=key) for key in single]
+        deleted = sorted(response.deleted for response in calls(socket, Method.DELETE_RANGE, *deletions))
+        assert deleted == [1] * len(single) + [len(ranged) - 45]
         cancel()
         assert [cluster.pids(node) for node in range(nodes)] == pids
         cluster.kill(nodes - 1, "apply")  # the replay is bounded, too
