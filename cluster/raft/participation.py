@@ -113,8 +113,9 @@ class Participation:
         self.unconfirmed = set(bootstrap.silent) - peers.store.ids
 
     def heard_outsider(self, sender: int) -> None:
-        """A member that this one does not know takes this address for one of its peers. Raises LogLost."""
-        if self.begun or self._bootstrap.cluster_exists:
+        """A member that this one does not know takes this address for one of its peers. Raises LogLost. That
+        is evidence only against an empty log."""
+        if self.begun or not self._is_empty or self._bootstrap.cluster_exists:
             return
         evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
         if not self._bootstrap.peers:

@@ -87,6 +87,13 @@ def test_wiped_single_founder_stops_before_it_writes(message: object) -> None:
     assert harness.wal.position == 0
 
 
+def test_founder_with_a_log_is_not_refused_for_an_outsider_before_apply_attaches() -> None:
+    harness = RaftdHarness(1, [1], HardState(1), listens=True)
+    harness.turn(FromOutsider(2))
+    harness.attach()
+    assert harness.raft.takes_part
+
+
 def test_wiped_founders_begin_no_cluster_while_they_hear_an_outsider() -> None:
     harness = founder(2)
     for _ in range(5 * PATIENCE):
