@@ -24,6 +24,7 @@ class Pace:
         self._world, self._apply = world, apply
         self._rng = random.Random(f"{world.seed}/pace of {apply.name}")
         self._stepped = False
+        self.steps = 0
         self.pause_max = 0
         """In microseconds."""
 
@@ -33,6 +34,7 @@ class Pace:
 
         def sweep_and_note() -> bool:
             self._stepped = sweep()
+            self.steps += self._stepped
             return self._stepped
 
         keyspace.sweep = sweep_and_note  # type: ignore[method-assign]

@@ -326,10 +326,15 @@ class Run:
 
     def _converge(self) -> None:
         """There are no requests any more. All stores must reach the same state, and all watchers must receive all
-        events."""
-        deadline = self.world.now + CONVERGENCE + (SILENCE if self.broadcast_watchers else 0)
-        while self.world.now < deadline:
+        events. Scaled-down steps leave a slow member thousands of them, so the time counts from the last step of
+        background work, for up to ten times as long."""
+        allowed = CONVERGENCE + (SILENCE if self.broadcast_watchers else 0)
+        deadline, last_deadline = self.world.now + allowed, self.world.now + 10 * allowed
+        while self.world.now < min(deadline, last_deadline):
+            steps = sum(node.pace.steps for node in self.nodes.values())
             self.let(ELECTION // 2)
+            if steps < sum(node.pace.steps for node in self.nodes.values()):
+                deadline = self.world.now + allowed
             converged = self._converged()
             missing = [one.missing for one in (*self.stream_watchers, *self.broadcast_watchers)]
             if converged and not any(missing):
