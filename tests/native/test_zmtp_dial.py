@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -67,13 +69,22 @@ def resolver(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return library
 
 
+def unused(ports: PortBlock) -> int:
+    """A port without connections in TIME_WAIT, because resolver.c binds it without SO_REUSEADDR."""
+    for port in range(ports.base, ports.base + ports.size):
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise AssertionError("every port of the block was used within the last minute")
+
+
 @pytest.mark.parametrize(
     "case", [removal_does_not_wait_for_a_lookup, a_connection_to_itself_is_dropped, every_name_of_a_certificate_counts]
 )
 def test_lookups(case: Callable[[Place, Path], None], resolver: Path, ports: PortBlock, tmp_path: Path) -> None:
     preloaded = f"{os.environ.get('LD_PRELOAD', '')} {resolver}"
     subprocess.run(
-        [sys.executable, "-m", "tests.native.test_zmtp_dial", case.__name__, str(ports.base)],
+        [sys.executable, "-m", "tests.native.test_zmtp_dial", case.__name__, str(unused(ports))],
         env=environment(LD_PRELOAD=preloaded, TEST_LOOKUP=str(tmp_path / "mark")),
         cwd=Path(__file__).parents[2],
         check=True,

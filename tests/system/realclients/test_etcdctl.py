@@ -440,6 +440,7 @@ def test_members_hold_the_same(ctls: tuple[Ctl, Ctl]) -> None:
     """The hashes differ between the systems, but they must agree on the revisions."""
     received = []
     for ctl in ctls:
+        assert not ctl.do("put hashed value").code  # JSON leaves out the hash of an empty store, which is 0
         for endpoint in ctl.endpoints:
             assert not ctl.do(f"get a --endpoints={endpoint}").code
         listed = [ctl.json(command) for command in ("endpoint hashkv", "endpoint hashkv --cluster")]
