@@ -396,7 +396,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-cluster", "3.5-auth")
+@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-cluster", "3.5-auth", "3.5-compaction")  # they share a cluster
 @pytest.mark.parametrize(
     "steps", [KEYS, LEASES, CLUSTER, AUTH, COMPACTION], ids=["keys", "leases", "cluster", "auth", "compaction"]
 )
