@@ -104,10 +104,10 @@ def test_a_flood_of_connections_without_a_handshake_keeps_nobody_out(path: Place
 def test_a_port_with_few_connections_has_few_handshakes(ports: PortBlock) -> None:
     """Otherwise they take the descriptors that the limit keeps for the process's files."""
     port = Place("127.0.0.1", str(ports.base))
-    listener, strangers = port.listener(connections_max=60), [port.connect(b"") for _ in range(90)]
+    listener, silent = port.listener(connections_max=60), [port.connect(b"") for _ in range(90)]
     until(lambda: listener.refusals() == 60, listener)
-    until(lambda: [is_closed(one) for one in strangers] == [True] * 60 + [False] * 30)
-    for connection in strangers:
+    until(lambda: [is_closed(one) for one in silent] == [True] * 60 + [False] * 30)
+    for connection in silent:
         connection.close()
 
 
