@@ -58,6 +58,7 @@ __all__ = [
     "Refused",
     "RequestTooLarge",
     "ResponseLost",
+    "ResultNotKept",
     "ReturnsTooMuch",
     "RoleEmpty",
     "RoleExists",
@@ -65,6 +66,8 @@ __all__ = [
     "RoleNotGranted",
     "RootRoleNotExist",
     "RootUserNotExist",
+    "SessionNotFound",
+    "SessionsUnsupported",
     "Stopped",
     "TimedOut",
     "TimedOutLeaderFailure",
@@ -429,6 +432,24 @@ class ResponseLost(Ambiguous):
     members without that limit, and for a large response that does not fit into the connection's buffer."""
 
     code, text = Code.INTERNAL, "kvorum: the write was applied, but its response is too large to send"
+
+
+class ResultNotKept(Ambiguous):
+    """A write was sent again, and its session no longer has the first result."""
+
+    code, text = Code.ABORTED, "kvorum: the result of the write is no longer kept"
+
+
+class SessionNotFound(Refused):
+    """The session has expired or was closed. Clients handle this by opening a new one."""
+
+    code, text = Code.NOT_FOUND, "kvorum: session not found"
+
+
+class SessionsUnsupported(Refused):
+    """A member runs a release without sessions. Clients then send each write once."""
+
+    code, text = Code.FAILED_PRECONDITION, "kvorum: sessions need a newer release on every member"
 
 
 class DeadlineExceeded(Ambiguous):

@@ -1018,28 +1018,64 @@ class Role(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., keyPermission: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
 
 class HelloRequest(_message.Message):
-    __slots__ = ("protocol", "client")
+    __slots__ = ("protocol", "client", "chunks")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
+    CHUNKS_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     client: str
-    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ...) -> None: ...
+    chunks: bool
+    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max")
+    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     protocol: int
     version: str
     name: str
     members: _containers.RepeatedCompositeFieldContainer[Endpoint]
     request_bytes_max: int
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ...) -> None: ...
+    sessions: bool
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ...) -> None: ...
+
+class WatchStreamOptions(_message.Message):
+    __slots__ = ("require_leader", "chunks")
+    REQUIRE_LEADER_FIELD_NUMBER: _ClassVar[int]
+    CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    require_leader: bool
+    chunks: bool
+    def __init__(self, require_leader: bool = ..., chunks: bool = ...) -> None: ...
+
+class SessionOpenRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class SessionOpenResponse(_message.Message):
+    __slots__ = ("header", "session")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    session: bytes
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., session: _Optional[bytes] = ...) -> None: ...
+
+class SessionCloseRequest(_message.Message):
+    __slots__ = ("session",)
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    session: bytes
+    def __init__(self, session: _Optional[bytes] = ...) -> None: ...
+
+class SessionCloseResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class Endpoint(_message.Message):
     __slots__ = ("member_id", "name", "native", "watch")

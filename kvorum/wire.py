@@ -64,6 +64,13 @@ class Kind(IntEnum):
     PART = 10
     """Internal to a node: a part of the reply to a call that came through a gateway. The first one has status 1, and
     begins with the total length as a u32."""
+    SESSION = 11
+    """The writes that follow in this batch belong to the session in the payload. `id` is the lowest ID of a write
+    whose result the client still needs. It has no reply."""
+    RECORDED_ERROR = 12
+    """A reply with an error that the session has recorded as the write's result."""
+    CHUNK = 13
+    """The payload is the next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
 
 
 class Method(IntEnum):
@@ -112,6 +119,8 @@ class Method(IntEnum):
     ROLE_DELETE = 41
     ROLE_GRANT_PERMISSION = 42
     ROLE_REVOKE_PERMISSION = 43
+    SESSION_OPEN = 44
+    SESSION_CLOSE = 45
     MEMBER_PUBLISH = 64
     LEASE_EXPIRE = 65
     LEASE_CHECKPOINT = 66
@@ -193,6 +202,8 @@ METHODS: dict[Method, Shape] = {
         pb.AuthRoleRevokePermissionRequest,
         pb.AuthRoleRevokePermissionResponse,
     ),
+    Method.SESSION_OPEN: Shape("/kvorum.Node/SessionOpen", pb.SessionOpenRequest, pb.SessionOpenResponse),
+    Method.SESSION_CLOSE: Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
 }
 """The methods that a client may call."""
 
