@@ -59,6 +59,7 @@ from cluster.ipc.messages import (
     PeerRequest,
     PeerResponse,
     Propose,
+    QuorumSilence,
     ReadFailed,
     ReadIndex,
     ReadReady,
@@ -79,6 +80,7 @@ from cluster.replica.change_request import unpack
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import FREE_BYTES_MIN, Handover
+from cluster.replica.leader_contact import LeaderContact
 from cluster.replica.links import FromPeer, Link
 from cluster.replica.listening import Listening
 from cluster.replica.log_retention import LogRetention
@@ -185,6 +187,7 @@ class Raftd:
         self._proposer = 0  # the peer that has forwarded the newest proposal; 0: it came from this node
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
+        self._contact = LeaderContact(core)
         self._retention = LogRetention(core.config.id, catch_up_entries)
         self._released = 0
         self._newest_segment = 0
@@ -250,6 +253,7 @@ class Raftd:
             if m.type is peer.MessageType.PROPOSE:
                 self._proposer = m.sender
             self.core.step(m)
+            self._contact.on_message(m)
             return
         self.metrics.implausible_messages.add()
         self._implausible.warn(f"dropped a {m.type.name} message of peer {m.sender:x}: {wrong}")
@@ -287,6 +291,8 @@ class Raftd:
                 self._peers.record_contact(sender, self._ticks)
                 self._handover.record_eligibility(sender, can_lead)
                 self._on_durable_index(sender, index)
+            case QuorumSilence(sender, ticks):
+                self._contact.on_quorum_silence(sender, ticks)
             case Introduction(sender, log_id):
                 self._participation.on_introduction(sender, log_id, self._retention.durable(sender))
             case Introduced(sender, log_id, verdict, held):
@@ -339,6 +345,8 @@ class Raftd:
                     self.link.to_apply(ForwardedResponse(self._session, number, body))
             case SnapshotNeeded():
                 self._snapshots.on_needed(item)
+                if item.sources:
+                    self._contact.on_snapshot_needed(item.index)
             case SnapshotOffer(session, member, index, sources):
                 if self._check_session(session) and member in self._peers.urls:
                     self.link.send_snapshot_needed(member, index, sources)
@@ -437,6 +445,7 @@ class Raftd:
     def _applied(self, index: int, durable: int) -> None:
         self._silent_ticks = 0
         self._feed.applied(index)
+        self._contact.on_applied(index)
         self._on_durable_index(self.core.config.id, durable)
 
     def _on_durable_index(self, sender: int, index: int) -> None:
@@ -463,6 +472,8 @@ class Raftd:
         self._changes.tick(self._ticks)
         self._update_eligibility()
         self.core.tick()
+        if silence := self._contact.tick():
+            self.link.send_quorum_silence(silence)
         if self._participation.campaigns:
             self._participation.campaigns = False
             self.core.campaign()
@@ -510,8 +521,8 @@ class Raftd:
             self._reporter.leader()
         if always or core.term != before.term or core.leader != before.leader:
             alone = core.alone and not self._peers.urls  # so no other member can ask for a change
-            full = int(self._reporter.full)
-            self._status = Status(self._session, core.term, core.leader, core.commit, full, int(alone))
+            full, out_of_touch = int(self._reporter.full), self._contact.out_of_touch
+            self._status = Status(self._session, core.term, core.leader, core.commit, full, int(alone), out_of_touch)
             self.link.to_apply(self._status)
 
     @property

@@ -38,6 +38,14 @@ class DurableIndex(NamedTuple):
     can_lead: bool = True
 
 
+class QuorumSilence(NamedTuple):
+    """Between raft processes: no majority has responded to the leader `sender` for this many ticks
+    (cluster/replica/leader_contact.py)."""
+
+    sender: int
+    ticks: int
+
+
 class Introduction(NamedTuple):
     """Between raft processes: `sender` has the log with this id (cluster/raft/bootstrap.py)."""
 
@@ -278,10 +286,15 @@ class Committed:
         self.session, self.entries = session, entries
 
 
+NEVER_IN_TOUCH = 1 << 31
+"""The `out_of_touch` of a process that has not heard of a leader since it started."""
+
+
 class Status(NamedTuple):
     """The state of this member's core, sent when it changes and every tick. `leader` is 0 if there is none. `commit`
     can be ahead of the entries that Committed has delivered. `full` is 1 while the disk of the log is full, and `alone`
-    is 1 while this is a single-member cluster according to both the core and the store."""
+    is 1 while this is a single-member cluster according to both the core and the store. `out_of_touch` is in
+    ticks (cluster/replica/leader_contact.py)."""
 
     session: int
     term: int
@@ -289,6 +302,7 @@ class Status(NamedTuple):
     commit: int
     full: int = 0
     alone: int = 0
+    out_of_touch: int = NEVER_IN_TOUCH
 
 
 class ReadReady(NamedTuple):
@@ -477,13 +491,15 @@ class Identified(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The session has sent all changes up to `revision`. Sent every tick."""
+    """The session has sent all changes up to `revision`. Sent every tick. `out_of_touch` is as in Status, plus the
+    ticks since that arrived."""
 
     session: int
     sequence: int
     revision: int
     compacted: int
     term: int
+    out_of_touch: int = 0
 
 
 class History(NamedTuple):

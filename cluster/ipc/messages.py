@@ -12,6 +12,7 @@ import struct
 from typing import Final
 
 from cluster.ipc.message_types import (
+    NEVER_IN_TOUCH,
     REPORT_TICKS,
     Applied,
     Attach,
@@ -48,6 +49,7 @@ from cluster.ipc.message_types import (
     PeerResponse,
     Progress,
     Propose,
+    QuorumSilence,
     ReadFailed,
     ReadIndex,
     ReadReady,
@@ -74,14 +76,15 @@ from storage.log import entry
 from storage.log.entry import MalformedEntries
 
 __all__ = [
-    "REPORT_TICKS", "Applied", "Attach", "Attached", "AuditLines", "ChangeMembership", "ChangeRefused", "Changes",
-    "Committed", "Discard", "DurableIndex", "Fenced", "Fetch", "ForwardRequest", "ForwardResponse", "ForwardedRequest",
-    "ForwardedResponse", "FromOutsider", "FromRemoved", "History", "HistoryRequest", "Identified", "Identify",
-    "Install", "Introduced", "Introduction", "JoinRequest", "MalformedFrame", "Members", "MembershipApplied", "Message",
-    "MoveLeader", "PeerChange", "PeerRefusal", "PeerRequest", "PeerResponse", "Progress", "Propose", "ReadFailed",
-    "ReadIndex", "ReadReady", "Rejected", "Removed", "Replay", "RevisionPart", "RevisionRequest", "Rules",
-    "SnapshotNeeded", "SnapshotOffer", "SnapshotReady", "SnapshotWanted", "Status", "Tick", "WatchAck", "WatchAttach",
-    "WatchAttached", "WatchDetach", "WatchLost", "decode", "encode",
+    "NEVER_IN_TOUCH", "REPORT_TICKS", "Applied", "Attach", "Attached", "AuditLines", "ChangeMembership",
+    "ChangeRefused", "Changes", "Committed", "Discard", "DurableIndex", "Fenced", "Fetch", "ForwardRequest",
+    "ForwardResponse", "ForwardedRequest", "ForwardedResponse", "FromOutsider", "FromRemoved", "History",
+    "HistoryRequest", "Identified", "Identify", "Install", "Introduced", "Introduction", "JoinRequest",
+    "MalformedFrame", "Members", "MembershipApplied", "Message", "MoveLeader", "PeerChange", "PeerRefusal",
+    "PeerRequest", "PeerResponse", "Progress", "Propose", "QuorumSilence", "ReadFailed", "ReadIndex", "ReadReady",
+    "Rejected", "Removed", "Replay", "RevisionPart", "RevisionRequest", "Rules", "SnapshotNeeded", "SnapshotOffer",
+    "SnapshotReady", "SnapshotWanted", "Status", "Tick", "WatchAck", "WatchAttach", "WatchAttached", "WatchDetach",
+    "WatchLost", "decode", "encode",
 ]  # fmt: skip
 
 
@@ -104,7 +107,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     27: (Replay, struct.Struct("<QQQ")),
     10: (Attached, struct.Struct("<Q")),
     11: (Fenced, struct.Struct("<Q")),
-    13: (Status, struct.Struct("<QQQQBB")),
+    13: (Status, struct.Struct("<QQQQBBQ")),
     14: (ReadReady, struct.Struct("<QQQ")),
     15: (ReadFailed, struct.Struct("<QQ")),
     19: (ChangeRefused, struct.Struct("<QQQ")),
@@ -118,7 +121,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     24: (RevisionRequest, struct.Struct("<QQq")),
     30: (WatchAttached, struct.Struct("<QqqQBB")),
     31: (WatchLost, struct.Struct("<Q")),
-    33: (Progress, struct.Struct("<QQqqQ")),
+    33: (Progress, struct.Struct("<QQqqQQ")),
 }
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2

@@ -34,6 +34,7 @@ FETCH: Final = 14
 """A request for a snapshot, or a chunk of one (cluster/replica/snapshot_relay.py)."""
 VERIFY_TICKET: Final = 15
 TICKET_VERIFIED: Final = 16
+QUORUM_SILENCE: Final = 17
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

@@ -18,6 +18,7 @@ from cluster.ipc.messages import (
     PeerRefusal,
     PeerRequest,
     PeerResponse,
+    QuorumSilence,
     Removed,
     SnapshotNeeded,
     Tick,
@@ -27,6 +28,7 @@ from cluster.raft.bootstrap import Verdict
 
 FromPeer = (
     DurableIndex
+    | QuorumSilence
     | Introduction
     | Introduced
     | Members
@@ -60,6 +62,8 @@ class Link(Protocol):
         ...
 
     def send_durable_index(self, index: int, can_lead: bool) -> None: ...
+
+    def send_quorum_silence(self, ticks: int) -> None: ...
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
         """Send a request of this node's apply process to that of member `to`. It may get lost, and so may the

@@ -24,6 +24,7 @@ from cluster.ipc.messages import (
     PeerRefusal,
     PeerRequest,
     PeerResponse,
+    QuorumSilence,
     Removed,
     SnapshotNeeded,
 )
@@ -119,6 +120,8 @@ def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPee
         return Introduced(sender, number, _VERDICTS[verdict], held)
     if kind == protocol.DURABLE_INDEX and body in (b"", _CANNOT_LEAD):
         return DurableIndex(sender, number, not body)
+    if kind == protocol.QUORUM_SILENCE and not body:
+        return QuorumSilence(sender, number)
     if kind == protocol.INTRODUCTION and not body:
         return Introduction(sender, number)
     if kind in (protocol.PING, protocol.PONG) and not body:

@@ -310,6 +310,10 @@ class RaftLink:
         for id in self._peers:
             self._send_control(id, codec.encode_durable_index(index, can_lead))
 
+    def send_quorum_silence(self, ticks: int) -> None:
+        for id in self._peers:
+            self._send_control(id, encode_control(protocol.QUORUM_SILENCE, ticks))
+
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self._send_control(to, encode_control(protocol.REQUEST, number, body))
 

@@ -104,6 +104,7 @@ class RaftdHarness:
         self.wal_readable = False
         self.peer_messages: list[peer.Message] = []
         self.floors: list[int] = []
+        self.quorum_silences: list[int] = []
         self.can_lead: bool | None = None
         """What it has told its peers."""
         self.aside: list[tuple[str, int, int, bytes]] = []
@@ -150,6 +151,9 @@ class RaftdHarness:
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self.floors.append(index)
         self.can_lead = can_lead
+
+    def send_quorum_silence(self, ticks: int) -> None:
+        self.quorum_silences.append(ticks)
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self.aside.append(("ask", to, number, body))

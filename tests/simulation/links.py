@@ -77,6 +77,9 @@ class RaftLink:
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self._broadcast(codec.encode_durable_index(index, can_lead))
 
+    def send_quorum_silence(self, ticks: int) -> None:
+        self._broadcast(encode_control(protocol.QUORUM_SILENCE, ticks))
+
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self._send(to, encode_control(protocol.REQUEST, number, body))
 
@@ -196,6 +199,9 @@ class WatchLink:
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self.node.publish(identity, frame)
+
+    def enable_chunks(self, identity: bytes) -> None:
+        """The simulated network carries whole batches."""
 
     def publish(self, frame: bytes) -> None:
         self.node.publisher.publish(frame)

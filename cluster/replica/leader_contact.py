@@ -1,0 +1,80 @@
+"""Measures for how long this member has been *out of touch*: unable to learn of new commits, or to apply them.
+
+Raft's own `leader` is too coarse for that. A member that is cut off keeps it for one to two election timeouts, and a
+follower that is cut off together with its leader for up to four. So the time is counted from the last evidence:
+
+  a leader     the tick by which a majority had last responded. If that is long ago, it tells the other members
+  a follower   the tick of the leader's last message, unless the leader reports that no majority responds
+  any member   the last tick at which its store had all entries known to be committed, or applied one of them. This
+               covers a full or hanging disk, and the wait for a snapshot
+
+The result only makes watchers move to another member (cluster/watch/leader.py). Safety does not depend on it. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.ipc.messages import NEVER_IN_TOUCH
+from cluster.raft.core import Raft
+from cluster.raft.message import Message, MessageType
+
+SILENCE_TICKS: Final = 3
+"""A leader reports a majority's silence from this length on, at every tick. A report is valid for as long."""
+
+
+class LeaderContact:
+    def __init__(self, core: Raft) -> None:
+        self._core = core
+        self._now = 0
+        self._contact_at = -NEVER_IN_TOUCH
+        self._led_term = 0
+        self._responded_at: dict[int, int] = {}  # as the leader, by member
+        self._distrusted_until = 0  # until then, the leader's messages are no evidence
+        self._leader_commit = self._applied = self._applied_at = 0
+
+    @property
+    def out_of_touch(self) -> int:
+        """In ticks, at most NEVER_IN_TOUCH."""
+        return min(self._now - min(self._contact_at, self._applied_at), NEVER_IN_TOUCH)
+
+    def on_message(self, m: Message) -> None:
+        """Record a message that the core has just processed."""
+        core = self._core
+        if m.term != core.term:
+            return
+        if core.leader == core.id:
+            self._responded_at[m.sender] = self._now
+        elif m.sender == core.leader:
+            if m.type is MessageType.APPEND:
+                self._leader_commit = m.commit
+            if self._now >= self._distrusted_until:
+                self._contact_at = self._now
+
+    def on_quorum_silence(self, sender: int, ticks: int) -> None:
+        if sender == self._core.leader:
+            self._contact_at = min(self._contact_at, self._now - min(ticks, NEVER_IN_TOUCH))
+            self._distrusted_until = self._now + SILENCE_TICKS
+
+    def on_snapshot_needed(self, index: int) -> None:
+        """The leader no longer has the entries up to `index`, which this member lacks."""
+        self._leader_commit = index
+
+    def on_applied(self, index: int) -> None:
+        if index != self._applied:
+            self._applied, self._applied_at = index, self._now
+
+    def tick(self) -> int:
+        """Returns the silence that a leader must report to the other members, or 0."""
+        core = self._core
+        self._now += 1
+        if self._applied >= max(core.commit, self._leader_commit):
+            self._applied_at = self._now
+        if core.leader != core.id:
+            return 0
+        if core.term != self._led_term:  # a majority has just voted
+            self._led_term, self._contact_at = core.term, self._now - 1
+        self._responded_at[core.id], self._leader_commit = self._now, 0
+        self._contact_at = max(self._contact_at, core.voters.quorum_value(self._responded_at))
+        silence = self._now - self._contact_at
+        return silence if silence >= SILENCE_TICKS else 0
