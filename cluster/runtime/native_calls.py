@@ -1,0 +1,50 @@
+"""The counters of native clients' calls, by method. native/call_meter.py writes them.
+
+apply: calls and RangeStream ──┐
+watch: watch streams         ──┴─▶ <metrics directory>/PROCESS.native ──▶ /metrics, and totals for Status
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+
+from cluster.runtime.cells import Cells
+from cluster.runtime.metric_set import MetricSet, exponential_buckets
+
+METHODS, ROW = 64, 38
+"""A file has a row of numbers for each method. Row 0 has unknown methods and malformed batches."""
+STARTED = 0
+ENDED = slice(1, 18)
+"""Completed calls, by gRPC status."""
+LASTED = slice(18, 37)
+"""Completed calls by duration: one bucket for each of BOUNDS_SECONDS, and a last one for longer calls."""
+SECONDS = 37
+BOUNDS_SECONDS = exponential_buckets(0.0001, 18)
+
+
+class _File(MetricSet):
+    """Rows instead of declared series, of which there would be a thousand."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._size += METHODS * ROW
+
+    def rows(self) -> Cells:
+        return self._cells[-METHODS * ROW :]
+
+
+def open_rows(metrics_directory: str, process: str) -> Cells:
+    """The counters of this process, for writing. They continue those of its predecessor."""
+    file = _File()
+    file.open(os.path.join(metrics_directory, f"{process}.native"))
+    return file.rows()
+
+
+def read(metrics_directory: str) -> list[Sequence[float]]:
+    """The row of each method, summed over the processes."""
+    total = [0.0] * (METHODS * ROW)
+    for process in ("apply", "watch"):
+        if cells := _File().read(os.path.join(metrics_directory, f"{process}.native")):
+            total = [a + b for a, b in zip(total, cells[-METHODS * ROW :], strict=True)]
+    return [total[at : at + ROW] for at in range(0, len(total), ROW)]

@@ -1,0 +1,67 @@
+"""Counts and times the calls of native clients, with one call into C per batch (native/src/fast_path/call_meter.h).
+
+The meter sees what passes through a socket, so it counts every response, whichever component has produced it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, MutableSequence, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from kvorum import wire
+from native._fast_path import ffi, lib
+
+CHECKS_PER_TICK: Final = 100
+"""The number of clients that one tick checks for a disconnect."""
+_received: Final = lib.meter_received
+_sent: Final = lib.meter_sent
+
+
+class CallMeter:
+    """Args:
+    rows: the counters, METER_ROW doubles for each of METER_METHODS.
+    bounds: the upper bounds of the latency buckets, in seconds.
+    address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
+      node's own processes are not counted, because a gateway counts its calls itself.
+    """
+
+    def __init__(
+        self, rows: MutableSequence[float], bounds: Sequence[float], address: Callable[[bytes], str | None]
+    ) -> None:
+        if len(rows) != lib.METER_METHODS * lib.METER_ROW or len(bounds) != lib.METER_BOUNDS:
+            raise ValueError("the counters do not have the layout of call_meter.h")
+        self._rows = ffi.from_buffer("double[]", rows, require_writable=True)
+        known, seed = sum(1 << method for method in wire.METHODS), int.from_bytes(os.urandom(8))
+        self._meter = ffi.new("struct call_meter *", (self._rows, list(bounds), known, seed, wire.BATCH_RECORDS_MAX))
+        self._address = address
+        self._clients: dict[bytes, Any] = {}  # None for a process of this node
+
+    def received(self, identity: bytes, batch: bytes, now: float) -> None:
+        client = self._clients.get(identity)
+        if client is None and identity not in self._clients:
+            client = self._clients[identity] = None if self._address(identity) == "" else self._new_client()
+        if client is not None:
+            _received(client, batch, len(batch), now)
+
+    def _new_client(self) -> Any:
+        client = lib.meter_client_new(self._meter)
+        if client == ffi.NULL:
+            raise MemoryError
+        return ffi.gc(client, lib.meter_client_free)
+
+    def sent(self, identity: bytes, batch: bytes, now: float) -> None:
+        """The client's queue has accepted this batch."""
+        client = self._clients.get(identity)
+        if client is not None:
+            _sent(client, batch, len(batch), now)
+
+    def tick(self, now: float) -> None:
+        """Check some clients, round-robin. The calls of those that have disconnected end as canceled."""
+        for identity in list(islice(self._clients, CHECKS_PER_TICK)):
+            client = self._clients.pop(identity)
+            if self._address(identity) is not None:
+                self._clients[identity] = client
+            elif client is not None:
+                lib.meter_disconnected(client, now)

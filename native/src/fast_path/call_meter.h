@@ -1,0 +1,48 @@
+/* Counts and times the calls of native clients, from the batches that a process receives and sends (kvorum/wire.py).
+ *
+ * A call begins with a call or stream-open record. It ends with the reply or stream-close that has its method and ID,
+ * or as CANCELLED when the client closes the stream or disconnects. An error that belongs to no call, such as the one
+ * for a malformed batch, counts as a call of its own. */
+#ifndef KVORUM_CALL_METER_H
+#define KVORUM_CALL_METER_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* cdef: begin */
+
+enum {
+    METER_METHODS = 64,      /* rows; row 0 has the unknown methods */
+    METER_CODES = 17,
+    METER_BOUNDS = 18,
+    METER_STARTED = 0,       /* in a row: calls started */
+    METER_ENDED = 1,         /* calls ended, by code */
+    METER_LASTED = 18,       /* timed calls by duration: a bucket for each bound, and one for longer calls */
+    METER_SECONDS = 37,      /* their total duration */
+    METER_ROW = 38,
+    METER_TIMED_MAX = 131072 /* for one client; further calls in flight are counted but not timed */
+};
+
+struct call_meter {
+    double *rows;
+    double bounds[METER_BOUNDS];
+    uint64_t known;     /* a bit for each method that has its own row */
+    uint64_t seed;      /* secret, so that a client cannot choose IDs that collide */
+    size_t records_max; /* a batch with more records is malformed */
+};
+
+struct meter_client;
+
+/* The meter must outlive the client. NULL if there is no memory. */
+struct meter_client *meter_client_new(const struct call_meter *meter);
+void meter_client_free(struct meter_client *client);
+
+/* Any bytes are safe. `now` is in seconds. */
+void meter_received(struct meter_client *client, const char *batch, size_t size, double now);
+void meter_sent(struct meter_client *client, const char *batch, size_t size, double now);
+void meter_disconnected(struct meter_client *client, double now);
+
+/* cdef: end */
+
+#endif
