@@ -6,7 +6,7 @@
 A socket connects once. With reconnecting off and ZMQ_IMMEDIATE on, ZeroMQ queues nothing for a disconnected node,
 and the monitor's DISCONNECTED event is final. So a batch that ZeroMQ accepts goes to the node that responded to Hello,
 or nowhere. It never reaches another process that took over the port. Heartbeats detect a node that disappeared
-silently.
+silently. They count only whole frames, so a node sends large batches in chunks, which are joined here.
 
 libzmq has three traps:
 - Its file descriptors are edge-triggered: they become readable once for new events. So a socket must be read until it
@@ -34,14 +34,18 @@ from typing import Generic, Protocol, TypeVar
 
 import zmq
 
+from kvorum.core.chunks import BrokenChunks, Chunks
 from kvorum.keys import Curve
 
 __all__: list[str] = []
 
 HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS, HEARTBEAT_TTL_MS = 500, 2000, 10_000
 """The client notices after 2.5 s that a node is gone. A node drops a client that has stopped for 10 s."""
+BROADCAST_TIMEOUT_MS = 30_000
+"""The heartbeat timeout for broadcasts, which have no chunks: one of 1 MiB takes 8 s at 1 Mbit/s. A node that is gone
+is noticed on the watch port."""
 RECEIVE_BYTES_MAX = 1 << 30
-"""A larger batch of responses ends the connection, before memory is allocated for it."""
+"""A larger batch of responses ends the connection, before more than this is allocated for it."""
 
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)
@@ -85,6 +89,8 @@ class Socket:
     def __init__(self, address: str, curve: Curve | None = None) -> None:
         context = _context()
         self._encrypted = curve is not None and address.startswith("tcp://")
+        self._chunks = Chunks(RECEIVE_BYTES_MAX)
+        self._violated = False
         self.up = False
         self.unread = True
         """Whether receive() may have data."""
@@ -133,17 +139,26 @@ class Socket:
         return True
 
     def receive(self) -> bytes | None:
-        """The next batch, or None. A message of several frames ends the connection."""
-        if not self.socket.getsockopt(_EVENTS) & _POLLIN:  # type: ignore[operator]
+        """The next batch, or None. It is empty while the chunks of one arrive. Broken chunks end the connection."""
+        frame = self.receive_frame()
+        try:
+            return None if frame is None else self._chunks.join(frame)
+        except BrokenChunks as error:
+            self.reason, self._violated = str(error), True
+            return None
+
+    def receive_frame(self) -> bytes | None:
+        """The next frame, or None. A message of several frames ends the connection."""
+        if self._violated or not self.socket.getsockopt(_EVENTS) & _POLLIN:  # type: ignore[operator]
             return None
         try:
-            batch = self.socket.recv(_NOBLOCK)
+            frame = self.socket.recv(_NOBLOCK)
         except zmq.Again:
             return None
         if self.socket.getsockopt(_MORE):
-            self.reason = "sent a message of several frames"
+            self.reason, self._violated = "sent a message of several frames", True
             return None
-        return batch
+        return frame
 
     def read_monitor(self) -> None:
         """Read the monitor's events. Sets `up` or `reason`."""
@@ -173,7 +188,7 @@ class SubSocket(Socket):
     """A SUB for a node's broadcasts. It may miss publications without notice."""
 
     _kind = zmq.SUB
-    _options = ()
+    _options = ((zmq.HEARTBEAT_TIMEOUT, BROADCAST_TIMEOUT_MS),)
 
     def subscribe(self, topic: bytes, wanted: bool) -> None:
         self.socket.setsockopt(zmq.SUBSCRIBE if wanted else zmq.UNSUBSCRIBE, topic)
@@ -408,7 +423,7 @@ class WatchTransport(Transport[W]):
             subscriber.unread = False
             if subscriber.monitor_unread:
                 subscriber.read_monitor()
-            while (frame := subscriber.receive()) is not None:
+            while (frame := subscriber.receive_frame()) is not None:
                 channel.published(connection, frame, now)
                 received = True
             if subscriber.reason:

@@ -14,6 +14,7 @@ from native._poller import ffi, functions, lib
 
 MESSAGES_MAX: int = lib.POLLER_MESSAGES
 SOURCES_MAX: int = lib.POLLER_MAX
+CHUNK_BYTES: int = lib.ZMTP_CHUNK_BYTES
 _CURVE_KEY_BYTES = 32
 _OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect")
 
@@ -181,6 +182,11 @@ class Poller:
         connection."""
         found = lib.poller_address(self._poller, source, name, len(name))
         return None if found == ffi.NULL else ffi.string(found).decode()
+
+    def enable_chunks(self, source: int, name: bytes) -> None:
+        """From now on, `send` splits one-part messages of more than CHUNK_BYTES for this connection of a Router into
+        chunk records, without copying them first. No effect if the connection is local or gone."""
+        lib.poller_enable_chunks(self._poller, source, name, len(name))
 
     def remove(self, source: int) -> None:
         """Close a Router or a Dealer, or forget a file descriptor. Its number may be given to another source."""

@@ -14,6 +14,7 @@ from errno import EAGAIN
 from typing import Final
 
 import zmq
+from google.protobuf.message import DecodeError
 
 from cluster.config.node import NodeConfig
 from cluster.ipc import messages, sockets
@@ -23,6 +24,7 @@ from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.ipc.visible_revision import VisibleRevision
 from cluster.runtime.metrics import ApplyMetrics, WatchMetrics
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from native.poller import Dealer, Poller, Router
 from storage.state.requests import Limits
@@ -39,6 +41,8 @@ UNUSED_TICK_MS: Final = 300
 counts as hung."""
 RETRY_MS: Final = 2
 """The longest wait while a retry is pending for which no event might come, such as a send to a full queue."""
+_METHOD_AT: Final = 4
+_HELLO: Final = int(wire.Method.HELLO)
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -230,6 +234,18 @@ def frames_of(records: list[bytes], bytes_max: int = wire.BATCH_BYTES_MAX) -> It
         yield b"".join(part), len(part)
 
 
+def asks_for_chunks(batch: bytes) -> bool:
+    """Whether the batch begins with a Hello that sets `chunks`. Admission responds to the Hello, also to a malformed
+    one."""
+    if len(batch) < wire.HEADER.size or batch[_METHOD_AT] != _HELLO:
+        return False
+    end = wire.HEADER.size + wire.HEADER.unpack_from(batch)[0]
+    try:
+        return pb.HelloRequest.FromString(batch[wire.HEADER.size : end]).chunks
+    except DecodeError:
+        return False
+
+
 class ApplyLink:
     """Links the apply process to clients and to this node's raft and watch processes."""
 
@@ -266,6 +282,8 @@ class ApplyLink:
         size = 0
         for client in self._sockets.receive_clients(self._clients):
             size += len(client.frame)
+            if asks_for_chunks(client.frame):
+                self._sockets.poller.enable_chunks(self._clients, client.identity)
             yield client
         if size:
             self._metrics.received_bytes.add(size)
@@ -332,12 +350,13 @@ class WatchLink:
         self._received_bytes = 0  # from apply, in this turn
         self._refusals = sockets.Refusals(metrics.refused_connections)
 
-    def wait(self, *, unused: bool) -> None:
-        """Wait until a message arrives or the next tick is due. While the process is `unused`, ticks are rare."""
-        if unused:
+    def wait(self, *, unused: bool, busy: bool = False) -> None:
+        """Wait until a message arrives or the next tick is due. While the process is `unused`, ticks are rare. While
+        it is `busy`, only poll."""
+        if unused and not busy:
             self._sockets.wait_beyond_ticks(UNUSED_TICK_MS)
         else:
-            self._sockets.wait(idle=True)
+            self._sockets.wait(idle=not busy)
 
     def pause(self, seconds: float) -> None:
         """Pause for this time. A message from a client ends the pause. There is no pause if apply has filled its
@@ -383,6 +402,10 @@ class WatchLink:
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         """Returns False if the client's queue is full, None if the client is gone."""
         return self._sockets.reply(self._clients, identity, frame)
+
+    def enable_chunks(self, identity: bytes) -> None:
+        """From now on, send large batches to this client in chunks."""
+        self._sockets.poller.enable_chunks(self._clients, identity)
 
     def publish(self, frame: bytes) -> None:
         self._sockets.send(self._broadcast, frame)

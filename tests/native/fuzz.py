@@ -87,11 +87,15 @@ def write_openings(corpus: Path) -> None:
             (corpus / f"seed-{seed}-{choice}").write_bytes(bytes([choice]) + sent[:INPUT_BYTES_MAX])
     for seed, message in enumerate(messages):
         (corpus / f"seed-message-{seed}").write_bytes(b"\x05" + message)
+    pings = frame(b"\4PING\0\1context", COMMAND) + frame(bytes(1600)) * 3 + frame(b"small")
+    for choice in (33, 45, 67, 111):
+        (corpus / f"seed-chunks-{choice}").write_bytes(bytes([choice]) + pings)
+    (corpus / "seed-curve-chunks").write_bytes(bytes([48]) + curve_opening(bytes(600)))
     for choice in (16, 18, 20):
         (corpus / f"seed-curve-{choice}").write_bytes(bytes([choice]) + curve_opening())
 
 
-def curve_opening() -> bytes:
+def curve_opening(text: bytes = b"text") -> bytes:
     """A client with CURVE and two messages. Its boxes aren't encrypted: native/src/fuzz/fuzz_zmtp.c has no
     cryptography."""
     own, transient, server = b"\6" * 32, b"\5" * 32, b"\3" * 32
@@ -99,7 +103,7 @@ def curve_opening() -> bytes:
     vouch = bytes(16) + bytes(16) + transient + server
     socket_type = b"\x0bSocket-Type\0\0\0\6DEALER"
     initiate = b"\x08INITIATE" + bytes(96) + (1).to_bytes(8, "big") + bytes(16) + own + vouch + socket_type
-    messages = [b"\7MESSAGE" + nonce.to_bytes(8, "big") + bytes(16) + b"\0" + b"text" for nonce in (2, 3)]
+    messages = [b"\7MESSAGE" + nonce.to_bytes(8, "big") + bytes(16) + b"\0" + text for nonce in (2, 3)]
     greeting = GREETING.replace(b"NULL\0", b"CURVE")
     return greeting + frame(hello, COMMAND) + frame(initiate, COMMAND) + b"".join(map(frame, messages))
 

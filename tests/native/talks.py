@@ -52,6 +52,9 @@ class Lone:
     def client_key(self, name: bytes) -> bytes:
         return self._ends.client_key(self._end, name)
 
+    def enable_chunks(self, name: bytes) -> None:
+        self._ends.enable_chunks(self._end, name)
+
     def taken(self) -> list[list[bytes]]:
         """What is there already."""
         found, more = [], True

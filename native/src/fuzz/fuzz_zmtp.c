@@ -2,7 +2,8 @@
  * consists of bytes that came.
  *
  * The bits of the first byte choose: 1 a good handshake is sent first, 2 the bytes come in small pieces, 4 each message is
- * answered, 8 the client never reads, 16 the socket wants CURVE. In place of libsodium there are functions here that don't
+ * answered, 8 the client never reads, 16 the socket wants CURVE, 32 each message also gets a large answer in chunks, 64 the
+ * check of heartbeats is always due. In place of libsodium there are functions here that don't
  * encrypt: else no input would get behind the first box. Run by tests/native/fuzz.py. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -18,6 +19,7 @@
 
 #include "zmtp.h"
 #include "zmtp_curve.h"
+#include "zmtp_inside.h"
 
 enum { KEY = 32, MAC = 16 };
 typedef unsigned char byte;
@@ -65,7 +67,7 @@ union address {
     struct sockaddr_in port;
 };
 
-/* A listener at an address that the system chooses, and a client of it. CURVE is only for clients over TCP. */
+/* A listener at an address that the system chooses, and a client of it. CURVE and chunks are only for clients over TCP. */
 static int connected(struct zmtp *z, bool tcp) {
     union address own = {.any.sa_family = tcp ? AF_INET : AF_UNIX};
     socklen_t size = tcp ? sizeof own.port : sizeof own.any.sa_family;
@@ -83,6 +85,15 @@ static int connected(struct zmtp *z, bool tcp) {
     return client;
 }
 
+/* The sanitizers report a loan that is released twice, never, or too early. */
+static void answer_in_chunks(struct zmtp *z, const void *name, size_t size) {
+    zmtp_enable_chunks(z, name, ZMTP_NAME_BYTES);
+    if (!zmtp_borrows(z, name, ZMTP_NAME_BYTES, size)) return;
+    void *data = calloc(1, size + 1);
+    int error = zmtp_lend(z, name, ZMTP_NAME_BYTES, &(struct zmtp_loan){data, size, free, data});
+    CHECK(!error || error == EHOSTUNREACH || error == EAGAIN);
+}
+
 /* Take what has come. Returns how many bytes that was, heads of frames not counted. */
 static uint64_t take(struct zmtp *z, uint8_t choices) {
     struct zmtp_part parts[PARTS];
@@ -96,6 +107,7 @@ static uint64_t take(struct zmtp *z, uint8_t choices) {
             bytes += parts[i].size;
             CHECK(parts[i].size <= MESSAGE_MAX && parts[i].last == (i == count - 1));
         }
+        if (choices & 32) answer_in_chunks(z, parts[0].data, parts[1].size * parts[1].size);
         if (choices & 4) {
             int error = zmtp_send(z, parts[0].data, ZMTP_NAME_BYTES, parts[1].data, parts[1].size, parts[1].data, parts[1].size);
             CHECK(!error || error == EHOSTUNREACH || error == EAGAIN);
@@ -116,12 +128,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         byte key[KEY];
         CHECK(curve_load(dlopen(NULL, RTLD_NOW)) && !zmtp_curve(z, memset(key, 5, KEY)) && !zmtp_allow(z, memset(key, 6, KEY), 1));
     }
-    int client = connected(z, choices & 16);
+    int client = connected(z, choices & (16 | 32));
     if (choices & 1) CHECK(send(client, handshake, sizeof handshake - 1, MSG_NOSIGNAL) == sizeof handshake - 1);
     size_t step = choices & 2 ? 1 + size / 16 : size;
     for (size_t at = 1; at < size; at += step) {
         size_t n = size - at < step ? size - at : step;
         if (send(client, data + at, n, MSG_NOSIGNAL | MSG_DONTWAIT) < 0) break;
+        if (choices & 64 && z->heartbeats_at) z->heartbeats_at = 1;
         zmtp_serve(z);
         taken += take(z, choices);
         while (!(choices & 8) && recv(client, room, sizeof room, MSG_DONTWAIT) > 0) continue;

@@ -170,6 +170,14 @@ const char *poller_address(struct poller *p, int source, const char *name, size_
     return zmtp_address(p->sources[source].zmtp, name, name_size);
 }
 
+void poller_enable_chunks(struct poller *p, int source, const char *name, size_t name_size) {
+    zmtp_enable_chunks(p->sources[source].zmtp, name, name_size);
+}
+
+struct zmtp *poller_zmtp(struct poller *p, int source) {
+    return p->sources[source].zmtp;
+}
+
 /* 1: there is something. 0: there is nothing, and the descriptor will report a change. */
 static int ask(struct source *source) {
     if (source->zmtp) return zmtp_serve(source->zmtp);

@@ -60,6 +60,7 @@ uint32_t poller_connections(struct poller *p, int source);
 uint64_t poller_refusals(struct poller *p, int source);
 const char *poller_refusal(struct poller *p, int source);
 const char *poller_address(struct poller *p, int source, const char *name, size_t name_size);
+void poller_enable_chunks(struct poller *p, int source, const char *name, size_t name_size);
 
 /* Close a socket of zmtp.h, or forget a file descriptor, which stays open. A source that is added later may get its
  * number. */
@@ -82,5 +83,8 @@ int poller_send(struct poller *p, int source, const char *name, size_t name_size
                 const char *body, size_t body_size, int blocking);
 
 /* cdef: end */
+
+/* The socket of zmtp.h with this number; NULL: the source is something else. */
+struct zmtp *poller_zmtp(struct poller *p, int source);
 
 #endif

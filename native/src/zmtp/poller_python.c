@@ -68,17 +68,30 @@ static PyObject *python_take(PyObject *self, PyObject *arguments) {
     return result;
 }
 
+/* The end of a loan. The caller may or may not hold the GIL. */
+static void release_bytes(void *bytes) {
+    PyGILState_STATE state = PyGILState_Ensure();
+    Py_DECREF((PyObject *)bytes);
+    PyGILState_Release(state);
+}
+
 static PyObject *python_send(PyObject *self, PyObject *arguments, PyObject *keywords) {
     static char *names[] = {"source", "head", "body", "to", "blocking", NULL};
     int source, blocking = 0;
-    const char *head, *body = "", *to = "";
-    Py_ssize_t head_size, body_size = 0, to_size = 0;
-    if (!PyArg_ParseTupleAndKeywords(arguments, keywords, "iy#|y#y#p", names, &source, &head, &head_size, &body,
-                                     &body_size, &to, &to_size, &blocking))
+    PyObject *bytes;
+    const char *body = "", *to = "";
+    Py_ssize_t body_size = 0, to_size = 0;
+    if (!PyArg_ParseTupleAndKeywords(arguments, keywords, "iS|y#y#p", names, &source, &bytes, &body, &body_size, &to,
+                                     &to_size, &blocking))
         return NULL;
     struct poller *p = poller_of(self);
+    struct zmtp *z = poller_zmtp(p, source);
+    const struct zmtp_loan head = {PyBytes_AsString(bytes), (size_t)PyBytes_Size(bytes), release_bytes, bytes};
+    bool is_lent = z && !body_size && zmtp_borrows(z, to, (size_t)to_size, head.size);
+    if (is_lent) Py_INCREF(bytes);
     PyThreadState *thread = PyEval_SaveThread();
-    int error = poller_send(p, source, to, (size_t)to_size, head, (size_t)head_size, body, (size_t)body_size, blocking);
+    int error = is_lent ? zmtp_lend(z, to, (size_t)to_size, &head)
+                        : poller_send(p, source, to, (size_t)to_size, head.data, head.size, body, (size_t)body_size, blocking);
     PyEval_RestoreThread(thread);
     return error && error != EAGAIN && error != EHOSTUNREACH ? fail(error) : PyLong_FromLong(error);
 }

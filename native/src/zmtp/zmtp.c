@@ -97,6 +97,7 @@ void zmtp_end(struct zmtp *z, struct connection *c) {
     if (c->origin >= 0) close(c->origin);
     close(c->fd);
     queue_clear(&c->out);
+    zmtp_clear_backlog(c);
     zmtp_release_input(z, c);
     free(c);
     if (z->dial) dial_again(z->dial);
@@ -135,6 +136,7 @@ static bool begin(struct zmtp *z, int fd, bool plain) {
     *c = (struct connection){.fd = fd, .slot = slot, .serial = ++z->serial, .since = zmtp_milliseconds(), .origin = -1};
     c->plain = plain;
     STAILQ_INIT(&c->out.pieces);
+    STAILQ_INIT(&c->backlog.batches);
     z->slots[slot] = c;
     z->vacant = slot + 1;
     zmtp_list(c, &z->handshaking);
@@ -236,7 +238,7 @@ bool zmtp_serve(struct zmtp *z) {
             }
             if (c->curve && !c->open && steps++ >= STEPS_MAX) break;
             if (events[i].events & EPOLLOUT) zmtp_flush(z, c);
-            if (c->room_wanted && !c->out.messages) {
+            if (c->room_wanted && !c->out.messages && !c->backlog.count) {
                 c->room_wanted = false;
                 has_room = true;
             }
@@ -247,6 +249,7 @@ bool zmtp_serve(struct zmtp *z) {
     if (z->accept_paused_until) accept_more(z, false);
     keep_limit(z);
     check_deadlines(z);
+    zmtp_check_heartbeats(z);
     return has_room || zmtp_has_something(z);
 }
 
@@ -268,11 +271,15 @@ int zmtp_fd(const struct zmtp *z) {
     return z->epoll;
 }
 
+/* The earlier of two times, of which 0 means never. */
+static int64_t earlier(int64_t one, int64_t other) {
+    return !one || (other && other < one) ? other : one;
+}
+
 int zmtp_timeout_ms(const struct zmtp *z) {
     struct connection *first = TAILQ_FIRST(&z->handshaking.all);
-    if (!first && !z->accept_paused_until) return -1;
-    int64_t due = first ? first->since + ZMTP_HANDSHAKE_MS : z->accept_paused_until;
-    if (z->accept_paused_until && z->accept_paused_until < due) due = z->accept_paused_until;
+    int64_t due = earlier(first ? first->since + ZMTP_HANDSHAKE_MS : 0, earlier(z->accept_paused_until, z->heartbeats_at));
+    if (!due) return -1;
     int64_t left = due - zmtp_milliseconds();
     return left > 0 ? (int)left : 0;
 }

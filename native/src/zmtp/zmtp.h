@@ -1,5 +1,5 @@
 /* ZeroMQ sockets without a thread: ROUTERs that listen and DEALERs that connect, over ZMTP 3.0
- * (rfc.zeromq.org/spec/23).
+ * (rfc.zeromq.org/spec/23), with the heartbeats of 3.1 (zmtp_heartbeat.c).
  *
  *   libzmq   send ─▶ I/O thread ─▶ kernel ─▶ I/O thread ─▶ process      wakes three threads
  *   here     send ───────────────▶ kernel ───────────────▶ process      wakes one
@@ -33,6 +33,7 @@ enum zmtp_numbers {
     ZMTP_HANDSHAKE_MS = 5000,   /* a connection that has not finished its handshake by then is closed */
     ZMTP_CONNECT_MS = 1000,
     ZMTP_DEAD_MS = 20000,       /* a peer that acknowledges nothing for so long is considered dead */
+    ZMTP_CHUNK_BYTES = 32768,   /* a quarter of a second at 1 Mbit/s; see zmtp_enable_chunks */
 };
 
 struct zmtp_part {
@@ -115,5 +116,22 @@ int zmtp_take(struct zmtp *z, struct zmtp_part *parts, int room);
  * EAGAIN (the queue is full, or a DEALER has no connection), EHOSTUNREACH (there is no such connection), ENOMEM. */
 int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *head, size_t head_size, const void *body,
               size_t body_size);
+
+/* From now on, send messages of more than ZMTP_CHUNK_BYTES to this connection of a ROUTER in chunk records; see
+ * zmtp_borrows. A local connection is fast, and gets none: so a gateway's client cannot enable them for the gateway. */
+void zmtp_enable_chunks(struct zmtp *z, const void *name, size_t name_size);
+
+/* A message that stays valid and unchanged until `release(owner)` is called. */
+struct zmtp_loan {
+    const void *data;
+    size_t size;
+    void (*release)(void *owner);
+    void *owner;
+};
+
+/* Whether a message of one part must be sent with zmtp_lend now: it needs chunks, or follows one that does. */
+bool zmtp_borrows(const struct zmtp *z, const void *name, size_t name_size, size_t size);
+/* Like zmtp_send, with the same limits, but without a copy. The loan is released exactly once, also after an error. */
+int zmtp_lend(struct zmtp *z, const void *name, size_t name_size, const struct zmtp_loan *loan);
 
 #endif

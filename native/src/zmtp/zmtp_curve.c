@@ -237,7 +237,7 @@ void curve_seal(struct curve *c, byte *to, const void *data, size_t size, byte f
     put_next(c, to + MESSAGE_NONCE);
     nonce(with, "CurveZMQMESSAGES", to + MESSAGE_NONCE);
     to[MESSAGE_FLAGS] = flags;
-    memcpy(to + CURVE_HEAD_BYTES, data, size);
+    if (data != to + CURVE_HEAD_BYTES) memcpy(to + CURVE_HEAD_BYTES, data, size);
     sodium.seal(to + MESSAGE_BOX, to + MESSAGE_FLAGS, 1 + size, with, c->shared);
 }
 

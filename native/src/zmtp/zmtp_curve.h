@@ -58,7 +58,7 @@ enum curve_step curve_shake(const struct curve_keys *k, struct curve *c, unsigne
 /* Make the last command of the handshake, with at most CURVE_PROPERTIES_BYTES. Returns its size. */
 size_t curve_ready(struct curve *c, const void *properties, size_t size, unsigned char answer[CURVE_ANSWER_BYTES]);
 
-/* Encrypt a frame to `to`, which has room for CURVE_HEAD_BYTES more than the data. */
+/* Encrypt a frame to `to`, which has room for CURVE_HEAD_BYTES more than the data. The data may be in its place there. */
 void curve_seal(struct curve *c, unsigned char *to, const void *data, size_t size, unsigned char flags);
 /* Decrypt a frame where it is. False: it doesn't come from the client, or comes again. */
 bool curve_open(struct curve *c, unsigned char *frame, size_t size);

@@ -3,7 +3,9 @@
  *   zmtp.c            the socket: accepting, connecting, when to do what
  *   zmtp_handshake.c  from a new connection to an open one: TLS, greeting, CURVE, READY
  *   zmtp_read.c       finds messages in what arrives, and gives them to the owner
- *   zmtp_write.c      sends messages, and queues what the kernel does not take */
+ *   zmtp_write.c      sends messages, and queues what the kernel does not take
+ *   zmtp_chunks.c     sends large messages in chunks
+ *   zmtp_heartbeat.c  PING and PONG, and the end of silent peers */
 #ifndef KVORUM_ZMTP_INSIDE_H
 #define KVORUM_ZMTP_INSIDE_H
 
@@ -30,6 +32,13 @@ enum kind { CONNECTION, LISTENING, DIALLED, ORIGIN }; /* the upper half of an ep
 struct list {
     TAILQ_HEAD(, connection) all;
     uint32_t count;
+};
+
+/* Borrowed messages that wait behind a connection's queue. */
+struct backlog {
+    STAILQ_HEAD(, batch) batches;
+    uint32_t count;
+    size_t bytes;
 };
 
 struct connection {
@@ -59,6 +68,13 @@ struct connection {
     bool is_emptied;
 
     struct queue out;
+    bool chunks; /* see zmtp_enable_chunks */
+    struct backlog backlog;
+
+    bool knows_pong;            /* it has sent a PING, or has asked for chunks */
+    bool has_received, has_sent; /* since the last check of heartbeats */
+    bool is_unanswered;         /* it had sent something by that check, and has got nothing since */
+    uint32_t ttl_ms, silent_ms; /* ttl_ms: of its last PING; 0: no limit */
 };
 
 struct zmtp {
@@ -66,6 +82,7 @@ struct zmtp {
     int epoll;
     int listening[LISTENING_MAX], listening_count;
     int64_t accept_paused_until; /* 0: not paused */
+    int64_t heartbeats_at;       /* the next check; 0: none is needed */
     struct connection **slots;
     uint32_t slots_count, vacant, serial; /* vacant: no slot before it is free */
     struct list handshaking, silent, heard;
@@ -113,7 +130,25 @@ void zmtp_read(struct zmtp *z, struct connection *c);
 void zmtp_release_input(struct zmtp *z, struct connection *c);
 void zmtp_release_taken(struct zmtp *z);
 
+/* zmtp_chunks.c */
+/* Send some more of the backlog, if the queue is empty. */
+void zmtp_push_backlog(struct zmtp *z, struct connection *c);
+void zmtp_clear_backlog(struct connection *c);
+
+/* zmtp_heartbeat.c */
+/* Bytes have arrived, whether or not they are read now. */
+void zmtp_note_input(struct zmtp *z, struct connection *c);
+/* Handle a command of an open connection, if it is a PING. */
+void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size);
+void zmtp_check_heartbeats(struct zmtp *z);
+
 /* zmtp_write.c */
+/* Returns the size of the head. */
+int zmtp_frame_head(unsigned char head[9], size_t size, int flags);
+/* Whether something waits for the socket to become writable. */
+bool zmtp_has_output(const struct connection *c);
+/* Whether a ROUTER must refuse another message for this connection. If so, zmtp_serve reports when there is room. */
+bool zmtp_is_full(const struct zmtp *z, struct connection *c);
 void zmtp_want(struct zmtp *z, struct connection *c, bool writable);
 /* Shut the socket down. The next read ends the connection, after its messages are taken. */
 void zmtp_stop_writing(struct connection *c);

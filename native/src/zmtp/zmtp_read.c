@@ -27,22 +27,10 @@ void zmtp_release_input(struct zmtp *z, struct connection *c) {
     c->size = c->from = c->whole = c->scanned = c->to = 0;
 }
 
-/* Answer a PING. It has a time to live and a context, which the PONG returns. A peer that doesn't read gets no PONG. */
-static void answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size) {
-    if (size < 7 || size > 23 || memcmp(body, "\4PING", 5) || !STAILQ_EMPTY(&c->out.pieces)) return;
-    unsigned char pong[2 + 5 + 16] = {COMMAND, (unsigned char)(size - 2), 4, 'P', 'O', 'N', 'G'};
-    memcpy(pong + 7, body + 7, size - 7);
-    struct iovec all = {pong, size}, inner = {pong + 2, size - 2};
-    if (c->curve)
-        zmtp_push_sealed(z, c, &inner, 1, SEALED_COMMAND);
-    else
-        zmtp_push(z, c, &all, 1, false);
-}
-
 /* Handle a command. False: the connection must end. */
 static bool command(struct zmtp *z, struct connection *c, unsigned char *body, size_t size) {
     if (!c->open) return zmtp_shake(z, c, body, size);
-    answer_ping(z, c, body, size);
+    zmtp_answer_ping(z, c, body, size);
     return true;
 }
 
@@ -150,6 +138,7 @@ static bool make_room(struct zmtp *z, struct connection *c) {
 }
 
 void zmtp_read(struct zmtp *z, struct connection *c) {
+    zmtp_note_input(z, c);
     if (c->messages) return; /* the owner must take them first */
     if (c->refused) return zmtp_end(z, c);
     if (is_over_limit(z) && c->open && *c->address && has_remote_messages(z)) return; /* epoll reports it again */

@@ -32,10 +32,15 @@ static ssize_t put(struct connection *c, struct iovec *parts, int count) {
     ssize_t sent;
     do sent = c->tls ? zmtp_tls_write(c->tls, parts, count) : sendmsg(c->fd, &message, MSG_NOSIGNAL | MSG_DONTWAIT);
     while (sent < 0 && errno == EINTR);
+    if (sent > 0) c->has_sent = true;
     if (sent >= 0) return sent;
     if (errno == EAGAIN || errno == ENOBUFS) return 0;
     zmtp_stop_writing(c);
     return -1;
+}
+
+bool zmtp_has_output(const struct connection *c) {
+    return !c->write_failed && (!STAILQ_EMPTY(&c->out.pieces) || c->backlog.count);
 }
 
 void zmtp_flush(struct zmtp *z, struct connection *c) {
@@ -60,7 +65,8 @@ void zmtp_flush(struct zmtp *z, struct connection *c) {
         }
         if ((size_t)sent < wanted) break;
     }
-    zmtp_want(z, c, !c->write_failed && !STAILQ_EMPTY(&c->out.pieces));
+    zmtp_push_backlog(z, c);
+    zmtp_want(z, c, zmtp_has_output(c));
 }
 
 int zmtp_push(struct zmtp *z, struct connection *c, struct iovec *parts, int count, bool ends_message) {
@@ -74,11 +80,11 @@ int zmtp_push(struct zmtp *z, struct connection *c, struct iovec *parts, int cou
     if ((size_t)sent == size) return 0;
     int error = queue_add(&c->out, parts, count, (size_t)sent, ends_message);
     if (error && (sent || c->tls)) zmtp_stop_writing(c); /* nothing can follow half a message, or half a record of TLS */
-    zmtp_want(z, c, !STAILQ_EMPTY(&c->out.pieces));
+    zmtp_want(z, c, zmtp_has_output(c));
     return error;
 }
 
-static int frame_head(unsigned char head[9], size_t size, int flags) {
+int zmtp_frame_head(unsigned char head[9], size_t size, int flags) {
     if (size < 256) {
         head[0] = (unsigned char)flags;
         head[1] = (unsigned char)size;
@@ -96,7 +102,7 @@ int zmtp_push_sealed(struct zmtp *z, struct connection *c, const struct iovec *f
     unsigned char *sealed = malloc(room);
     if (!sealed) return ENOMEM;
     for (int i = 0; i < count; i++) {
-        size += (size_t)frame_head(sealed + size, CURVE_HEAD_BYTES + frames[i].iov_len, 0);
+        size += (size_t)zmtp_frame_head(sealed + size, CURVE_HEAD_BYTES + frames[i].iov_len, 0);
         curve_seal(c->curve, sealed + size, frames[i].iov_base, frames[i].iov_len,
                    (unsigned char)(i + 1 < count ? MORE : flags));
         size += CURVE_HEAD_BYTES + frames[i].iov_len;
@@ -143,6 +149,13 @@ static void end_if_stalled(struct zmtp *z, struct connection *c) {
     zmtp_stop_writing(c);
 }
 
+bool zmtp_is_full(const struct zmtp *z, struct connection *c) {
+    bool is_large = c->out.bytes + c->backlog.bytes >= ROUTER_QUEUE_BYTES;
+    bool is_full = z->limits.queue_max && (c->out.messages + c->backlog.count >= z->limits.queue_max || is_large);
+    c->room_wanted |= is_full;
+    return is_full;
+}
+
 int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *head, size_t head_size, const void *body,
               size_t body_size) {
     struct connection *c = z->peer;
@@ -151,11 +164,9 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
     if (!z->dial) {
         c = zmtp_named(z, name, name_size);
         if (!c) return EHOSTUNREACH;
-        q = &c->out;
-    }
-    bool is_large = !z->dial && q->bytes >= ROUTER_QUEUE_BYTES;
-    if (z->limits.queue_max && (q->messages >= z->limits.queue_max || is_large)) {
-        if (!z->dial) c->room_wanted = true;
+        if (c->backlog.count) c->room_wanted = true; /* this message must not overtake the backlog */
+        if (c->backlog.count || zmtp_is_full(z, c)) return EAGAIN;
+    } else if (z->limits.queue_max && q->messages >= z->limits.queue_max) {
         return EAGAIN;
     }
     if (c && c->curve) {
@@ -164,9 +175,9 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
     }
     unsigned char first[9], second[9];
     struct iovec parts[4] = {
-        {first, (size_t)frame_head(first, head_size, body_size ? MORE : 0)},
+        {first, (size_t)zmtp_frame_head(first, head_size, body_size ? MORE : 0)},
         {(void *)head, head_size},
-        {second, (size_t)frame_head(second, body_size, 0)},
+        {second, (size_t)zmtp_frame_head(second, body_size, 0)},
         {(void *)body, body_size},
     };
     int count = body_size ? 4 : 2;

@@ -1,0 +1,81 @@
+/* ZMTP's heartbeats (rfc.zeromq.org/spec/37). See zmtp_inside.h.
+ *
+ * The peer's liveness. A peer that has sent a PING with a time to live is disconnected when it then sends nothing for so
+ * long. Every byte counts, also one that has not been read yet. Silence is added up check by check, and a late check adds
+ * little, so a pause of this process or machine is not held against the peer.
+ *
+ * Our liveness. On a slow link, a peer's PING waits behind its requests while its timeout runs. So a peer that keeps
+ * sending and gets nothing back receives a PONG without a PING. ZeroMQ counts it as traffic, and hides it from the program. */
+#define _GNU_SOURCE
+#include <string.h>
+#include <sys/ioctl.h>
+
+#include "zmtp_inside.h"
+
+enum { CHECK_MS = 250 };
+enum { NAME_BYTES = 5, CONTEXT_AT = 7, CONTEXT_BYTES_MAX = 16, TTL_UNIT_MS = 100 }; /* of a PING */
+
+/* While output is queued, the peer either receives that or does not read. Then it gets no PONG. */
+static void send_pong(struct zmtp *z, struct connection *c, const void *context, size_t size) {
+    if (!STAILQ_EMPTY(&c->out.pieces)) return;
+    unsigned char pong[2 + NAME_BYTES + CONTEXT_BYTES_MAX] = {COMMAND, (unsigned char)(NAME_BYTES + size), 4, 'P', 'O', 'N', 'G'};
+    memcpy(pong + 2 + NAME_BYTES, context, size);
+    struct iovec all = {pong, 2 + NAME_BYTES + size}, inner = {pong + 2, NAME_BYTES + size};
+    if (c->curve)
+        zmtp_push_sealed(z, c, &inner, 1, SEALED_COMMAND);
+    else
+        zmtp_push(z, c, &all, 1, false);
+}
+
+void zmtp_note_input(struct zmtp *z, struct connection *c) {
+    if (!c->knows_pong) return;
+    c->has_received = true;
+    if (!z->heartbeats_at) z->heartbeats_at = zmtp_milliseconds() + CHECK_MS;
+}
+
+void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size) {
+    if (size < CONTEXT_AT || size > CONTEXT_AT + CONTEXT_BYTES_MAX || memcmp(body, "\4PING", NAME_BYTES)) return;
+    c->ttl_ms = (uint32_t)(body[NAME_BYTES] << 8 | body[NAME_BYTES + 1]) * TTL_UNIT_MS;
+    c->knows_pong = true;
+    zmtp_note_input(z, c);
+    send_pong(z, c, body + CONTEXT_AT, size - CONTEXT_AT);
+}
+
+/* Whether this side is behind: the owner has not taken the peer's messages, or its bytes have not been read. */
+static bool has_unhandled_input(const struct connection *c) {
+    int unread = 0;
+    return c->messages || (!ioctl(c->fd, FIONREAD, &unread) && unread > 0);
+}
+
+/* `passed_ms`: since the last check. False: the peer's time to live has run out. */
+static bool check(struct zmtp *z, struct connection *c, uint32_t passed_ms) {
+    if (c->has_received) {
+        if (c->is_unanswered && !c->has_sent) send_pong(z, c, "", 0);
+        c->is_unanswered = !c->has_sent;
+        c->silent_ms = 0;
+    } else {
+        c->is_unanswered &= !c->has_sent;
+        if (c->ttl_ms) c->silent_ms += passed_ms;
+    }
+    c->has_received = c->has_sent = false;
+    if (!c->ttl_ms || c->silent_ms < c->ttl_ms) return true;
+    c->silent_ms = 0;
+    return has_unhandled_input(c);
+}
+
+void zmtp_check_heartbeats(struct zmtp *z) {
+    if (!z->heartbeats_at) return;
+    int64_t now = zmtp_milliseconds(), late = now - z->heartbeats_at;
+    if (late < 0) return;
+    uint32_t passed_ms = CHECK_MS + (uint32_t)(late < CHECK_MS ? late : CHECK_MS);
+    bool has_ttls = false;
+    for (uint32_t i = 0; i < z->slots_count; i++) {
+        struct connection *c = z->slots[i];
+        if (!c || !c->open || !c->knows_pong) continue;
+        if (check(z, c, passed_ms))
+            has_ttls |= c->ttl_ms > 0;
+        else
+            zmtp_end(z, c);
+    }
+    z->heartbeats_at = has_ttls ? now + CHECK_MS : 0;
+}

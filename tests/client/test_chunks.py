@@ -1,0 +1,67 @@
+"""Joining the chunks of a batch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+import zmq
+
+from kvorum import transport, wire
+from kvorum.core.chunks import BrokenChunks, Chunks
+from kvorum.wire import Kind, Method
+
+BATCH = wire.encode(Method.RANGE, Kind.REPLY, 0, 7, b"0123456789")
+
+
+def chunk(piece: bytes, more: int) -> bytes:
+    return wire.encode(0, Kind.CHUNK, more, 0, piece)
+
+
+def test_a_batch_may_be_cut_anywhere_and_the_limit_is_for_each() -> None:
+    chunks = Chunks(len(BATCH))
+    for at in range(1, len(BATCH) + 1):
+        frames = [chunk(BATCH[:at], 1), b"", chunk(BATCH[at:], 0), BATCH, chunk(BATCH, 0)]
+        assert [chunks.join(frame) for frame in frames] == [b"", b"", BATCH, BATCH, BATCH]
+
+
+@pytest.mark.parametrize(
+    ("frame", "reason"),
+    [
+        (BATCH, "between the chunks"),
+        (b"short", "between the chunks"),
+        (chunk(b"x", 2), "malformed"),
+        (chunk(b"", 1), "malformed"),
+        (chunk(b"xy", 0)[:-1], "malformed"),
+        (chunk(b"x", 1) + chunk(b"y", 0), "malformed"),
+        (wire.encode(Method.RANGE, Kind.CHUNK, 0, 0, b"x"), "malformed"),
+        (wire.encode(0, Kind.CHUNK, 0, 7, b"x"), "malformed"),
+        (chunk(bytes(96), 1), "more than 100 bytes"),
+    ],
+)
+def test_a_broken_sequence_is_rejected(frame: bytes, reason: str) -> None:
+    chunks = Chunks(100)
+    chunks.join(chunk(b"first", 1))
+    with pytest.raises(BrokenChunks, match=reason):
+        chunks.join(frame)
+
+
+@pytest.fixture
+def node() -> Iterator[zmq.Socket[bytes]]:
+    with zmq.Context() as context, context.socket(zmq.DEALER) as made:
+        made.linger, made.sndtimeo = 0, 20_000
+        made.bind("tcp://127.0.0.1:*")
+        yield made
+
+
+def test_a_socket_delivers_nothing_after_a_violation(node: zmq.Socket[bytes]) -> None:
+    socket = transport.Socket(node.getsockopt_string(zmq.LAST_ENDPOINT))
+    for frame in (chunk(BATCH[:5], 1), chunk(BATCH[5:], 0), chunk(BATCH[:5], 1), BATCH, chunk(BATCH[5:], 0)):
+        node.send(frame)
+    received = []
+    for _ in range(5):
+        assert socket.socket.poll(20_000)
+        received.append(socket.receive())
+    socket.close()
+    assert received == [b"", BATCH, b"", None, None]
+    assert socket.reason == "sent a batch between the chunks of another"
