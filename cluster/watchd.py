@@ -2,13 +2,14 @@
 
     apply ──▶ changes, progress, history        clients ──▶ streams of WatchRequest, as on etcd's Watch call
 
-    Watchd          routes each input of a turn to one of the parts below
-    ApplySession    the session with apply: changes and history            cluster/watch/session.py
-    RequestHandler  the requests of clients                                cluster/watch/requests.py
-    Delivery        decides what each watcher is sent                      cluster/watch/delivery.py
-    WatchClients    streams, watchers and their states, unsent responses   cluster/watch/clients.py
-    Groups          watchers that get their changes by broadcast           cluster/watch/broadcast.py
-    Guard           authorization                                          cluster/watch/guard.py
+    Watchd             routes each input of a turn to one of the parts below
+    ApplySession       the session with apply: changes and history            cluster/watch/session.py
+    RequestHandler     the requests of clients                                cluster/watch/requests.py
+    Delivery           decides what each watcher is sent                      cluster/watch/delivery.py
+    WatchClients       streams, watchers and their states, unsent responses   cluster/watch/clients.py
+    Groups             watchers that get their changes by broadcast           cluster/watch/broadcast.py
+    Guard              authorization                                          cluster/watch/guard.py
+    LeaderRequirement  closes streams while the member has no leader          cluster/watch/leader.py
 
 The guarantees are etcd's. They depend on `next`, the first revision that a watcher has not been sent. `next` advances
 only after a message that covers all revisions up to some r has been handed to ZeroMQ for the watcher's connection; it
@@ -76,6 +77,7 @@ from cluster.watch.broadcast import TOPIC_BYTES, Groups
 from cluster.watch.clients import PROBE_TICKS, WatchClients
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import ANONYMOUS, Guard
+from cluster.watch.leader import LeaderRequirement
 from cluster.watch.requests import RequestHandler
 from cluster.watch.session import ApplySession
 from cluster.watch.streams import Watcher
@@ -105,6 +107,10 @@ class Link(Protocol):
         """Returns False if the client's queue is full, None if the client is gone."""
         ...
 
+    def enable_chunks(self, identity: bytes) -> None:
+        """From now on, large frames for this client can be sent in chunks."""
+        ...
+
     def publish(self, frame: bytes) -> None:
         """Send to all subscribers of the topic in the first 16 bytes. A subscriber whose queue is full misses it."""
         ...
@@ -127,6 +133,7 @@ class Watchd:
         epoch: int,
         response_bytes_max: int,
         progress_ticks: int,
+        election_ticks: int,
         broadcast: str = "",
         key_user: Callable[[bytes], str] = lambda identity: "",
         share_from: int = 2,
@@ -149,10 +156,12 @@ class Watchd:
             metrics,
             broadcast=broadcast,
             share_from=share_from,
+            enable_chunks=link.enable_chunks,
             origins=Origins(address),
             audit=audit,
             clock=clock,
         )
+        self._leader = LeaderRequirement(self._delivery, election_ticks)
         self._idle_ticks = 0
         self._ticks = 0
 
@@ -173,7 +182,14 @@ class Watchd:
             requests.retry_waiting()
         if session.id and self._guard.ready and self._clients.behind:
             session.catch_up()
+        if self._leader.close_overdue(self._ticks):
+            requests.streams_closed = True
         return delivered
+
+    @property
+    def busy(self) -> bool:
+        """Whether the next turn has work even without input."""
+        return self._leader.busy
 
     @property
     def awaits_changes(self) -> bool:
@@ -212,6 +228,7 @@ class Watchd:
             case Progress():
                 if item.session == session.id:
                     session.on_progress(item.compacted, item.term)
+                    self._leader.on_report(item.out_of_touch, self._ticks)
                     requests.retry_waiting()
                     session.check_sequence(item.sequence)
             case WatchAttached():

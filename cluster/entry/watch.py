@@ -52,6 +52,7 @@ def main(argv: Sequence[str]) -> int:
         epoch=epoch,
         response_bytes_max=config.max_request_bytes + (512 << 10),
         progress_ticks=max(1, config.watch_progress_ms // config.heartbeat_ms),
+        election_ticks=config.election_ms // config.heartbeat_ms,
         broadcast=config.advertise_broadcast,
         address=link.address,
         audit=audit,

@@ -24,7 +24,7 @@ from cluster.runtime import log
 from cluster.watch.broadcast import WatchSpec
 from cluster.watch.guard import Login
 from cluster.watch.range_index import RangeIndex
-from cluster.watch.streams import ACCEPTS_SHARED, Response, Stream, StreamKey, Watcher, WatcherState, count_events
+from cluster.watch.streams import Response, Stream, StreamKey, Watcher, WatcherState, count_events
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -51,6 +51,8 @@ class WatchClients:
     def __init__(self, send: Callable[[bytes, bytes], bool | None]) -> None:
         self._send = send
         self.streams: dict[StreamKey, Stream] = {}
+        self.requiring_leader: dict[Stream, int] = {}
+        """With the tick at which each was opened, the oldest first (cluster/watch/leader.py)."""
         self.ranges: RangeIndex[Watcher] = RangeIndex()
         self.watcher_count = 0
         self.progress_watchers: dict[Watcher, None] = {}  # those with progress_notify
@@ -69,7 +71,7 @@ class WatchClients:
 
     # ---- streams and watchers
 
-    def open(self, key: StreamKey, payload: bytes, login: Login | None = None) -> None:
+    def open(self, key: StreamKey, login: Login | None = None, *, accepts_shared: bool = False) -> Stream:
         """Open a stream. Raises Refused if it is open already, and TooManyRequests."""
         if key in self.streams:
             raise errors.Refused(f"kvorum: stream {key.id} is already open", errors.Code.ALREADY_EXISTS)
@@ -80,7 +82,8 @@ class WatchClients:
         if key.identity not in self._streams_of:
             self._streams_of[key.identity] = {}
             self._probes[crc32(key.identity) % PROBE_TICKS][key.identity] = None
-        self.streams[key] = self._streams_of[key.identity][key.id] = Stream(key, payload == ACCEPTS_SHARED, login)
+        stream = self.streams[key] = self._streams_of[key.identity][key.id] = Stream(key, accepts_shared, login)
+        return stream
 
     def pause(self, stream: Stream, paused: bool) -> None:
         stream.paused = paused
@@ -140,6 +143,7 @@ class WatchClients:
         for watcher in list(stream.watchers.values()):
             self.remove(watcher)
         self.streams.pop(stream.key, None)
+        self.requiring_leader.pop(stream, None)
         self._forget_unsent(stream)
         streams = self._streams_of.get(stream.key.identity)
         if streams is not None:
@@ -229,12 +233,36 @@ class WatchClients:
             return  # keep the first reason
         record = wire.encode(method, Kind.STREAM_CLOSE, error.code, key.id, error.text.encode())
         if self._send(key.identity, record) is False:
-            self._closes.setdefault(key.identity, {})[key.id] = record
-            self._close_count += 1
-            if self._close_count > CLOSES_MAX:
-                dropped = len(self._closes.pop(max(self._closes, key=lambda identity: len(self._closes[identity]))))
-                self._close_count -= dropped
-                log.warn(f"a watch client does not read: dropped the close notifications of {dropped} of its streams")
+            self._defer_closes(key.identity, {key.id: record})
+
+    def refuse_all(
+        self, streams: list[Stream], error: errors.KvorumError, last: Callable[[Stream], list[Response]]
+    ) -> None:
+        """Like `refuse`, with one frame for each client. Not for the gateway's streams.
+
+        `last` returns a stream's last responses. They are dropped if its client is not reading.
+        """
+        text = error.text.encode()
+        responses: dict[bytes, list[bytes]] = {}
+        closes: dict[bytes, dict[int, bytes]] = {}
+        for stream in streams:
+            if not stream.paused and not stream.unsent:
+                responses.setdefault(stream.key.identity, []).extend([_record(stream, one) for one in last(stream)])
+            self.close(stream)
+            record = wire.encode(Method.WATCH, Kind.STREAM_CLOSE, error.code, stream.key.id, text)
+            closes.setdefault(stream.key.identity, {})[stream.key.id] = record
+        for identity, records in closes.items():
+            if self._send(identity, b"".join([*responses.get(identity, []), *records.values()])) is False:
+                self._defer_closes(identity, records)
+
+    def _defer_closes(self, identity: bytes, records: dict[int, bytes]) -> None:
+        """Keep STREAM_CLOSE records, by stream, until the client's queue has space. None of them is kept already."""
+        self._closes.setdefault(identity, {}).update(records)
+        self._close_count += len(records)
+        if self._close_count > CLOSES_MAX:
+            dropped = len(self._closes.pop(max(self._closes, key=lambda client: len(self._closes[client]))))
+            self._close_count -= dropped
+            log.warn(f"a watch client does not read: dropped the close notifications of {dropped} of its streams")
 
     def _send_closes(self, identity: bytes) -> None:
         """Send each STREAM_CLOSE in a separate frame, as the gateway expects."""

@@ -33,6 +33,7 @@ from cluster.watch.range_index import Interval
 from cluster.watch.ring import Ring
 from cluster.watch.streams import (
     Response,
+    Stream,
     Watcher,
     WatcherState,
     encode_response,
@@ -298,6 +299,11 @@ class Delivery:
     def send_progress(self, watcher: Watcher) -> None:
         """Send an empty response. Everything up to the revision in its header has been sent."""
         self.clients.send(watcher.stream, [encode_response(self.node.header(self.head, self.term), watcher.id, [])])
+
+    def progress_of(self, stream: Stream) -> list[Response]:
+        """A progress notification for each watcher of the stream that is at `head`."""
+        header = self.node.header(self.head, self.term)
+        return [encode_response(header, one.id, []) for one in stream.watchers.values() if self.is_current(one)]
 
     def header(self, revision: int | None = None) -> pb.ResponseHeader:
         """A response header. `revision` defaults to `head`."""

@@ -22,7 +22,7 @@ from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import Guard
 from cluster.watch.session import ApplySession
-from cluster.watch.streams import Stream, StreamKey, Watcher
+from cluster.watch.streams import ACCEPTS_SHARED, Stream, StreamKey, Watcher
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -56,6 +56,7 @@ class RequestHandler:
         *,
         broadcast: str,
         share_from: int,
+        enable_chunks: Callable[[bytes], None],
         origins: Origins,
         audit: Audit | None,
         clock: Callable[[], float],
@@ -63,6 +64,7 @@ class RequestHandler:
         self._session, self._delivery, self._guard, self._metrics = session, delivery, guard, metrics
         self._clients, self._groups = delivery.clients, delivery.groups
         self._broadcast, self._share_from = broadcast, share_from
+        self._enable_chunks = enable_chunks
         self._origins, self._audit, self._clock = origins, audit, clock
         self._waiting: list[tuple[Stream, bytes, int]] = []  # each with the revision that it needs
         self._waiting_bytes = 0
@@ -73,10 +75,16 @@ class RequestHandler:
         """A request waits for changes that are in flight."""
         self.retry_due = False
         """Changes, or users of tokens, have arrived that waiting requests might need."""
+        self.streams_closed = False
+        """Streams were closed for lack of a leader since the last tick."""
 
     def tick(self, now: int) -> None:
         self._now = now
         self._origins.tick()
+        if self.streams_closed:  # while apply is down, nothing else removes their requests
+            self.streams_closed = False
+            self._waiting = [one for one in self._waiting if self._clients.streams.get(one[0].key) is one[0]]
+            self._waiting_bytes = sum([len(one[1]) for one in self._waiting])
 
     def cancel_unauthorized(self) -> None:
         """Cancel the watchers that the current rules no longer permit."""
@@ -120,7 +128,7 @@ class RequestHandler:
         stream = self._clients.streams.get(key)
         match record.kind:
             case Kind.STREAM_OPEN:
-                self._clients.open(key, record.payload, self._guard.login(identity, record.status))
+                self._open(key, record.payload, record.status)
             case Kind.STREAM_MESSAGE:
                 if stream is None:
                     raise errors.Refused(f"kvorum: stream {record.id} is not open", errors.Code.NOT_FOUND)
@@ -133,6 +141,18 @@ class RequestHandler:
                     self._clients.pause(stream, record.kind == Kind.STREAM_PAUSE)
             case _:
                 raise errors.Unimplemented(f"kvorum: record kind {record.kind} is not valid on a watch stream")
+
+    def _open(self, key: StreamKey, payload: bytes, token_slot: int) -> None:
+        accepts_shared = payload == ACCEPTS_SHARED
+        try:
+            options = pb.WatchStreamOptions.FromString(b"" if accepts_shared else payload)
+        except DecodeError as error:
+            raise errors.Malformed("kvorum: the payload of a stream-open is not a WatchStreamOptions") from error
+        stream = self._clients.open(key, self._guard.login(key.identity, token_slot), accepts_shared=accepts_shared)
+        if options.require_leader:
+            self._clients.requiring_leader[stream] = self._now
+        if options.chunks:
+            self._enable_chunks(key.identity)
 
     def _on_request(self, stream: Stream, payload: bytes, revision: int) -> None:
         """Serve a WatchRequest, or queue it until the session with apply can serve it and has reached `revision`."""

@@ -25,7 +25,8 @@ from storage.mvcc.range_tombstones import RangeTombstone, tombstone_of
 from storage.protobuf import int_field
 
 ACCEPTS_SHARED = b"\1"
-"""Payload of the STREAM_OPEN of a client that accepts shared records."""
+"""Payload of the STREAM_OPEN of a client that accepts shared records. Any other payload is a WatchStreamOptions, which
+this is not."""
 SHARED_HEAD = struct.Struct("<I")
 """Number of watchers; then for each of them u64 stream, i64 watch_id; then a WatchResponse without watch_id."""
 IS_FRAGMENT: Final = tags.WATCH_RESPONSE_FRAGMENT + tags.TRUE

@@ -313,6 +313,7 @@ class Node:
             epoch=actor.runs + 1,
             response_bytes_max=RESPONSE_BYTES_MAX,
             progress_ticks=20,
+            election_ticks=ELECTION_TICKS,
             broadcast=self.config.advertise_broadcast,
             share_from=self._sizes.share_from,
             new_topic=lambda: self.world.rng.randbytes(TOPIC_BYTES),

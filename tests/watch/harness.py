@@ -60,6 +60,9 @@ class Link:
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self._world.send(identity, frame)
 
+    def enable_chunks(self, identity: bytes) -> None:
+        self._world.chunked.add(identity)
+
     def publish(self, frame: bytes) -> None:
         raise AssertionError("nothing is broadcast here")
 
@@ -67,7 +70,9 @@ class Link:
 class World:
     """One node's store, feed and watch process, joined by two queues; and the clients' connections."""
 
-    def __init__(self, response_bytes_max: int = 1 << 20, caught_up: bool = True) -> None:
+    def __init__(self, response_bytes_max: int = 1 << 20, caught_up: bool = True, election_ticks: int = 10) -> None:
+        self.election_ticks = election_ticks
+        self.chunked: set[bytes] = set()
         self.keyspace = Keyspace(MemoryEngine())
         self.to_watch: deque[object] = deque()
         self.to_apply: deque[Message] = deque()
@@ -95,6 +100,7 @@ class World:
             epoch=self.epoch,
             response_bytes_max=self.response_bytes_max,
             progress_ticks=10,
+            election_ticks=self.election_ticks,
         )
         self.to_watch.append(Tick())
 

@@ -13,7 +13,7 @@ NOT_BEHIND = {WatcherState.NEW, WatcherState.SYNCED, WatcherState.CLOSED}
 
 def test_indexes_match_states_and_closed_is_final() -> None:
     rng, clients, key = random.Random(0), WatchClients(lambda identity, frame: True), StreamKey(b"c", 1)
-    clients.open(key, b"")
+    clients.open(key)
     stream = clients.streams[key]
     targets = [state for state in WatcherState if state not in (WatcherState.NEW, WatcherState.CLOSED)]
     watchers: list[Watcher] = []
