@@ -6,10 +6,12 @@ DoubleBarrier   enter() waits until `count` processes have entered, leave() unti
 
 from __future__ import annotations
 
+import contextlib
 from time import monotonic
 
 from kvorum import txn
 from kvorum.core import api
+from kvorum.errors import Compacted
 from kvorum.recipes.queue import key_of, queue_prefix, wait_deleted, wait_event
 from kvorum.recipes.steps import KeptLease, Steps, run
 from kvorum.sync.client import Client
@@ -32,8 +34,15 @@ class BaseBarrier:
         yield api.delete(self._key)
 
     def _wait(self, timeout: float | None) -> Steps[bool]:
-        found = yield api.get_response(self._key)
-        return not found.kvs or (yield from wait_deleted(self._key, found.header.revision + 1, timeout))
+        until = None if timeout is None else monotonic() + timeout
+        found = first = yield api.get_response(self._key)
+        while found.kvs and found.kvs[0].create_revision == first.kvs[0].create_revision:
+            left = None if until is None else max(0.0, until - monotonic())
+            try:
+                return (yield from wait_deleted(self._key, found.header.revision + 1, left))
+            except Compacted:
+                found = yield api.get_response(self._key)
+        return True
 
 
 class Barrier(BaseBarrier):
@@ -91,8 +100,9 @@ class BaseDoubleBarrier:
             if not others.kvs:
                 return True
             left = None if until is None else max(0.0, until - monotonic())
-            if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, left)):
-                return False
+            with contextlib.suppress(Compacted):
+                if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, left)):
+                    return False
 
 
 class DoubleBarrier(BaseDoubleBarrier):

@@ -12,6 +12,7 @@ harmless if two processes briefly perform them.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from types import TracebackType
 from typing import NamedTuple
@@ -19,6 +20,7 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
+from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
 from kvorum.recipes.steps import Grant, KeptLease, Steps, WatchOnce, end, run
 from kvorum.results import DeleteEvent, WatchResponse
@@ -136,7 +138,8 @@ class BaseElection:
             if found.kvs:
                 return found
             start = found.header.revision + 1
-            yield WatchOnce(key, None, {"range_end": end, "start_revision": start, "filters": ["nodelete"]})
+            with contextlib.suppress(Compacted):
+                yield WatchOnce(key, None, {"range_end": end, "start_revision": start, "filters": ["nodelete"]})
 
 
 class Election(BaseElection):
@@ -179,7 +182,8 @@ class Election(BaseElection):
     def observe(self) -> Iterator[Leader]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
-        A leader that resigns before it was read may be left out.
+        A leader that resigns before it was read may be left out. If the history is compacted before it was read, the
+        current leader is yielded again.
         """
         for response in self.observe_response():
             yield leader_from(response.kvs[0])
@@ -189,15 +193,20 @@ class Election(BaseElection):
         while True:
             found = run(self._client, self._await_leader())
             yield found
-            responses, cancel = self._client.watch_response(found.kvs[0].key, start_revision=found.header.revision + 1)
-            try:
-                for response in responses:
-                    values, gone = proclaimed_in(response)
-                    yield from values
-                    if gone:
-                        break
-            finally:
-                cancel()
+            with contextlib.suppress(Compacted):
+                yield from self._proclaimed_after(found)
+
+    def _proclaimed_after(self, found: pb.RangeResponse) -> Iterator[pb.RangeResponse]:
+        """Yield the new values of the leader in `found`, until it has gone."""
+        responses, cancel = self._client.watch_response(found.kvs[0].key, start_revision=found.header.revision + 1)
+        try:
+            for response in responses:
+                values, gone = proclaimed_in(response)
+                yield from values
+                if gone:
+                    break
+        finally:
+            cancel()
 
     def close(self) -> None:
         """Resign, and revoke the lease unless the caller supplied it."""

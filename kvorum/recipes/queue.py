@@ -14,11 +14,13 @@ Private (docs/python.md).
 
 from __future__ import annotations
 
+import contextlib
 from time import monotonic
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
+from kvorum.errors import Compacted
 from kvorum.recipes.steps import KeptLease, Steps, WatchOnce
 from kvorum.txn import Key, to_bytes
 
@@ -58,7 +60,8 @@ class QueueEntry:
                 return False
             # Wait one TTL at most, then check whether this entry's lease is still alive.
             wait = self.lease.ttl if left is None else min(left, self.lease.ttl)
-            yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wait)
+            with contextlib.suppress(Compacted):  # the next read shows the queue as it is now
+                yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wait)
 
     def confirm(self) -> Steps[None]:
         """Raises EntryLost unless the entry still exists."""

@@ -20,13 +20,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any
 
 from kvorum import etcd_pb2 as pb
 from kvorum.aio import Client
 from kvorum.aio.lease import Lease
-from kvorum.errors import KvorumError
+from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.steps import run
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
@@ -129,13 +129,14 @@ class Election(BaseElection):
             found = await run(self._client, self._await_leader())
             yield found
             start = found.header.revision + 1
-            async with self._client.watch_response(found.kvs[0].key, start_revision=start) as responses:
-                async for response in responses:
-                    said, gone = proclaimed_in(response)
-                    for one in said:
-                        yield one
-                    if gone:
-                        break
+            with suppress(Compacted):
+                async with self._client.watch_response(found.kvs[0].key, start_revision=start) as responses:
+                    async for response in responses:
+                        said, gone = proclaimed_in(response)
+                        for one in said:
+                            yield one
+                        if gone:
+                            break
 
     async def close(self) -> None:
         """Resign, and revoke the lease unless the caller supplied it."""
