@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 from kvorum import errors
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.core.login import Login
-from kvorum.core.watch import CLOSED, Connection, Delivery, State, Watch, WatchChannel
+from kvorum.core.watch import CLOSED, Delivery, State, Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve
 from kvorum.results import Event, WatchResponse
@@ -29,11 +30,18 @@ HELLO_SECONDS = 1.0
 class Watcher:
     """All watches of one client."""
 
-    def __init__(self, client: Client, login: Login | None, discover: bool, curve: Curve | None) -> None:
+    def __init__(
+        self,
+        client: Client,
+        login: Login | None,
+        discover: bool,
+        curve: Curve | None,
+        on_leaderless: Callable[[int], None] = lambda member: None,
+    ) -> None:
         self._client = client
         self._login = login
         self._discover = discover
-        self._channel = WatchChannel(Random(), has_user=login is not None)
+        self._channel = WatchChannel(Random(), has_user=login is not None, on_leaderless=on_leaderless)
         self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._deliver, curve, WatchTransport)
         self._receivers: dict[Watch, Callable[[Delivery], None]] = {}
         self._discovery: asyncio.Task[None] | None = None

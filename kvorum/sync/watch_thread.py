@@ -22,7 +22,8 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.watch import CLOSED, Connection, Delivery, State, Watch, WatchChannel
+from kvorum.core.watch import CLOSED, Delivery, State, Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve
 from kvorum.sync.wakeup import Wakeup
@@ -47,12 +48,21 @@ class WatchThread:
       discover: watch on any member. False: only on the member that responds to Hello.
       has_user: the client can log in.
       curve: the client's keys.
+      on_leaderless: see WatchChannel. It is called in this thread.
     """
 
-    def __init__(self, hello: Hello, *, discover: bool, has_user: bool, curve: Curve | None) -> None:
+    def __init__(
+        self,
+        hello: Hello,
+        *,
+        discover: bool,
+        has_user: bool,
+        curve: Curve | None,
+        on_leaderless: Callable[[int], None] = lambda member: None,
+    ) -> None:
         self._hello = hello
         self._discover = discover
-        self._channel = WatchChannel(Random(), has_user=has_user)
+        self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless)
         self._poll = select.poll()
         self._transport: WatchTransport[Connection] = WatchTransport(
             self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, curve

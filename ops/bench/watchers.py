@@ -26,7 +26,8 @@ from time import perf_counter as clock
 from typing import Any
 
 from kvorum import Client, KvorumError
-from kvorum.core.watch import Connection, Watch, WatchChannel
+from kvorum.core.watch import Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
 from kvorum.transport import WatchTransport
 

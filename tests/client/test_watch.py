@@ -12,14 +12,8 @@ import pytest
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.channel import DIAL_SECONDS, NEVER
-from kvorum.core.watch import (
-    BACKLOG_BYTES_MAX,
-    IDLE_SECONDS,
-    PROBE_AFTER_SECONDS,
-    PROBE_TIMEOUT_SECONDS,
-    State,
-    Watch,
-)
+from kvorum.core.watch import BACKLOG_BYTES_MAX, State, Watch
+from kvorum.core.watch_channel import IDLE_SECONDS, PROBE_AFTER_SECONDS, PROBE_TIMEOUT_SECONDS
 from kvorum.results import DeleteEvent, PutEvent, WatchResponse
 from kvorum.wire import Kind, Method
 from tests.client.watch_harness import CLUSTER, Harness, events, header, revisions
@@ -32,7 +26,8 @@ def test_a_watch_opens_a_stream_and_delivers_its_events() -> None:
     harness.add(Watch(b"k", b"l", prev_kv=True, filters=["noput"]))
     harness.connect()
     opened, *_ = records = harness.sent()
-    assert (opened.method, opened.kind, opened.payload) == (Method.WATCH, Kind.STREAM_OPEN, b"")
+    assert (opened.method, opened.kind) == (Method.WATCH, Kind.STREAM_OPEN)
+    assert pb.WatchStreamOptions.FromString(opened.payload) == pb.WatchStreamOptions(require_leader=True, chunks=True)
     asked = pb.WatchRequest.FromString(records[1].payload).create_request
     assert (records[1].id, asked.key, asked.range_end, asked.prev_kv) == (opened.id, b"k", b"l", True)
     assert list(asked.filters) == [pb.WatchCreateRequest.NOPUT]

@@ -6,11 +6,8 @@ from random import Random
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.core.watch import (
-    Connection,
-    Watch,
-    WatchChannel,
-)
+from kvorum.core.watch import Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
 from kvorum.wire import Kind, Method, Record
 
@@ -20,12 +17,13 @@ CLUSTER = 7
 class Harness:
     """A WatchChannel, a clock to turn, and the node's end of its connection."""
 
-    def __init__(self, nodes: int = 2, seed: int = 0) -> None:
-        self.core = WatchChannel(Random(seed))
+    def __init__(self, nodes: int = 2, seed: int = 0, *, discover: bool = True) -> None:
+        self.leaderless: list[int] = []
+        self.core = WatchChannel(Random(seed), on_leaderless=self.leaderless.append)
         self.now = 100.0
         members = [pb.Endpoint(member_id=i, watch=f"tcp://n{i}:2") for i in range(1, nodes + 1)]
         self.hello = pb.HelloResponse(header=pb.ResponseHeader(cluster_id=CLUSTER, member_id=1), members=members)
-        self.core.learn(self.hello, "tcp://n1:1")
+        self.core.learn(self.hello, "tcp://n1:1", others=discover)
 
     def add(self, watch: Watch) -> Watch:
         self.core.add(watch, self.now)

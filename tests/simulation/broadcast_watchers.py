@@ -23,7 +23,8 @@ from dataclasses import dataclass, field
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.watch import Connection, Delivery, State, Watch, WatchChannel
+from kvorum.core.watch import Delivery, State, Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import DeleteEvent, Event, WatchResponse
 from tests.checkers.model import inside
 from tests.simulation.pubsub import Publisher, Subscriber

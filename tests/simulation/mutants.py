@@ -17,7 +17,7 @@ from cluster.raft.core import Raft
 from cluster.raft.log import Log
 from cluster.raftd import Raftd
 from cluster.watchd import Watchd
-from kvorum.core.watch import WatchChannel
+from kvorum.core.watch_channel import WatchChannel
 from storage.keyspace import Keyspace
 from tests.raft import wrong_memberships
 from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_shells, wrong_stores, wrong_watches

@@ -31,7 +31,7 @@ from cluster.replica.participation import LogLost
 from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.watch.broadcast import TOPIC_BYTES
 from cluster.watchd import Watchd
-from kvorum.core.watch import WatchChannel
+from kvorum.core.watch_channel import WatchChannel
 from storage.engine.memory import LossyEngine
 from storage.keyspace import Change, Commit, Keyspace, WriteTxn
 from storage.log.entry import Entry, EntryKind

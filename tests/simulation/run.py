@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle
 
-import kvorum.core.watch
+import kvorum.core.watch_channel
 from cluster.config.node import NodeConfig, resolve
 from cluster.raft.core import Role
 from kvorum import errors, wire
@@ -48,7 +48,7 @@ SECONDS = 30
 ELECTION = ELECTION_TICKS * TICK
 RECOVERY = 10 * ELECTION
 CONVERGENCE = 10 * ELECTION
-SILENCE = 2 * int(kvorum.core.watch.SILENCE_SECONDS) * SECOND
+SILENCE = 2 * int(kvorum.core.watch_channel.SILENCE_SECONDS) * SECOND
 """The time until a broadcast watcher notices that a topic is silent, and has opened a stream."""
 
 

@@ -8,7 +8,8 @@ from dataclasses import replace
 from cluster.ipc.messages import History
 from cluster.watch.broadcast import HEAD, Groups, ParsedChange
 from cluster.watch.session import ApplySession
-from kvorum.core.watch import Connection, Watch, WatchChannel
+from kvorum.core.watch import Watch
+from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
 from storage.keyspace import Keyspace, WriteTxn
 from storage.mvcc.range_tombstones import RangeTombstone

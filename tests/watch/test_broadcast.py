@@ -32,7 +32,8 @@ from cluster.watch.broadcast import (
 from cluster.watchd import Watchd
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.watch import SILENCE_SECONDS, Connection, State, Watch, WatchChannel
+from kvorum.core.watch import State, Watch
+from kvorum.core.watch_channel import SILENCE_SECONDS, Connection, WatchChannel
 from kvorum.results import Event, WatchResponse
 from tests.watch.harness import Link, Node, World, new_board
 

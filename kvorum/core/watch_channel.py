@@ -1,0 +1,535 @@
+"""A watch channel carries a client's watches. They survive lost connections, slow readers and node failures.
+
+    add ──▶ waiting ──(sent)──▶ opening ──(created)──▶ live ──(canceled, refused, cancel())──▶ over
+               ▲                   │                   │ │
+               └── connection lost ┴───────────────────┘ └─(the reader is slow)──▶ paused ──▶ waiting
+
+Each watch has a stream of its own, and one connection carries all streams. `next` is the first revision that the watch
+has not delivered. After a lost connection the watch is created again from `next`, on any node, so the reader gets every
+event once and in order. A watch that starts "now" learns its `next` from the response to its creation. If the events of
+one revision come in fragments, they are delivered when they are complete, and dropped if the connection ends before
+that.
+
+If a reader falls behind by BACKLOG_BYTES_MAX, its stream is closed, and created again from `next` when the reader has
+caught up. So a slow reader takes bounded memory. If the history it needs is compacted meanwhile, the watch ends with
+Compacted. A gap never passes unnoticed.
+
+Broadcasts. A node publishes the events of a range once, on a *topic*, for all clients that watch the range. If the
+create response names a topic, the watch subscribes to it in addition to its stream. Each publication states the
+revisions it covers. If it begins at or before `next`, it *connects*: the watch delivers the new events, closes its
+stream and relies on the topic. If it begins after `next`, there is a gap: the watch opens a stream from `next`, until a
+publication connects again. The watch also returns to a stream if the topic is silent for SILENCE_SECONDS.
+
+    live ──(a publication connects)──▶ subscribed ──(a gap, or silence)──▶ opening, from `next`
+
+Probes find a node that is connected but does not serve. After PROBE_AFTER_SECONDS without a message, the channel
+requests progress on a stream without a watch, which a node answers at once. Without a response within
+PROBE_TIMEOUT_SECONDS, the connection counts as lost.
+
+Every stream requires a leader: a member that has none closes it, and the channel goes on to the next member. That
+includes the probe stream, which stays open, so watches that rely on a topic move too.
+
+The client logs in over its other channel (kvorum.core.login) and passes the token to learn(). If a node refuses the
+token, the watches wait for a new one and continue from `next`. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from collections.abc import Callable, Iterable
+from random import Random
+
+from google.protobuf.message import DecodeError
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.channel import DIAL_SECONDS
+from kvorum.core.connection import Phase
+from kvorum.core.endpoints import Endpoints, of_same_host, usable
+from kvorum.core.login import NEVER, TOKEN_SLOT, renews, token_record
+from kvorum.core.watch import Delivery, State, Watch, cancel_error
+from kvorum.errors import KvorumError
+from kvorum.results import WatchResponse
+from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
+
+__all__: list[str] = []
+
+PROBE_AFTER_SECONDS = 5.0
+PROBE_TIMEOUT_SECONDS = 10.0
+SILENCE_SECONDS = 10.0
+"""A node publishes on every topic at least every 3 s, even without events."""
+IDLE_SECONDS = 30.0
+"""How long a connection without a watch is kept."""
+LEADERLESS_SECONDS = 10.0
+"""For how long a member counts as failing after it has reported that it has no leader, even if it responds."""
+
+TOPIC_BYTES = 16
+_OPTIONS = pb.WatchStreamOptions(require_leader=True, chunks=True).SerializeToString()
+_PUBLICATION = struct.Struct("<16sQQ")  # topic, first and last revision that it covers; then a WatchResponse or nothing
+
+
+class Topic:
+    """A topic and the watches that are subscribed to it."""
+
+    __slots__ = ("published_at", "watches")
+
+    def __init__(self, now: float) -> None:
+        self.watches: dict[Watch, None] = {}
+        self.published_at = now
+
+
+class Connection:
+    """One connection to a node's watch port and to its broadcasts."""
+
+    __slots__ = ("answered", "broadcast", "endpoint", "give_up_at", "phase", "probe_at", "probe_stream")
+
+    def __init__(self, endpoint: str, give_up_at: float) -> None:
+        self.endpoint = endpoint
+        self.phase = Phase.DIALING
+        self.give_up_at = give_up_at  # when dialing or a probe has taken too long
+        self.probe_at = NEVER
+        self.probe_stream = 0  # the stream without a watch; 0 if it is not open
+        self.answered = False  # whether a message of the node has made its endpoint count as working
+        self.broadcast = ""  # the address of its broadcasts, once it is known
+
+
+class WatchChannel:
+    """The watch state machine of one client. Not thread-safe.
+
+    Args:
+      has_user: the client can log in.
+      on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
+    """
+
+    def __init__(
+        self,
+        rng: Random,
+        *,
+        dial_seconds: float = DIAL_SECONDS,
+        has_user: bool = False,
+        on_leaderless: Callable[[int], None] = lambda member: None,
+    ) -> None:
+        self.endpoints = Endpoints([], rng)
+        self.needs_endpoints = True
+        """No known endpoint works: the client must send Hello and call learn()."""
+        self.refused_token: bytes | None = None
+        """If it isn't None, a node has refused this token: the client must log in again and call learn()."""
+        self._has_user = has_user
+        self._on_leaderless = on_leaderless
+        self._member_ids: dict[str, int] = {}  # by endpoint
+        self._knows_all = True  # Hello's other members are used too
+        self._leaderless: dict[str, float] = {}  # endpoints, and until when each counts as failing
+        self._has_new_endpoints = False
+        self._token = b""
+        self.opening: list[Connection] = []
+        self.closing: list[Connection] = []
+        self.current: Connection | None = None
+        self.wake_at = NEVER
+        self.deliveries: deque[Delivery] = deque()
+        self._dial_seconds = dial_seconds
+        self._cluster = 0
+        self._watches: dict[Watch, None] = {}
+        self._streams: dict[int, Watch] = {}
+        self._topics: dict[bytes, Topic] = {}
+        self.subscriptions: list[tuple[bytes, bool]] = []
+        """Topics to subscribe to (True) or to unsubscribe from (False) at the current connection's `broadcast`."""
+        self._next_stream = 0
+        self._header = pb.ResponseHeader()  # the latest header from the connected node
+        self._outbox: deque[bytes] = deque()
+        self._idle_since = 0.0
+
+    # ---- the reader's side
+
+    @property
+    def needs_hello(self) -> bool:
+        """Whether the client must call learn()."""
+        return self.needs_endpoints or self.refused_token is not None
+
+    def learn(self, hello: pb.HelloResponse, via: str, *, others: bool = True, token: bytes = b"") -> None:
+        """Learn the watch endpoints from a response to Hello, which came over `via`. With `others`, include the other
+        members' endpoints. `token` is the client's auth token, empty without a user."""
+        self._cluster = hello.header.cluster_id
+        members = hello.members
+        own = [of_same_host(member.watch, via) for member in members if member.member_id == hello.header.member_id]
+        self._member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
+        self._member_ids |= dict.fromkeys(usable(own, via), hello.header.member_id)
+        known, self._knows_all = len(self.endpoints), others
+        self.endpoints.learn(usable(own, via))
+        if others:
+            self.endpoints.learn(usable([member.watch for member in members], via))
+        self._has_new_endpoints |= len(self.endpoints) > known
+        self.needs_endpoints = not len(self.endpoints)
+        self.refused_token = None
+        if token != self._token:
+            self._token = token
+            if self.current is not None and self.current.phase is Phase.READY:
+                self._outbox.append(token_record(token))
+        self._open_waiting()
+        self.wake_at = 0.0
+
+    def refuse(self, error: KvorumError) -> None:
+        """The client can't log in any more: end the watches that wait for a new token."""
+        self.refused_token = None
+        for watch in [watch for watch in self._watches if watch.state is State.WAITING]:
+            self._end(watch, tell=False)
+            self._deliver(watch, error)
+
+    def add(self, watch: Watch, now: float) -> None:
+        self._watches[watch] = None
+        if self.current is not None and self.current.phase is Phase.READY:
+            self._open(watch)
+        self.wake_at = min(self.wake_at, now)
+
+    def cancel(self, watch: Watch, now: float) -> None:
+        """End a watch. Nothing more is delivered for it."""
+        if watch.state is not State.OVER:
+            self._end(watch, tell=True)
+            self._idle_since = now
+            self.wake_at = min(self.wake_at, now)
+
+    def caught_up(self, watch: Watch, now: float) -> None:
+        """The reader has read everything: resume the watch if it was paused."""
+        if watch.state is State.PAUSED:
+            watch.state = State.WAITING
+            if self.current is not None and self.current.phase is Phase.READY:
+                self._open(watch)
+            self.wake_at = min(self.wake_at, now)
+
+    def request_progress(self, now: float) -> None:
+        """Deliver one progress notification for each watch: a response without events.
+
+        A node responds to the request only if the watch is synced. Otherwise the notification comes with
+        the watch's next progress notification or publication.
+        """
+        for watch in self._watches:
+            watch.progress_requested = True
+            if watch.state is State.LIVE:
+                self._request_progress(watch.stream)
+        self.wake_at = min(self.wake_at, now)
+
+    # ---- time
+
+    def tick(self, now: float) -> None:
+        if self._has_new_endpoints:
+            self._prefer_new_endpoints(now)
+        current = self.current
+        if current is None:
+            if any(watch.state is State.WAITING for watch in self._watches):
+                self._dial(now)
+        elif now >= current.give_up_at:
+            self._drop(current, now, "does not answer")
+            self._dial(now)
+        elif not self._watches and now >= self._idle_since + IDLE_SECONDS:
+            self._leave(current)
+        elif now >= current.probe_at:
+            self._probe(current, now)
+        self._leave_silent_topics(now)
+        self._set_wake()
+
+    def _prefer_new_endpoints(self, now: float) -> None:
+        """Pass over the members without a leader, which were tried again only for lack of others."""
+        self._has_new_endpoints = False
+        if self.current is not None and self._is_leaderless(self.current.endpoint, now):
+            self._leave(self.current)
+        for endpoint in self.endpoints:
+            if self._is_leaderless(endpoint, now):
+                self.endpoints.failed(endpoint, now, errors.NoLeader.text)
+
+    def _is_leaderless(self, endpoint: str, now: float) -> bool:
+        return now < self._leaderless.get(endpoint, 0.0)
+
+    def _set_wake(self) -> None:
+        current = self.current
+        if current is None:
+            waiting = any(watch.state is State.WAITING for watch in self._watches)
+            self.wake_at = self.endpoints.usable_at() if waiting else NEVER
+        else:
+            idle = NEVER if self._watches else self._idle_since + IDLE_SECONDS
+            silent = min((topic.published_at for topic in self._topics.values()), default=NEVER) + SILENCE_SECONDS
+            self.wake_at = min(current.give_up_at, current.probe_at, idle, silent)
+
+    def _dial(self, now: float) -> None:
+        address = self.endpoints.choose(now)
+        if address is not None:
+            self.current = Connection(address, now + self._dial_seconds)
+            self.opening.append(self.current)
+
+    def _probe(self, connection: Connection, now: float) -> None:
+        if not connection.probe_stream:
+            connection.probe_stream = self._new_stream()
+            self._put(Kind.STREAM_OPEN, connection.probe_stream, _OPTIONS)
+        self._request_progress(connection.probe_stream)
+        connection.probe_at = NEVER
+        connection.give_up_at = now + PROBE_TIMEOUT_SECONDS
+
+    def _request_progress(self, stream: int) -> None:
+        request = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+        self._put(Kind.STREAM_MESSAGE, stream, request.SerializeToString())
+
+    # ---- the connection's side
+
+    def connected(self, connection: Connection, now: float) -> None:
+        if connection.phase is not Phase.DIALING:
+            return
+        connection.phase = Phase.READY
+        if self._token:
+            self._outbox.append(token_record(self._token))
+        self._open_waiting()
+        self._probe(connection, now)  # to find out at once whether the node serves
+        self._set_wake()
+
+    def lost(self, connection: Connection, now: float, reason: str) -> None:
+        if connection.phase is not Phase.CLOSED:
+            self._drop(connection, now, reason)
+            self._set_wake()
+
+    def next_batch(self) -> bytes:
+        parts: list[bytes] = []
+        size = 0
+        while self._outbox and (not parts or size + len(self._outbox[0]) <= BATCH_BYTES_MAX):
+            parts.append(self._outbox.popleft())
+            size += len(parts[-1])
+        return b"".join(parts)
+
+    def requeue(self, batch: bytes) -> None:
+        self._outbox.appendleft(batch)
+
+    def received(self, connection: Connection, batch: bytes, now: float) -> None:
+        """Process a received batch. An empty one is the node's liveness probe."""
+        if connection is not self.current:
+            return
+        connection.probe_at, connection.give_up_at = now + PROBE_AFTER_SECONDS, NEVER
+        if not connection.answered and not self._is_leaderless(connection.endpoint, now):
+            connection.answered = True
+            self.endpoints.succeeded(connection.endpoint)
+        at, size = 0, len(batch)
+        try:
+            while at < size and connection is self.current:
+                length, method, kind, status, id = HEADER.unpack_from(batch, at)
+                at += 16
+                end = at + length
+                if end > size or method != Method.WATCH:
+                    raise struct.error
+                if kind == Kind.STREAM_MESSAGE:
+                    self._message(connection, id, batch[at:end], now)
+                elif kind == Kind.STREAM_CLOSE:
+                    self._closed(connection, id, status, batch[at:end], now)
+                else:
+                    raise struct.error
+                at = end
+        except (struct.error, DecodeError):
+            self.lost(connection, now, "sent something that is not a watch response")
+            return
+        self._set_wake()
+
+    # ---- broadcasts
+
+    def published(self, connection: Connection, frame: bytes, now: float) -> None:
+        """Process a publication. A malformed one is dropped: the gap is repaired like any other."""
+        if connection is not self.current or len(frame) < _PUBLICATION.size:
+            return
+        name, first, last = _PUBLICATION.unpack_from(frame)
+        topic = self._topics.get(name)
+        if topic is None:
+            return
+        topic.published_at = now
+        whole: WatchResponse | None = None
+        if len(frame) > _PUBLICATION.size:
+            try:
+                response = pb.WatchResponse.FromString(frame[_PUBLICATION.size :])
+            except DecodeError:
+                return
+            whole = WatchResponse(response.header, response.events)
+        for watch in list(topic.watches):
+            if watch.next < first:
+                if watch.state is State.SUBSCRIBED:
+                    self._open(watch)
+                    self.wake_at = 0.0
+            elif watch.next <= last + 1 and (watch.state is State.SUBSCRIBED or watch.state is State.LIVE):
+                self._advance(watch, whole, last, len(frame))
+
+    def _advance(self, watch: Watch, whole: WatchResponse | None, last: int, size: int) -> None:
+        """A publication up to the revision `last` connects: deliver the events from `next` on."""
+        if watch.state is State.LIVE:
+            self._close(watch)
+            watch.drop_fragments()
+            watch.state = State.SUBSCRIBED
+        if whole is not None and watch.next <= last:
+            fresh = whole.after(watch.next - 1)
+            if len(fresh):
+                self._deliver(watch, fresh, size)
+                self._pause_if_slow(watch)
+        watch.next = last + 1
+        if watch.progress_requested:
+            watch.progress_requested = False
+            header = pb.ResponseHeader()
+            header.CopyFrom(self._header)
+            header.revision = last
+            self._deliver(watch, WatchResponse(header, ()))
+
+    def _subscribe(self, watch: Watch, name: bytes, now: float) -> None:
+        topic = self._topics.get(name)
+        if topic is None:
+            topic = self._topics[name] = Topic(now)
+            self.subscriptions.append((name, True))
+        topic.watches[watch] = None
+        watch.topic = name
+
+    def _unsubscribe(self, watch: Watch) -> None:
+        topic = self._topics.get(watch.topic)
+        if topic is not None:
+            topic.watches.pop(watch, None)
+            if not topic.watches:
+                del self._topics[watch.topic]
+                self.subscriptions.append((watch.topic, False))
+        watch.topic = b""
+
+    def broadcast_lost(self, connection: Connection) -> None:
+        """The connection for broadcasts has ended. The subscribed watches return to streams, which name the topics
+        again. Watches that still have a stream keep it, so an unreachable port is not tried forever."""
+        if connection is self.current:
+            self._leave_topics(list(self._topics.values()))
+            self.subscriptions.clear()
+            self._set_wake()
+
+    def _leave_silent_topics(self, now: float) -> None:
+        """The watches of silent topics return to streams, which name the topics again."""
+        self._leave_topics([one for one in self._topics.values() if now >= one.published_at + SILENCE_SECONDS])
+
+    def _leave_topics(self, topics: Iterable[Topic]) -> None:
+        for topic in topics:
+            for watch in list(topic.watches):
+                self._unsubscribe(watch)
+                if watch.state is State.SUBSCRIBED:
+                    self._open(watch)
+
+    # ---- watch responses
+
+    def _message(self, connection: Connection, stream: int, payload: bytes, now: float) -> None:
+        watch = self._streams.get(stream)
+        if watch is None:
+            return  # the stream was closed here, or it is the response to a probe
+        response = pb.WatchResponse.FromString(payload)
+        if response.canceled:
+            why = cancel_error(response)
+            if not self._wait_for_token(watch, why):
+                self._end(watch, tell=True)
+                self._deliver(watch, why)
+        elif response.created:
+            if response.header.cluster_id != self._cluster:
+                self.lost(connection, now, f"belongs to another cluster: {response.header.cluster_id:x}")
+                return
+            watch.state, watch.renewed = State.LIVE, False
+            watch.next = watch.next or response.header.revision + 1
+            self._header = response.header
+            if watch.progress_requested:
+                self._request_progress(stream)
+            if len(response.topic) == TOPIC_BYTES and response.broadcast and response.topic != watch.topic:
+                self._unsubscribe(watch)
+                connection.broadcast = connection.broadcast or of_same_host(response.broadcast, connection.endpoint)
+                self._subscribe(watch, response.topic, now)
+            self._deliver(watch, None)
+        else:
+            whole = watch.take(response)
+            if whole is not None and (len(whole) or watch.request.progress_notify or watch.progress_requested):
+                watch.progress_requested &= bool(len(whole))
+                self._deliver(watch, whole, len(payload))
+                self._pause_if_slow(watch)
+
+    def _closed(self, connection: Connection, stream: int, status: int, payload: bytes, now: float) -> None:
+        error = errors.from_wire(status, payload.decode("utf-8", "replace"))
+        watch = self._streams.pop(stream, None)
+        if watch is not None and isinstance(error, errors.Refused):
+            if not self._wait_for_token(watch, error):
+                self._end(watch, tell=False)
+                self._deliver(watch, error)
+        elif watch is not None or stream in (connection.probe_stream, 0):
+            self.lost(connection, now, error.text)  # the node cannot serve now: use another one
+            if isinstance(error, errors.NoLeader):
+                self._found_leaderless(connection.endpoint, now)
+
+    def _found_leaderless(self, endpoint: str, now: float) -> None:
+        """Ask for more endpoints, unless the next known one is likely to work: Hello would delay the move."""
+        is_first = not any(self._is_leaderless(one, now) for one in self._leaderless)
+        self.needs_endpoints |= not (is_first and self._knows_all)
+        self._leaderless[endpoint] = now + LEADERLESS_SECONDS
+        self._on_leaderless(self._member_ids.get(endpoint, 0))
+
+    def _wait_for_token(self, watch: Watch, error: KvorumError) -> bool:
+        """If the node ended the watch because of its token, make it wait for a new token and return True."""
+        if not self._has_user or watch.renewed or not renews(error, self._token):
+            return False
+        self._close(watch)
+        watch.state, watch.renewed = State.WAITING, True
+        self.refused_token = self._token
+        return True
+
+    def _deliver(self, watch: Watch, what: WatchResponse | KvorumError | None, size: int = 0) -> None:
+        watch.delivered_bytes += size
+        self.deliveries.append(Delivery(watch, what, size))
+
+    def _pause_if_slow(self, watch: Watch) -> None:
+        """Pause the watch if its reader is too far behind.
+
+        Call this after a delivery, so that the reader finds the watch paused once it has consumed that delivery.
+        """
+        if watch.is_slow:
+            self._close(watch)
+            self._unsubscribe(watch)
+            watch.state = State.PAUSED
+
+    # ---- streams
+
+    def _new_stream(self) -> int:
+        self._next_stream += 1
+        return self._next_stream
+
+    def _put(self, kind: Kind, stream: int, payload: bytes) -> None:
+        slot = TOKEN_SLOT if self._token else 0
+        self._outbox.append(HEADER.pack(len(payload), Method.WATCH, kind, slot, stream) + payload)
+
+    def _open_waiting(self) -> None:
+        if self.current is not None and self.current.phase is Phase.READY:
+            for watch in self._watches:
+                if watch.state is State.WAITING:
+                    self._open(watch)
+
+    def _open(self, watch: Watch) -> None:
+        if self.refused_token is not None:
+            watch.state = State.WAITING
+            return
+        watch.stream = self._new_stream()
+        watch.state = State.OPENING
+        self._streams[watch.stream] = watch
+        self._put(Kind.STREAM_OPEN, watch.stream, _OPTIONS)
+        self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create())
+
+    def _close(self, watch: Watch) -> None:
+        if self._streams.pop(watch.stream, None) is not None:
+            self._put(Kind.STREAM_CLOSE, watch.stream, b"")
+
+    def _end(self, watch: Watch, *, tell: bool) -> None:
+        if tell:
+            self._close(watch)
+        self._unsubscribe(watch)
+        self._watches.pop(watch, None)
+        watch.state = State.OVER
+
+    def _leave(self, connection: Connection) -> None:
+        connection.phase = Phase.CLOSED
+        self.closing.append(connection)
+        self.current = None
+        self._outbox.clear()
+        self._streams.clear()
+        self._topics.clear()
+        self.subscriptions.clear()
+        for watch in self._watches:
+            watch.topic = b""
+            if watch.state is not State.PAUSED:
+                watch.state = State.WAITING
+
+    def _drop(self, connection: Connection, now: float, reason: str) -> None:
+        self._leave(connection)
+        self.endpoints.failed(connection.endpoint, now, reason)
+        self.needs_endpoints |= self.endpoints.usable_at() > now
