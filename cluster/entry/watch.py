@@ -62,7 +62,7 @@ def main(argv: Sequence[str]) -> int:
     process.wake_without_preempting()
     used, busy_until = time.process_time(), 0.0
     while not process.stopping:
-        link.wait(unused=watchd.unused)
+        link.wait(unused=watchd.unused, busy=watchd.busy)
         busy = time.monotonic() < busy_until
         delivered = watchd.turn()
         metrics.last_turn.set_to_current_time()
