@@ -455,6 +455,7 @@ class Applyd:
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
         self._ranges.tick()
+        self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)
 
     def _expire(self) -> None:

@@ -87,6 +87,11 @@ class RaftClient:
         )
 
     @property
+    def out_of_touch(self) -> int:
+        """For how many ticks this member has been out of touch with a leader. Raft's own silence counts too."""
+        return self.status.out_of_touch + self.ticks - self._last_status_tick
+
+    @property
     def overloaded(self) -> bool:
         """Whether new writes must be refused, because a limit is exceeded."""
         backlog = self.status.commit - self._keyspace.applied[0]
