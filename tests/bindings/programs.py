@@ -1,0 +1,38 @@
+"""Where the bindings are, and how their programs are run. `make test` builds them (ops/bindings.sh)."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.conftest import environment as clean_environment
+from tests.conftest import slowness
+
+ROOT = Path(__file__).parents[2]
+NODE, JAVA = ROOT / "bindings" / "node", ROOT / "bindings" / "java"
+
+_CLASSPATH = os.pathsep.join(str(JAVA / "target" / name) for name in ("classes", "test-classes", "lib/*"))
+_QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+DRIVERS = {
+    "python": [sys.executable, "-m", "tests.bindings.python_driver"],
+    "node": ["node", str(NODE / "build" / "driver" / "driver.js")],
+    "java": ["java", *_QUICK_JVM, "-cp", _CLASSPATH, "io.kvorum.driver.Driver"],
+}
+LANGUAGES = tuple(DRIVERS)
+
+
+def run(command: list[str], cwd: Path, seconds: float = 120, **environment: str) -> str:
+    """Run a command that must succeed, and return its standard output."""
+    done = subprocess.run(
+        command,
+        cwd=cwd,
+        env=clean_environment(**environment),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=seconds * slowness(),
+    )
+    assert done.returncode == 0, f"{' '.join(command)} exited with {done.returncode}:\n{done.stdout}\n{done.stderr}"
+    return done.stdout

@@ -1,0 +1,268 @@
+"""The driver (DRIVER.md) of the Python client. It uses kvorum.aio, which shares its logic with the synchronous one."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import operator
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+
+from kvorum import aio, errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.recipes.aio import Election, Leader, Lock
+from kvorum.results import DeleteEvent, Event
+
+Json = dict[str, Any]
+
+_CLASSES = {
+    errors.Refused: "refused",
+    errors.Unavailable: "unavailable",
+    errors.Ambiguous: "ambiguous",
+    asyncio.CancelledError: "cancelled",
+    BaseException: "other",
+}
+_RELATIONS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
+_OPEN_OPTIONS = ("discover", "exactly_once", "user", "password", "curve_server_key", "curve_client_key")
+_RANGE_OPTIONS = ("serializable", "keys_only", "count_only", "sort_order", "sort_target")
+LINE_BYTES_MAX = 64 << 20
+
+
+def emit(message: Json) -> None:
+    print(json.dumps(message), flush=True)
+
+
+def error_json(error: BaseException) -> Json:
+    found: Json = {"class": next(name for kind, name in _CLASSES.items() if isinstance(error, kind))}
+    if isinstance(error, errors.Compacted):
+        found["compact_revision"] = str(error.compact_revision)
+    if isinstance(error, errors.KvorumError):
+        return found | {"code": int(error.code), "text": error.text}
+    return found | {"text": repr(error)}
+
+
+def pair_json(kv: Any) -> Json:
+    numbers = {"create": kv.create_revision, "mod": kv.mod_revision, "version": kv.version, "lease": kv.lease}
+    return {"key": kv.key.hex(), "value": kv.value.hex()} | {name: str(number) for name, number in numbers.items()}
+
+
+def event_json(event: Event) -> Json:
+    kind = "delete" if isinstance(event, DeleteEvent) else "put"
+    return {"type": kind, "pair": pair_json(event.kv), "prev": event.prev_kv and pair_json(event.prev_kv)}
+
+
+def leader_json(leader: Leader | None) -> Json:
+    return {"leader": leader and {"key": leader.key.hex(), "value": leader.value.hex(), "token": str(leader.token)}}
+
+
+def result_json(response: Any) -> Json:
+    if isinstance(response, pb.RangeResponse):
+        return {"pairs": [pair_json(kv) for kv in response.kvs], "count": str(response.count), "more": response.more}
+    if isinstance(response, pb.PutResponse):
+        return {"prev": pair_json(response.prev_kv) if response.HasField("prev_kv") else None}
+    if isinstance(response, pb.DeleteRangeResponse):
+        return {"deleted": str(response.deleted), "prev": [pair_json(kv) for kv in response.prev_kvs]}
+    results = [result_json(getattr(op, op.WhichOneof("response"))) for op in response.responses]
+    return {"succeeded": response.succeeded, "results": results}
+
+
+def with_revision(response: Any) -> Json:
+    return {"revision": str(response.header.revision)} | result_json(response)
+
+
+def selection(command: Json) -> tuple[bytes, bytes]:
+    key = bytes.fromhex(command["key"])
+    return txn.prefix_range(key) if command.get("prefix") else (key, bytes.fromhex(command.get("end", "")))
+
+
+def range_options(command: Json) -> Any:
+    numbers = {name: int(command[name]) for name in ("revision", "limit") if name in command}
+    return numbers | {name: command[name] for name in _RANGE_OPTIONS if name in command}
+
+
+def put_arguments(command: Json) -> tuple[bytes, bytes, int, bool]:
+    key, value = bytes.fromhex(command["key"]), bytes.fromhex(command["value"])
+    return key, value, int(command.get("lease", 0)), command.get("prev_kv", False)
+
+
+def timeout(command: Json) -> float | None:
+    return command["timeout_ms"] / 1000 if "timeout_ms" in command else None
+
+
+class Commands:
+    """Each `do_` method runs the command of that name."""
+
+    def __init__(self) -> None:
+        self.running: dict[int, asyncio.Task[None]] = {}
+        self.clients: dict[str, aio.Client] = {}
+        self._holders: dict[str, Any] = {}
+        self._enders: dict[str, Callable[[], Awaitable[object]]] = {}
+
+    async def run(self, command: Json) -> None:
+        try:
+            result = await getattr(self, f"do_{command['op']}")(self.clients.get(command.get("client", "")), command)
+        except (Exception, asyncio.CancelledError) as error:
+            emit({"id": command["id"], "error": error_json(error)})
+        else:
+            emit({"id": command["id"], "ok": result or {}})
+        del self.running[command["id"]]
+
+    async def do_open(self, _: None, command: Json) -> None:
+        options = {name: command[name] for name in _OPEN_OPTIONS if name in command}
+        if "timeout_ms" in command:
+            options["timeout"] = timeout(command)
+        self.clients[command["client"]] = aio.client(command["endpoints"], shuffle=False, **options)
+
+    async def do_close(self, client: aio.Client, command: Json) -> None:
+        del self.clients[command["client"]]
+        await client.close()
+
+    async def do_cancel(self, _: None, command: Json) -> None:
+        if task := self.running.get(command["target"]):
+            task.cancel()
+
+    # ---- keys
+
+    async def do_get(self, client: aio.Client, command: Json) -> Json:
+        options = range_options(command)
+        return with_revision(await client.get_range_response(*selection(command), timeout=timeout(command), **options))
+
+    async def do_stream(self, client: aio.Client, command: Json) -> Json:
+        parts = client.stream(
+            txn.range_request(*selection(command), **range_options(command)), timeout=timeout(command)
+        )
+        return {"pairs": [pair_json(kv) async for part in parts for kv in part.kvs]}
+
+    async def do_put(self, client: aio.Client, command: Json) -> Json:
+        return with_revision(await client.put(*put_arguments(command), timeout=timeout(command)))
+
+    async def do_delete(self, client: aio.Client, command: Json) -> Json:
+        prev_kv = command.get("prev_kv", False)
+        return with_revision(await client.delete_range(*selection(command), prev_kv, timeout=timeout(command)))
+
+    async def do_txn(self, client: aio.Client, command: Json) -> Json:
+        request: Any = api.transaction(*self._txn_arguments(command), timeout=timeout(command))
+        return with_revision(await client.call(request._replace(read=pb.TxnResponse.FromString)))
+
+    def _txn_arguments(self, command: Json) -> tuple[list[pb.Compare], list[pb.RequestOp], list[pb.RequestOp]]:
+        then, otherwise = ([self._operation(op) for op in command.get(name, ())] for name in ("then", "else"))
+        return [self._comparison(one) for one in command.get("if", ())], then, otherwise
+
+    def _comparison(self, one: Json) -> Any:
+        if "held" in one:
+            holder = self._holders[one["held"]]
+            return holder.held if isinstance(holder, Lock) else holder.mandate
+        operand = bytes.fromhex(one["operand"]) if one["target"] == "value" else int(one["operand"])
+        return _RELATIONS[one["is"]](getattr(txn, one["target"])(*selection(one)), operand)
+
+    def _operation(self, command: Json) -> pb.RequestOp:
+        if command["op"] == "get":
+            return txn.get(*selection(command), **range_options(command))
+        if command["op"] == "put":
+            return txn.put(*put_arguments(command))
+        if command["op"] == "delete":
+            return txn.delete(*selection(command), command.get("prev_kv", False))
+        return txn.txn(*self._txn_arguments(command))
+
+    async def do_compact(self, client: aio.Client, command: Json) -> None:
+        await client.compact(int(command["revision"]), timeout=timeout(command))
+
+    # ---- leases
+
+    async def do_grant(self, client: aio.Client, command: Json) -> Json:
+        granted = await client.lease_grant(int(command["ttl"]), timeout=timeout(command))
+        return {"lease": str(granted.ID), "ttl": str(granted.TTL)}
+
+    async def do_revoke(self, client: aio.Client, command: Json) -> None:
+        await client.revoke_lease(int(command["lease"]), timeout=timeout(command))
+
+    async def do_time_to_live(self, client: aio.Client, command: Json) -> Json:
+        info = await client.get_lease_info(int(command["lease"]), timeout=timeout(command))
+        return {"ttl": str(info.TTL), "granted": str(info.grantedTTL), "keys": [key.hex() for key in info.keys]}
+
+    async def do_lease(self, client: aio.Client, command: Json) -> Json:
+        lost = {"notice": command["handle"], "lost": True}
+        lease = await client.lease(int(command["ttl"]), on_lost=lambda _: emit(lost), timeout=timeout(command))
+        self._enders[command["handle"]] = lease.revoke
+        return {"lease": str(lease.id), "ttl": str(lease.ttl)}
+
+    # ---- watches, locks and elections
+
+    async def do_watch(self, client: aio.Client, command: Json) -> None:
+        key, end = selection(command)
+        responses = client.watch_response(
+            key,
+            range_end=end,
+            start_revision=int(command.get("revision", 0)),
+            prev_kv=command.get("prev_kv", False),
+            filters=[command["filter"]] if "filter" in command else [],
+        )
+        await responses.start()
+
+        async def notices() -> AsyncIterator[Json]:
+            async with responses:
+                async for response in responses:
+                    if response.events:
+                        yield {"events": [event_json(event) for event in response.events]}
+
+        self._forward(command["handle"], notices())
+
+    async def do_lock(self, client: aio.Client, command: Json) -> Json:
+        lock = Lock(client, bytes.fromhex(command["name"]), int(command.get("ttl", 60)))
+        if not await lock.acquire(timeout(command)):
+            raise TimeoutError
+        self._holders[command["handle"]], self._enders[command["handle"]] = lock, lock.release
+        return {"token": str(lock.token), "key": lock.key.hex()}
+
+    async def do_campaign(self, client: aio.Client, command: Json) -> Json:
+        election = Election(client, bytes.fromhex(command["name"]), int(command.get("ttl", 60)))
+        if not await election.campaign(bytes.fromhex(command["value"]), timeout(command)):
+            await election.close()
+            raise TimeoutError
+        self._holders[command["handle"]], self._enders[command["handle"]] = election, election.close
+        return {"token": str(election.token), "key": election.mandate.key.hex()}
+
+    async def do_proclaim(self, _: aio.Client, command: Json) -> None:
+        await self._holders[command["handle"]].proclaim(bytes.fromhex(command["value"]))
+
+    async def do_leader(self, client: aio.Client, command: Json) -> Json:
+        return leader_json(await Election(client, bytes.fromhex(command["name"])).leader())
+
+    async def do_observe(self, client: aio.Client, command: Json) -> None:
+        leaders = Election(client, bytes.fromhex(command["name"])).observe()
+        self._forward(command["handle"], (leader_json(leader) async for leader in leaders))
+
+    async def do_end(self, _: aio.Client, command: Json) -> None:
+        self._holders.pop(command["handle"], None)
+        await self._enders.pop(command["handle"])()
+
+    def _forward(self, handle: str, notices: AsyncIterator[Json]) -> None:
+        async def forward() -> None:
+            try:
+                async for notice in notices:
+                    emit({"notice": handle} | notice)
+            except Exception as error:
+                emit({"notice": handle, "error": error_json(error)})
+
+        async def end() -> None:
+            task.cancel()
+            await asyncio.wait([task])
+
+        task = asyncio.create_task(forward())
+        self._enders[handle] = end
+
+
+async def main() -> None:
+    commands, lines = Commands(), asyncio.StreamReader(limit=LINE_BYTES_MAX)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    async for line in lines:
+        command = json.loads(line)
+        commands.running[command["id"]] = asyncio.create_task(commands.run(command))
+    for client in list(commands.clients.values()):
+        await client.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -1,0 +1,217 @@
+"""All bindings at once while leaders and followers are killed and cut off. No call may fail, and none is applied twice.
+
+Each fault makes sure that it hits writes in flight, and returns how many for each language.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+import kvorum
+from tests.bindings.driver import Connect, Handle
+from tests.bindings.programs import LANGUAGES
+from tests.bindings.test_random_programs import check_against_model
+from tests.bindings.test_recipes import await_queue
+from tests.bindings.workload import Worker, Workload
+from tests.releases import trees
+from tests.soak_time import new_seeds
+from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.system.operations.test_upgrade import EARLIER
+
+Fault = Callable[[Cluster, Workload, int], Counter[str]]
+ATTEMPTS = 3
+"""On a stalled machine, a client can leave a member before the fault."""
+
+
+@pytest.fixture(scope="package")
+def faulty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A cluster whose network can be cut, if that is possible here."""
+    directory = tmp_path_factory.mktemp("faults")
+    try:
+        cluster: Cluster = PartitionedCluster(directory, Network(3), shared=True)
+    except NoNamespaces:
+        cluster = Cluster(directory, shared=True)
+    with cluster:
+        yield cluster
+
+
+def network_of(cluster: Cluster) -> Network:
+    if not isinstance(cluster, PartitionedCluster):
+        pytest.skip("partitions need root and iproute2")
+    return cluster.network
+
+
+@contextlib.contextmanager
+def isolated(cluster: Cluster, member: int) -> Iterator[None]:
+    network = network_of(cluster)
+    network.isolate(member)
+    try:
+        yield
+    finally:
+        network.heal()
+    cluster.await_ready()
+
+
+def unanswered(workers: list[Worker]) -> Counter[str]:
+    return Counter(worker.client.language for worker in workers for put in worker.increments if not put.done())
+
+
+def kill(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]:
+    """Kill a member that has received writes and cannot commit them."""
+    workers = workload.join(victim)
+    cluster.pause(victim, "raft")
+    for worker in workers:
+        worker.increment()
+        worker.client("get", key=worker.counter, serializable=True)  # the put has arrived too
+    hit = unanswered(workers)
+    cluster.destroy(victim)
+    try:
+        workload.await_progress()
+    finally:
+        cluster.start(victim)
+    return hit
+
+
+def kill_after_commit(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]:
+    """Kill a member that has applied writes whose responses were lost. A plain retry would apply them twice."""
+    network, mark = network_of(cluster), uuid.uuid4().bytes
+    with kvorum.client(cluster.endpoint((victim + 1) % 3), discover=False, timeout=60) as witness:
+        workers = workload.join(victim)
+        watches = [witness.watch(worker.counter)[0] for worker in workers]
+        network.mute(victim)
+        try:
+            puts = [worker.increment(mark) for worker in workers]
+            for events, put in zip(watches, puts, strict=True):
+                next(event for event in events if event.value == mark or put.done())
+            hit = Counter(worker.client.language for worker, put in zip(workers, puts, strict=True) if not put.done())
+            cluster.destroy(victim)
+        finally:
+            network.heal()
+    try:
+        workload.await_progress()
+    finally:
+        cluster.start(victim)
+    return hit
+
+
+def partition(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]:
+    """Cut a member off from the others. Its clients still reach it, and must leave it."""
+    workers = workload.join(victim)
+    with isolated(cluster, victim):
+        for worker in workers:
+            worker.increment()
+        hit = unanswered(workers)
+        workload.await_progress()
+    return hit
+
+
+def member(cluster: Cluster, role: str) -> int:
+    return (cluster.leader() + (role == "follower")) % 3
+
+
+def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int:
+    """Repeat a fault until it has hit writes in every language. Returns their number."""
+    hit: Counter[str] = Counter()
+    for _ in range(ATTEMPTS):
+        hit += fault(cluster, workload, member(cluster, role))
+        if hit.keys() == set(LANGUAGES):
+            return hit.total()
+    raise AssertionError(f"{fault.__name__} hit only these writes: {hit}")
+
+
+@pytest.mark.sample("kill_after_commit-leader", "kill-follower", "partition-leader")
+@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("fault", [kill, kill_after_commit, partition])
+def test_calls_watches_and_locks_survive(
+    faulty: Cluster, connect: Connect, prefix: bytes, fault: Fault, role: str, request: pytest.FixtureRequest
+) -> None:
+    with Workload(faulty, connect, prefix, seed=1) as workload:
+        workload.join((member(faulty, role) + 1) % 3)
+        hit = strike(faulty, workload, fault, role)
+    workload.check()
+    request.node.user_properties.append(("writes hit in flight", hit))
+
+
+@pytest.mark.sample("follower")
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
+    faulty: Cluster, connect: Connect, prefix: bytes, role: str
+) -> None:
+    """These clients make no call that could reveal the partition."""
+    victim = member(faulty, role)
+    other = connect("python", [faulty.endpoint((victim + 1) % 3)])
+    watches, holders, waiters = [], [], []
+    for language in LANGUAGES:
+        name = prefix + language.encode()
+        watches.append(connect(language, [faulty.endpoint(victim)]).create("watch", key=prefix))
+        holders.append(other.create("lock", name=name, ttl=3600))
+        waiters.append(Handle(connect(language, [faulty.endpoint(victim)]), "lock", name=name, ttl=3600))
+        await_queue(other, name, 2)
+    watchers = "etcd_debugging_mvcc_watcher_total"
+    eventually(lambda: faulty.metric(victim, watchers) >= 2 * len(LANGUAGES), what="all watches at the victim")
+    with isolated(faulty, victim):
+        revisions = [other("put", key=prefix, value=b"")["revision"] for _ in range(3)]
+        for holder in holders:
+            holder.end()
+        for watch in watches:
+            assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
+        for holder, waiter in zip(holders, waiters, strict=True):
+            assert waiter["token"] > holder["token"]
+            waiter.end()
+
+
+def test_without_exactly_once_a_write_in_doubt_is_ambiguous(faulty: Cluster, connect: Connect, prefix: bytes) -> None:
+    victim = member(faulty, "follower")
+    clients = [connect(language, [faulty.endpoint(victim)], exactly_once=False) for language in LANGUAGES]
+    for client in clients:
+        client("put", key=prefix, value=b"")
+    faulty.pause(victim, "raft")
+    try:
+        puts = [client.start("put", key=prefix, value=b"") for client in clients]
+        for client in clients:
+            client("get", key=prefix, serializable=True)  # the put has arrived too
+    finally:
+        faulty.destroy(victim)
+        faulty.start(victim)
+    assert [put.failure().kind for put in puts] == ["ambiguous"] * len(clients)
+    assert [client("get", key=prefix)["pairs"][0]["version"] for client in clients] == [len(clients)] * len(clients)
+
+
+@pytest.mark.soak
+def test_random_faults(faulty: Cluster, connect: Connect, prefix: bytes) -> None:
+    faults = [kill, kill_after_commit, partition] if isinstance(faulty, PartitionedCluster) else [kill]
+    for seed, _ in zip(new_seeds(), range(10), strict=False):
+        print(f"seed {seed}")
+        random = Random(seed)
+        with Workload(faulty, connect, prefix + b"%d/" % seed, seed) as workload:
+            for _ in range(3):
+                strike(faulty, workload, random.choice(faults), random.choice(("leader", "follower")))
+        workload.check()
+        for worker in workload.workers:
+            worker.client.close()
+
+
+@pytest.mark.soak
+def test_a_cluster_of_the_earlier_release(tmp_path: Path, connect: Connect, prefix: bytes) -> None:
+    """It has no sessions, so writes may be ambiguous. None may be applied twice."""
+    if not trees.is_in_history(EARLIER):
+        pytest.skip(f"this copy lacks commit {EARLIER[:7]}: `git fetch --unshallow`")
+    cluster = trees.Versions(tmp_path)
+    cluster.source = trees.built(EARLIER)
+    with cluster:
+        for language in LANGUAGES:
+            client = connect(language, cluster.endpoints)
+            check_against_model(client, prefix, seed=3)
+            client.create("lock", name=prefix + b"earlier", ttl=60).end()
+        with Workload(cluster, connect, prefix, seed=3, exactly_once=False) as workload:
+            for role in "leader", "follower":
+                strike(cluster, workload, kill, role)
+        workload.check()

@@ -1,0 +1,128 @@
+"""Users, tokens that expire, and CURVE."""
+
+from __future__ import annotations
+
+import json
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum import errors, txn
+from tests.bindings.driver import Connect, Handle
+from tests.bindings.programs import LANGUAGES
+from tests.system.harness.cluster import Cluster, eventually
+from tests.system.security.test_curve import CurveCluster
+
+TOKEN_SECONDS = 2
+ADA = {"user": "ada", "password": "pässword"}
+
+
+@pytest.fixture(scope="package")
+def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """One node with authentication. ada may use the keys under `ada/`."""
+    settings = {"auth-token-ttl": str(TOKEN_SECONDS)}
+    with Cluster(tmp_path_factory.mktemp("users"), nodes=1, settings=settings, shared=True) as cluster:
+        with kvorum.client(cluster.endpoints, timeout=60) as admin:
+            for user, password in ("root", "root"), ADA.values():
+                admin.add_user(user, password)
+                admin.add_role(user)
+                admin.grant_role(user, user)
+            admin.grant_permission("ada", "readwrite", *txn.prefix_range("ada/"))
+            admin.enable_auth()
+        yield cluster
+
+
+@pytest.fixture(scope="package")
+def encrypted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CurveCluster]:
+    with CurveCluster(tmp_path_factory.mktemp("curve")) as cluster:
+        yield cluster
+
+
+def test_a_user_has_only_their_permissions(connect: Connect, guarded: Cluster, language: str, prefix: bytes) -> None:
+    client, key = connect(language, guarded.endpoints, **ADA), b"ada/" + prefix
+    watch = client.create("watch", key=key)
+    client("put", key=key, value=b"v")
+    assert watch.events(1)[0]["pair"] == client("stream", key=key)["pairs"][0]
+    client.create("lock", name=key + b"lock", ttl=60).end()
+    for op in "put", "get", "stream":
+        failed = client.start(op, key=b"other", value=b"").failure()
+        assert (failed.kind, failed.text) == ("refused", errors.PermissionDenied.text)
+    assert Handle(client, "watch", key=b"other").created.failure().kind == "refused"
+
+
+def test_a_wrong_or_missing_password_is_refused(connect: Connect, guarded: Cluster, language: str) -> None:
+    for login, error in ({"user": "ada", "password": "wrong"}, errors.AuthFailed), ({}, errors.UserEmpty):
+        failed = connect(language, guarded.endpoints, **login).start("put", key=b"ada/k", value=b"").failure()
+        assert (failed.kind, failed.text) == ("refused", error.text)
+
+
+def test_a_user_can_be_given_without_authentication(connect: Connect, cluster: Cluster, language: str) -> None:
+    assert connect(language, cluster.endpoints, **ADA)("put", key=b"ada/k", value=b"")["revision"] > 1
+
+
+def new_token_expires(cluster: Cluster) -> bool:
+    """Whether a token is invalid after its TTL. Then the unused older ones are too."""
+
+    def post(path: str, body: dict[str, str], **headers: str) -> dict[str, str]:
+        request = urllib.request.Request(f"http://{cluster.gateway(0)}/v3/{path}", json.dumps(body).encode(), headers)
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return dict(json.load(response))
+
+    token = post("auth/authenticate", {"name": "root", "password": "root"})["token"]
+    time.sleep(TOKEN_SECONDS + 1.2)
+    try:
+        post("kv/range", {"key": "AA=="}, Authorization=token)
+    except urllib.error.HTTPError as error:
+        return errors.InvalidAuthToken.text in error.read().decode()
+    return False
+
+
+def test_clients_log_in_again_when_their_token_ends(connect: Connect, guarded: Cluster, prefix: bytes) -> None:
+    """The first call after the end of a token is a write for some clients, and a watch or a stream for others."""
+    key, ops = b"ada/" + prefix, ("put", "stream", "watch")
+    clients = {(language, op): connect(language, guarded.endpoints, **ADA) for language in LANGUAGES for op in ops}
+
+    def use_all() -> None:
+        for (_, op), client in clients.items():
+            if op == "watch":
+                assert client.create("watch", key=key, revision=1).events(1)[0]["pair"]["version"] == 1
+            else:
+                client(op, key=key, value=b"")
+
+    use_all()
+    eventually(lambda: new_token_expires(guarded), what="the expiry of a token")
+    use_all()
+    with kvorum.client(guarded.endpoints, user="root", password="root", timeout=60) as admin:
+        admin.change_password(*ADA.values())
+        use_all()
+        assert admin.get_response(key).kvs[0].version == 3 * len(LANGUAGES)
+
+
+def curve_options(cluster: CurveCluster, client_key: Path) -> dict[str, str]:
+    return {"curve_server_key": str(cluster.server), "curve_client_key": f"{client_key}_secret"}
+
+
+def test_curve_hides_calls_and_watches(connect: Connect, encrypted: CurveCluster, language: str) -> None:
+    endpoints = [encrypted.address("native").removeprefix("tcp://")]
+    client = connect(language, endpoints, **curve_options(encrypted, encrypted.key(language)))
+    before = {name: len(encrypted.relays[name].seen) for name in ("native", "watch")}
+    key, value = f"visible/{language}".encode(), b"visible" * 20_000
+    watch = client.create("watch", key=key)
+    client("put", key=key, value=value)
+    assert watch.events(1)[0]["pair"]["value"] == client("get", key=key)["pairs"][0]["value"] == value
+    for name, start in before.items():
+        seen = encrypted.relays[name].seen[start:]
+        assert len(seen) > len(value), name
+        assert b"visible" not in seen, name
+
+
+def test_curve_admits_only_allowed_keys(connect: Connect, encrypted: CurveCluster, language: str) -> None:
+    stranger = curve_options(encrypted, encrypted.key(f"{language}-stranger", allowed=False))
+    clients = [connect(language, encrypted.endpoints, timeout_ms=300, **options) for options in (stranger, {})]
+    for put in [client.start("put", key=b"k", value=b"") for client in clients]:
+        assert put.failure().kind in ("refused", "unavailable")
