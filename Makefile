@@ -9,7 +9,7 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up down dashboards dashboards-down check test lint soak bench lock proto docs wheel deb clean
+.PHONY: help up down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb clean
 
 help:
 	@echo "make up      install, build, start a local three-node cluster, and show that it works"
@@ -22,6 +22,7 @@ help:
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
 	@echo "make lint    only ruff and mypy"
+	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
 	@echo "make docs    regenerate the reference pages for commands, settings and metrics"
@@ -44,7 +45,9 @@ down: dashboards-down
 check: lint
 	$(PYTEST) --ignore=tests/system -m "not soak and not long"
 
-test: lint
+# The tools come first, because only one apt-get can run at a time.
+test: binding-tools
+	@$(MAKE) --no-print-directory -j 2 lint bindings -o binding-tools
 	$(PYTEST)
 
 lint:
@@ -53,18 +56,26 @@ lint:
 	$(PYTHON) -m ruff format --check $(SOURCES)
 	$(PYTHON) -m mypy
 
-soak:
+binding-tools:
+	@ops/develop.sh bindings
+
+bindings: binding-tools
+	@ops/bindings.sh
+
+soak: bindings
 	@ops/develop.sh test
 	@ops/develop.sh soak
 	$(PYTHON) -m pytest -m alone
 	$(PYTEST) -m "soak and not alone"
 
-bench:
+bench: binding-tools
 	@ops/develop.sh test
+	@ops/bindings.sh bench
 	$(PYTHON) -m ops.bench
 	$(PYTHON) -m ops.bench.conditions
 	$(PYTHON) -m ops.bench.keyspace
 	$(PYTHON) -m ops.bench.kubernetes
+	$(PYTHON) -m ops.bench.bindings
 
 wheel deb:
 	@ops/package.sh $@
@@ -82,5 +93,7 @@ docs:
 
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
+	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target
+	rm -rf ops/bench/node/node_modules ops/bench/java/target
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find kvorum cluster storage native tests ops -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -1,7 +1,8 @@
 #!/bin/sh
 # For developers: install kvorum from this clone into .venv/, with the dependencies for running it (`run`), or also for testing it
 # (`test`) or for `make dashboards` (`dashboards`). The Makefile runs this. `soak` installs what only
-# `make soak` needs: a browser, clang for the fuzzers, and debootstrap to make bare machines. ops/install is for servers.
+# `make soak` needs: a browser, clang for the fuzzers, and debootstrap to make bare machines. `bindings` installs
+# the tools for ops/bindings.sh: Node, npm, a JDK and Maven. ops/install is for servers.
 #
 # apt-get installs the system packages that are missing: Python 3.11 with venv and headers, a C compiler, nghttp2, OpenSSL
 # and zlib with their headers, and for the tests curl, iproute2 and Debian's etcdctl. Nothing else outside .venv/ is changed.
@@ -43,6 +44,30 @@ if [ "$what" = soak ]; then
     command -v chromium-headless-shell > /dev/null || apt chromium-headless-shell
     command -v debootstrap > /dev/null || apt debootstrap
     command -v clang > /dev/null || apt clang libclang-rt-dev
+    exit 0
+fi
+
+has_node() {
+    node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 100 + +minor >= 1818 ? 0 : 1)' \
+        2> /dev/null
+}
+
+# A JRE has no javac.
+has_jdk() {
+    javac -version 2>&1 | awk '$1 == "javac" && $2 + 0 >= 17 { found = 1 } END { exit !found }'
+}
+
+if [ "$what" = bindings ]; then
+    missing=
+    has_node || missing="nodejs"
+    has_jdk || missing="$missing default-jdk-headless"
+    command -v mvn > /dev/null || missing="$missing maven"
+    [ -z "$missing" ] || apt $missing
+    hash -r
+    # Only now, because some packages of Node include npm and conflict with Debian's.
+    command -v npm > /dev/null || apt npm
+    has_node || { say "Node 18.18 or newer is needed, first in PATH: https://nodejs.org/en/download"; exit 1; }
+    has_jdk || { say "a JDK 17 or newer is needed, first in PATH: https://adoptium.net"; exit 1; }
     exit 0
 fi
 
