@@ -17,7 +17,10 @@ FOLDERS = ("kvorum", "cluster", "storage", "native", "tests", "ops", "docs", "bi
 SUFFIXES = ("py", "pyi", "md", "c", "h", "sh", "proto", "toml", "yml", "yaml", "go", "js", "txt", "service", "timer")
 PATH_SUFFIXES = (*SUFFIXES, "json", "png", "svg", "mod")
 
-BUILT = re.compile(r"native/(compiled|build_san|_[\w*]+\.c)(/|$)|ops/bench/bin(/|$)|.*/(__pycache__|node_modules)(/|$)")
+BUILT = re.compile(
+    r"native/(compiled|build_san|_[\w*]+\.c)(/|$)|ops/bench/bin(/|$)"
+    r"|.*/(__pycache__|node_modules|target)(/|$)|bindings/node/(build|src/generated)(/|$)"
+)
 """Build products. They are not searched, and text may name them before they exist."""
 PLACEHOLDER = re.compile(r"/[A-Z]+/")
 """A folder in capitals stands for a variable part of a path."""

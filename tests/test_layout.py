@@ -69,7 +69,8 @@ FORBIDDEN_CALLS_IN_PURE = {"open", "print", "input", "id", "hash"}
 
 
 def modules(*packages: str) -> list[Path]:
-    return sorted(path for package in packages for path in (ROOT / package).rglob("*.py"))
+    found = (path for package in packages for path in (ROOT / package).rglob("*.py"))
+    return sorted(path for path in found if "node_modules" not in path.relative_to(ROOT).parts)
 
 
 def pure_modules() -> list[Path]:
