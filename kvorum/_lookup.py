@@ -11,6 +11,7 @@ address can lead to a different node.
 from __future__ import annotations
 
 import json
+import os
 import socket
 import threading
 from collections.abc import Callable
@@ -94,6 +95,7 @@ class CallTransport(Transport[Connection]):
     ) -> None:
         super().__init__(channel, watch, unwatch, curve)
         self._lookups: dict[Connection, _Lookup] = {}
+        self._pid = os.getpid()
 
     def pump(self, now: float) -> None:
         if self._lookups:
@@ -101,6 +103,11 @@ class CallTransport(Transport[Connection]):
         super().pump(now)
 
     def close(self) -> None:
+        """Also sends SessionClose, without waiting: ZeroMQ's I/O thread writes it before it learns of the close. If it
+        is lost, the session expires. A forked child must not close its parent's session."""
+        for connection, open_socket in self._sockets.items():
+            if connection.farewell and self._pid == os.getpid():
+                open_socket.send(connection.farewell)
         super().close()
         for connection in tuple(self._lookups):
             self._forget(connection)

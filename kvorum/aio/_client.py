@@ -77,8 +77,8 @@ class Client:
     (kvorum.core.api). If a task is cancelled while it waits for a write, the write may or may not have been applied.
 
     Args:
-      endpoints, timeout, discover, shuffle, dial_timeout, user, password, curve_server_key, curve_client_key: as for
-        kvorum.sync.Client.
+      endpoints, timeout, discover, shuffle, dial_timeout, user, password, curve_server_key, curve_client_key,
+        exactly_once: as for kvorum.sync.Client.
     """
 
     def __init__(
@@ -93,6 +93,7 @@ class Client:
         password: str | None = None,
         curve_server_key: str | os.PathLike[str] | None = None,
         curve_client_key: str | os.PathLike[str] | None = None,
+        exactly_once: bool = True,
     ) -> None:
         self.timeout = positive(timeout)
         self._channel = Channel.to(
@@ -102,6 +103,7 @@ class Client:
             shuffle=shuffle,
             dial_seconds=positive(dial_timeout),
             login=Login.of(user, password),
+            exactly_once=exactly_once,
         )
         curve = Curve.of(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(

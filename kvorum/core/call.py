@@ -37,11 +37,13 @@ class Call:
         "finished",
         "id",
         "idempotent",
+        "in_doubt",
         "kind",
         "method",
         "payload",
         "renewed",
         "reply",
+        "session",
         "stream",
         "submitted_at",
         "waiter",
@@ -80,6 +82,8 @@ class Call:
         self.submitted_at = 0.0
         self.attempts = 0
         self.renewed = False  # sent again because its token was refused
+        self.session = b""  # the session of a write that has been sent in one (kvorum.core.session)
+        self.in_doubt = False  # an earlier attempt of this write may have been applied
         self.finished = False
         self.reply = b""
         self.error: KvorumError | None = None

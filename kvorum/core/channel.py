@@ -2,14 +2,13 @@
 
     submit ──▶ outbox ──(next_batch)──▶ connection.pending ──(received)──▶ finished
                  ▲                                │
-                 └──── a read is sent again ◀─────┤ the connection is lost, or the node cannot respond
-                       a write: ConnectionLost ◀──┘
+                 └── a read, or a write in a ◀────┤ the connection is lost, or the node cannot serve
+                     session, is sent again       └──▶ any other write ends as Ambiguous
 
-A *call* is in one place at a time: in the outbox (not sent), in a connection's pending table (sent, no response yet),
-waiting to be retried, or finished. A call counts as sent when ZeroMQ accepts its batch: from then on the node may have
-received it. So a write is sent once. It ends with its response, with ConnectionLost or with DeadlineExceeded; the last
-two are Ambiguous. A call that was not sent may go to any endpoint. If its deadline passes first, it ends as
-Unreachable, which guarantees that it was not applied. Reads are idempotent: they are retried until their deadline.
+A *call* is in one place at a time: in the backlog (kvorum.core.backlog), in a connection's pending table (sent, no
+response yet), or finished. A call counts as sent when ZeroMQ accepts its batch (kvorum.core.sender): from then on the
+node may have received it. Reads, and writes in a session (kvorum.core.session), are retried until their deadline. Any
+other write is sent once. A call that was never sent ends at its deadline as Unavailable: it was not applied.
 
 A streamed range has a *stream* (kvorum.core.range_stream) and one call for each part. The first call
 opens the stream. Each call waits in the pending table under the stream's id. Parts that arrive while no call is waiting
@@ -20,8 +19,8 @@ A *connection* goes through these phases:
     dialing ──▶ connected ──▶ Hello sent ──▶ ready ──▶ draining ──▶ closed
 
 New calls go to the current connection only. If a node responds but cannot serve (no leader, timed out), or does not
-respond within the deadlines, and there is another endpoint, its connection is drained: it gets no new calls, and its
-pending calls keep waiting for their responses.
+respond within the deadlines, and there is another endpoint, its connection is drained: it gets no new calls. The
+pending calls that are safe to repeat move on (kvorum.core.probe), and the others keep waiting for their responses.
 
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
@@ -33,7 +32,6 @@ ends the connection that it came from.
 from __future__ import annotations
 
 import struct
-from collections import deque
 from collections.abc import Iterable
 from random import Random
 
@@ -41,28 +39,30 @@ from google.protobuf.message import DecodeError
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.call import CALL, OPEN, Call
+from kvorum.core.backlog import Backlog
+from kvorum.core.call import Call
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.login import NEVER, TOKEN_SLOT, Login, State, renews, token_record
+from kvorum.core.hello import read_hello
+from kvorum.core.login import NEVER, Login, State
+from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
+from kvorum.core.retry import RetryPolicy
+from kvorum.core.sender import Sender
+from kvorum.core.session import SESSION_BYTES_MAX, Session
 from kvorum.errors import Code, KvorumError
-from kvorum.wire import BATCH_BYTES_MAX, HEADER, PROTOCOL, Kind, Method
+from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 
 __all__ = ["DIAL_SECONDS"]
 
 DIAL_SECONDS = 2.0
 """The default time limit for connecting, the ZeroMQ handshake and Hello together (etcdctl's --dial-timeout). When it
 expires, the next endpoint is tried."""
-BATCH_RECORDS_MAX = 4096
-"""A larger batch is no faster, and its first calls wait for its last."""
-RETRY_MIN, RETRY_MAX = 0.025, 0.5
-"""Seconds before a read is retried because the node could not answer it: doubled each time, with jitter."""
 SUSPECT_SECONDS, SUSPECT_CALLS = 1.0, 3
 """A node is suspected when a call has waited for it this long without a response, or when this many calls in a row have
 timed out."""
 
-_REPLY = int(Kind.REPLY)
+_REPLY, _RECORDED_ERROR = int(Kind.REPLY), int(Kind.RECORDED_ERROR)
 
 
 class Channel:
@@ -71,7 +71,7 @@ class Channel:
     Args:
       endpoints: the endpoints to connect to.
       discover: also connect to the members that a node lists in its response to Hello.
-      hello_name: the client name that is sent in Hello.
+      exactly_once: send writes in a session.
       login: the client's credentials and token, or None without a user.
     """
 
@@ -82,12 +82,13 @@ class Channel:
         *,
         discover: bool = True,
         dial_seconds: float = DIAL_SECONDS,
-        hello_name: str = "kvorum-python",
+        exactly_once: bool = True,
         login: Login | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self.outbox: deque[Call] = deque()
-        self.finished: deque[Call] = deque()
+        self._backlog = Backlog(rng)
+        self.outbox = self._backlog.outbox
+        self.finished = self._backlog.finished
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
         self.current: Connection | None = None
@@ -97,14 +98,14 @@ class Channel:
         self._rng = rng
         self._discover = discover
         self._dial_seconds = dial_seconds
-        self._hello_name = hello_name
         self._cluster = 0
-        self._request_bytes_max = 1 << 32  # until Hello reports the node's limit; record lengths are u32
-        self._next_id = 0
+        self._now = 0.0  # the latest time that the caller has passed in
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
-        self._retries: list[tuple[float, Call]] = []
         self._streams = Streams()
+        self._session = Session()
+        self._policy = RetryPolicy(self._backlog, self._session, login)
+        self._sender = Sender(self._backlog, self._streams, login, self._session if exactly_once else None, discover)
 
     @classmethod
     def to(
@@ -116,17 +117,18 @@ class Channel:
         shuffle: bool,
         dial_seconds: float,
         login: Login | None,
+        exactly_once: bool,
     ) -> Channel:
         """Create a channel from endpoint strings. Raises ValueError if one is malformed."""
         listed = Endpoints(parse(endpoints), rng, shuffle=shuffle)
-        return cls(listed, rng, discover=discover, dial_seconds=dial_seconds, login=login)
+        return cls(listed, rng, discover=discover, dial_seconds=dial_seconds, login=login, exactly_once=exactly_once)
 
     # ---- the caller's side
 
     @property
     def load(self) -> int:
         """The number of unfinished calls."""
-        load = len(self.outbox) + len(self._retries)
+        load = len(self._backlog)
         if self.current is not None:
             load += len(self.current.pending)
         for connection in self._draining:
@@ -135,10 +137,10 @@ class Channel:
 
     def submit(self, call: Call, now: float) -> None:
         """Queue a call for the next batch. Without a connection, the next tick() dials."""
-        if len(call.payload) > self._request_bytes_max:
+        if len(call.payload) > self._sender.request_bytes_max:
             self._finish(call, errors.RequestTooLarge())
             return
-        call.submitted_at = now
+        call.submitted_at = self._now = now
         stream = call.stream
         if stream is None or not (stream.id or stream.parts or stream.over):
             self.outbox.append(call)
@@ -176,42 +178,60 @@ class Channel:
 
     def end(self, now: float, reason: str) -> None:
         """Finish every call and close every connection, because the client is being closed."""
+        if self.current is not None:
+            self.current.farewell = self._sender.last_batch(self.current)
         for connection in [*self._draining, *([self.current] if self.current else [])]:
             self._drop(connection, now, reason)
-        for call in [*self.outbox, *(call for _, call in self._retries)]:
-            self._finish(call, errors.Unreachable(reason))
-        self.outbox.clear()
-        self._retries.clear()
+        for call in [*self.outbox, *(call for _, call in self._backlog.retries)]:
+            if call.in_doubt:
+                self._finish(call, errors.ConnectionLost())
+        self._backlog.fail_all(errors.Unreachable(reason))
 
     # ---- time
 
     def tick(self, now: float) -> None:
-        """Do what is due at `now`: end calls whose deadline has passed, retry reads, give up dialing, dial."""
+        """Do what is due at `now`: end calls whose deadline has passed, retry calls, probe, give up dialing, dial."""
+        self._now = now
         if now >= self._sweep_at:
             self._sweep(now)
-        if self._retries:
-            due = [call for when, call in self._retries if when <= now]
-            self._retries = [(when, call) for when, call in self._retries if when > now]
-            self.outbox.extend(due)
+        self._backlog.release_retries(now)
         current = self.current
-        if current is not None and current.phase < Phase.READY and now >= current.give_up_at:
+        if current is None:
+            pass
+        elif current.phase < Phase.READY and now >= current.give_up_at:
             self._drop(current, now, f"no answer within {self._dial_seconds:g} s")
-        elif current is not None and self.login is not None and self.outbox and self.login.tick(now):
+        elif self.login is not None and self.outbox and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
+        elif current.unfit:
+            current.unfit = False
+            self._suspect(current, now, "does not support sessions")
+        elif now >= current.probe_at:
+            self._probe(current, now)
         if self.current is None and self.outbox:
             self._dial(now)
         self._set_wake()
 
     def _set_wake(self) -> None:
-        wake = min(self._sweep_at, min((when for when, _ in self._retries), default=NEVER))
+        wake = min(self._sweep_at, self._backlog.retry_at)
         if self.current is None:
             if self.outbox:
                 wake = min(wake, self.endpoints.usable_at())
         elif self.current.phase < Phase.READY:
             wake = min(wake, self.current.give_up_at)
-        elif self.login is not None and self.outbox:
-            wake = min(wake, self.login.due_at)
+        else:
+            wake = min(wake, self.current.probe_at)
+            if self.login is not None and self.outbox:
+                wake = min(wake, self.login.due_at)
         self.wake_at = wake
+
+    def _probe(self, connection: Connection, now: float) -> None:
+        """Ask for the node's Status if the oldest call that could move has waited too long."""
+        oldest = next(filter(movable, connection.pending.values()), None)
+        since = min((call.submitted_at for call in (oldest, *self._backlog.held[:1]) if call), default=NEVER)
+        if since + PROBE_SECONDS > now:
+            connection.probe_at = since + PROBE_SECONDS
+        else:
+            connection.probe_at, connection.probe_due = now + PROBE_SECONDS, not connection.probe_id
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -230,19 +250,10 @@ class Channel:
 
     def _sweep(self, now: float) -> None:
         """End the calls whose deadline has passed. Looks at every call, but runs only when a deadline has passed."""
-        earliest = NEVER
-        for call in self.outbox:
-            if call.deadline <= now:
-                self._expire_unsent(call)
-            elif call.deadline < earliest:
-                earliest = call.deadline
-        for _, call in self._retries:
-            if call.deadline <= now:
-                self._expire_unsent(call)
-            else:
-                earliest = min(earliest, call.deadline)
-        self.outbox = deque(call for call in self.outbox if not call.finished)
-        self._retries = [item for item in self._retries if not item[1].finished]
+        expired_held = any(call.deadline <= now for call in self._backlog.held)
+        earliest = self._backlog.expire(now, self._unreachable)
+        if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
+            self._suspect(self.current, now, "does not answer")
         for connection in [*self._draining, *([self.current] if self.current else [])]:
             suspect = False
             for id, call in list(connection.pending.items()):
@@ -258,12 +269,9 @@ class Channel:
             self._close_if_done(connection)
         self._sweep_at = earliest
 
-    def _expire_unsent(self, call: Call) -> None:
-        if call.error is not None:  # it was sent before, and the node's error is more specific
-            self._finish(call, call.error)
-            return
+    def _unreachable(self) -> KvorumError:
         reasons = self.endpoints.reasons()
-        self._finish(call, errors.Unreachable(f"{errors.Unreachable.text}: {reasons}" if reasons else None))
+        return errors.Unreachable(f"{errors.Unreachable.text}: {reasons}" if reasons else None)
 
     # ---- the connection's side
 
@@ -283,71 +291,18 @@ class Channel:
         connection = self.current
         if connection is None:
             return b""
-        if connection.phase is not Phase.READY:
-            return self._hello(connection)
-        login, slot = self.login, 0
-        if login is not None and login.state is not State.DONE:
-            self._next_id += 1
-            return login.record(self._next_id)
-        outbox = self.outbox
-        parts, self._streams.controls = self._streams.controls, []
-        if login is not None:
-            slot = TOKEN_SLOT if login.token else 0
-            if connection.token != login.token:
-                connection.token = login.token
-                parts.insert(0, token_record(login.token))
-                if login.token and self._discover:  # without a token, Hello listed only one endpoint
-                    parts.insert(1, self._hello_record(connection, TOKEN_SLOT))
-        pending, pack, size, id = connection.pending, HEADER.pack, 0, self._next_id
-        while outbox:
-            call = outbox[0]
-            payload = call.payload
-            length = len(payload)
-            size += 16 + length
-            if size > BATCH_BYTES_MAX or len(parts) >= 2 * BATCH_RECORDS_MAX:
-                if parts:
-                    break
-                if length > self._request_bytes_max:
-                    self._finish(outbox.popleft(), errors.RequestTooLarge())
-                    size = 0
-                    continue
-            outbox.popleft()
-            if call.finished:  # cancelled while it waited
-                size -= 16 + length
-                continue
-            id += 1
-            call.id = id
-            pending[id] = call
-            parts += (pack(length, call.method, call.kind, slot, id), payload)
-            if call.stream is not None:
-                parts.append(self._streams.opened(call.stream, id))
-        self._next_id = id
-        return b"".join(parts)
+        batch = self._sender.next_batch(connection, self._now)
+        if batch and connection.probe_at == NEVER and connection.phase is Phase.READY and len(self.endpoints) > 1:
+            connection.probe_at = self._now + PROBE_SECONDS
+            self._set_wake()
+        elif connection.unfit:
+            self._set_wake()
+        return batch
 
     def requeue(self, batch: bytes) -> None:
-        """ZeroMQ did not accept the last batch, so its calls were not sent. They return to the front of the outbox."""
-        connection = self.current
-        assert connection is not None
-        if connection.phase is Phase.HELLO_SENT:
-            connection.phase = Phase.CONNECTED
-            return
-        if self.login is not None and self.login.state is State.SENT:
-            self.login.unsent()
-            return
-        at, calls = 0, []
-        while at < len(batch):
-            length, _, kind, _, id = HEADER.unpack_from(batch, at)
-            if kind in (CALL, OPEN) and id != connection.hello_id:
-                call = connection.pending.pop(id)
-                calls.append(call)
-                if call.stream is not None:
-                    self._streams.unopened(call.stream)
-            elif kind == Kind.TOKEN:
-                connection.token = None
-            elif kind == Kind.STREAM_CLOSE or self._streams[id] is not None:
-                self._streams.controls.append(batch[at : at + 16 + length])
-            at += 16 + length
-        self.outbox.extendleft(reversed(calls))
+        """ZeroMQ did not accept the last batch, so its calls were not sent."""
+        assert self.current is not None
+        self._sender.requeue(self.current, batch)
 
     def received(self, connection: Connection, batch: bytes, now: float) -> None:
         """Process a received batch: finish the calls whose replies it contains.
@@ -356,7 +311,7 @@ class Channel:
         deadline has passed. Anything but a batch of replies ends the connection.
         """
         pending, unpack, size, at = connection.pending, HEADER.unpack_from, len(batch), 0
-        finished = self.finished
+        finished, self._now = self.finished, now
         try:
             while at < size:
                 length, method, kind, status, id = unpack(batch, at)
@@ -364,7 +319,7 @@ class Channel:
                 end = at + length
                 if end > size:
                     raise struct.error
-                if kind != _REPLY:
+                if kind != _REPLY and not (kind == _RECORDED_ERROR and status):
                     self._stream_received(connection, (method, kind, status, id), batch[at:end], now)
                     at = end
                     continue
@@ -382,24 +337,36 @@ class Channel:
                         call.finished = True
                         finished.append(call)
                     else:
-                        self._call_failed(connection, call, status, batch[at:end], now)
-                elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
-                    self._hello_answered(connection, status, batch[at:end], now)
-                elif id == connection.hello_id and not status:
-                    self._learn(connection, pb.HelloResponse.FromString(batch[at:end]))
-                elif self.login is not None and self.login.state is State.SENT and id == self.login.id:
-                    self._login_answered(connection, status, batch[at:end], now)
+                        self._call_failed(connection, call, _error(status, batch[at:end]), now, kind != _REPLY)
                 elif id == 0 and status:  # the node could not decode our batch
                     self.lost(connection, now, batch[at:end].decode("utf-8", "replace"))
                     return
-                elif id == 0:  # the node is about to stop, but still responds to pending calls
-                    self._suspect(connection, now, "is stopping")
+                else:
+                    self._other_reply(connection, id, status, batch[at:end], now)
                 at = end
         except (struct.error, DecodeError):
             self.lost(connection, now, "sent something that is not a batch of replies")
             return
+        self._session.acknowledgement()  # frees the finished writes
         if connection.phase is Phase.DRAINING:
             self._close_if_done(connection)
+
+    def _other_reply(self, connection: Connection, id: int, status: int, payload: bytes, now: float) -> None:
+        """Process a reply that belongs to no pending call. Raises DecodeError."""
+        if id == 0:  # the node is about to stop, but still responds to pending calls
+            self._suspect(connection, now, "is stopping", move=False)
+        elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
+            self._hello_answered(connection, status, payload, now)
+        elif id == connection.hello_id and not status:
+            self._learn(connection, pb.HelloResponse.FromString(payload))
+        elif self.login is not None and self.login.state is State.SENT and id == self.login.id:
+            self._login_answered(connection, status, payload, now)
+        elif id == connection.open_id and connection is self.current:
+            self._open_answered(connection, status, payload, now)
+        elif id == connection.probe_id:
+            connection.probe_id = 0
+            if not status and not pb.StatusResponse.FromString(payload).leader:
+                self._suspect(connection, now, errors.NoLeader.text)
 
     # ---- streams
 
@@ -427,10 +394,10 @@ class Channel:
             self._streams.closed(stream, None)
         elif call is not None:
             self._streams.unopened(stream)
-            self._call_failed(connection, call, status, payload, now)
+            self._call_failed(connection, call, _error(status, payload), now)
             return
         else:
-            self._streams.closed(stream, errors.from_wire(status, payload.decode("utf-8", "replace")))
+            self._streams.closed(stream, _error(status, payload))
         if call is not None:
             self._finish_part(call, stream)
 
@@ -460,33 +427,9 @@ class Channel:
 
     # ---- Hello
 
-    def _hello(self, connection: Connection) -> bytes:
-        if connection.phase is not Phase.CONNECTED:
-            return b""
-        connection.phase = Phase.HELLO_SENT
-        return self._hello_record(connection, 0)
-
-    def _hello_record(self, connection: Connection, slot: int) -> bytes:
-        self._next_id += 1
-        connection.hello_id = self._next_id
-        hello = pb.HelloRequest(protocol=PROTOCOL, client=self._hello_name).SerializeToString()
-        return HEADER.pack(len(hello), Method.HELLO, Kind.CALL, slot, connection.hello_id) + hello
-
     def _hello_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         try:
-            if status:
-                raise errors.from_wire(status, payload.decode("utf-8", "replace"))
-            hello = pb.HelloResponse.FromString(payload)
-            if hello.protocol != PROTOCOL:
-                raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
-            if connection.expected not in (None, (hello.header.cluster_id, hello.header.member_id)):
-                raise errors.Unavailable(
-                    f"kvorum: names {connection.found} for kvorum clients, but another node is there"
-                )
-            if self._cluster not in (0, hello.header.cluster_id):
-                raise errors.Refused(
-                    f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {self._cluster:x}"
-                )
+            hello = read_hello(connection, status, payload, self._cluster)
         except DecodeError:
             self.lost(connection, now, "sent a malformed answer to Hello")
             return
@@ -496,9 +439,10 @@ class Channel:
             self._fail_if_refused_everywhere()
             self._set_wake()
             return
-        connection.phase = Phase.READY
+        connection.phase, connection.sessions = Phase.READY, hello.sessions
         self._cluster = hello.header.cluster_id
-        self._request_bytes_max = max(BATCH_BYTES_MAX - HEADER.size, hello.request_bytes_max)
+        overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
+        self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         self.endpoints.succeeded(connection.endpoint)
         self._learn(connection, hello)
         self._set_wake()
@@ -517,10 +461,7 @@ class Channel:
             self.lost(connection, now, "sent a malformed answer to the login")
             return
         except errors.Refused as refusal:  # every node would refuse this user
-            for call in [*self.outbox, *(call for _, call in self._retries)]:
-                self._finish(call, refusal)
-            self.outbox.clear()
-            self._retries.clear()
+            self._backlog.fail_all(refusal)
         except errors.TooManyRequests as refusal:  # the node is healthy; do not retry at another one at once
             for call in self.outbox:
                 call.error = refusal  # reported if the deadline passes before the next attempt
@@ -528,64 +469,72 @@ class Channel:
             self._suspect(connection, now, error.text)
         self._set_wake()
 
+    # ---- the session
+
+    def _open_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
+        connection.open_id = 0
+        if status:
+            self._policy.open_failed(connection, _error(status, payload), now)
+            self._after_error(connection, _error(status, payload), now)
+            return
+        session = pb.SessionOpenResponse.FromString(payload).session
+        if not 0 < len(session) <= SESSION_BYTES_MAX:
+            raise DecodeError
+        self._session.id = session
+        self._backlog.release_held()
+
     # ---- outcomes
 
     def _finish(self, call: Call, error: KvorumError) -> None:
-        if not call.finished:
-            call.error = error
-            call.finished = True
-            self.finished.append(call)
+        self._backlog.finish(call, error)
 
-    def _call_failed(self, connection: Connection, call: Call, status: int, payload: bytes, now: float) -> None:
-        error = errors.from_wire(status, payload.decode("utf-8", "replace"))
-        if status != Code.UNAVAILABLE:
-            if not self._send_with_new_token(connection, call, error):
-                self._finish(call, error)
-            return
-        self._suspect(connection, now, error.text)
-        when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)
-        if not call.idempotent or when >= call.deadline:
-            self._finish(call, error)
-            return
-        call.error = error
-        call.attempts = min(call.attempts + 1, 16)
-        self._retries.append((when, call))
-        self.wake_at = min(self.wake_at, when)
+    def _call_failed(
+        self, connection: Connection, call: Call, error: KvorumError, now: float, recorded: bool = False
+    ) -> None:
+        self._policy.call_failed(connection, call, error, now, recorded)
+        self._after_error(connection, error, now)
 
-    def _send_with_new_token(self, connection: Connection, call: Call, error: KvorumError) -> bool:
-        """If the node refused the call because of its token, log in again and resend the call once. That is safe,
-        because a refused call was not executed. Returns whether the call was queued again."""
-        token = connection.token or b""
-        if self.login is None:  # the node may identify the user by its CURVE key
-            may_succeed = isinstance(error, errors.AuthOldRevision)
-        else:
-            may_succeed = renews(error, token)
-        if call.renewed or not may_succeed:
-            return False
-        if call.stream is not None and not call.idempotent:  # parts of the stream have been read
-            return False
-        call.renewed, call.error = True, error
-        if self.login is not None:
-            self.login.refused(token)
-        self.outbox.append(call)
-        self.wake_at = 0.0
-        return True
+    def _after_error(self, connection: Connection, error: KvorumError, now: float) -> None:
+        if error.code is Code.UNAVAILABLE:
+            self._suspect(connection, now, error.text)
+        self._set_wake()
 
-    def _suspect(self, connection: Connection, now: float, reason: str) -> None:
-        """The node is connected but does not serve. Send new calls to another endpoint, if there is one."""
+    def _suspect(self, connection: Connection, now: float, reason: str, *, move: bool = True) -> None:
+        """The node is connected but does not serve. Send new calls to another endpoint, if there is one. With `move`,
+        also the pending calls that are safe to repeat."""
         if connection is not self.current or connection.phase is not Phase.READY:
             return
         self.endpoints.failed(connection.endpoint, now, reason)
-        if self.endpoints.others(connection.endpoint, now):
-            connection.phase = Phase.DRAINING
-            self._break_streams(connection, reason)
-            self._leave_current()
-            self._draining.append(connection)
-            self._close_if_done(connection)
-            self._set_wake()
+        if not self.endpoints.others(connection.endpoint, now):
+            return
+        connection.phase = Phase.DRAINING
+        self._break_streams(connection, reason)
+        self._leave_current()
+        if move:
+            # A node that has a leader may only be slow. Moving a call from there again and again would starve it.
+            leaderless = reason == errors.NoLeader.text
+            calls = [
+                call for call in connection.pending.values() if (leaderless or not call.attempts) and movable(call)
+            ]
+            for call in calls:
+                del connection.pending[call.id]
+                call.attempts = call.attempts or 1
+                call.error = errors.NoLeader() if leaderless else errors.DeadlineExceeded()
+            self._send_again(calls)
+        self._draining.append(connection)
+        self._close_if_done(connection)
+        self._set_wake()
+
+    def _send_again(self, calls: list[Call]) -> None:
+        """Queue calls whose last attempt has no known outcome."""
+        for call in calls:
+            if call.session:
+                call.in_doubt, call.renewed = True, False
+        self.outbox.extendleft(reversed(calls))
 
     def _leave_current(self) -> None:
         self.current = None
+        self._backlog.release_held()
         if self.login is not None:
             self.login.lost()
 
@@ -607,6 +556,10 @@ class Channel:
         self.closing.append(connection)
         calls, connection.pending = connection.pending.values(), {}
         for call in calls:
-            if not call.idempotent:
+            if not (call.idempotent or call.session):
                 self._finish(call, errors.ConnectionLost())
-        self.outbox.extendleft(reversed([call for call in calls if call.idempotent and not call.finished]))
+        self._send_again([call for call in calls if not call.finished])
+
+
+def _error(status: int, payload: bytes) -> KvorumError:
+    return errors.from_wire(status, payload.decode("utf-8", "replace"))

@@ -19,7 +19,25 @@ class Phase(IntEnum):
 class Connection:
     """One connection, and the calls that were sent over it."""
 
-    __slots__ = ("endpoint", "expected", "found", "give_up_at", "hello_id", "pending", "phase", "timeouts", "token")
+    __slots__ = (
+        "endpoint",
+        "expected",
+        "farewell",
+        "found",
+        "give_up_at",
+        "hello_id",
+        "open_id",
+        "open_sent_at",
+        "pending",
+        "phase",
+        "probe_at",
+        "probe_due",
+        "probe_id",
+        "sessions",
+        "timeouts",
+        "token",
+        "unfit",
+    )
 
     def __init__(self, endpoint: str, give_up_at: float) -> None:
         self.endpoint = endpoint
@@ -29,5 +47,13 @@ class Connection:
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
+        self.sessions = False  # the node supports sessions
+        self.unfit = False  # it does not, and a write in doubt waits for a node that does
+        self.open_id = 0  # the ID of the SessionOpen in flight
+        self.open_sent_at = 0.0
+        self.probe_at = float("inf")  # when to look for calls that have waited too long (kvorum.core.probe)
+        self.probe_due = False
+        self.probe_id = 0  # the ID of the probe in flight
+        self.farewell = b""  # a last batch, to be sent when the client closes
         self.timeouts = 0  # deadlines that passed since the last response
         self.token: bytes | None = b""  # the token last sent on this connection; None if unknown

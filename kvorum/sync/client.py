@@ -90,8 +90,9 @@ class Client(WatchMethods):
     """A connection to a kvorum cluster. Thread-safe; close it or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the
-    next. Reads are retried until their deadline. Writes are sent at most once; the class of the error gives the outcome
-    (kvorum.errors). kvorum.core.api describes the methods that have no body here.
+    next. Reads, puts, deletes, transactions and lease calls are retried until their deadline, and each is applied once.
+    The class of an error gives the outcome (kvorum.errors). kvorum.core.api describes the methods that have no body
+    here.
 
     Args:
       endpoints: "host:port", "tcp://host:port" or "ipc://path". One, several separated by commas, or a list.
@@ -101,9 +102,10 @@ class Client(WatchMethods):
       shuffle: start with a random endpoint, so that clients spread over the cluster. False: start with the first.
       dial_timeout: seconds to wait for an endpoint before the next one is tried.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
-      token is refused. With a wrong password, every call fails with AuthFailed. curve_server_key, curve_client_key: for
-      a cluster that encrypts with CURVE: the file with its public key, and the
+        token is refused. With a wrong password, every call fails with AuthFailed.
+      curve_server_key, curve_client_key: for a cluster that encrypts with CURVE: the file with its public key, and the
         one with the client's secret key (kvorum.keys).
+      exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous.
     Raises:
       ValueError: an endpoint has another form, a timeout is not positive, only one of `user` and `password` is given,
         or a key file is invalid.
@@ -122,6 +124,7 @@ class Client(WatchMethods):
         password: str | None = None,
         curve_server_key: str | os.PathLike[str] | None = None,
         curve_client_key: str | os.PathLike[str] | None = None,
+        exactly_once: bool = True,
     ) -> None:
         self.timeout = positive(timeout)
         self._channel = Channel.to(
@@ -131,6 +134,7 @@ class Client(WatchMethods):
             shuffle=shuffle,
             dial_seconds=positive(dial_timeout),
             login=Login.of(user, password),
+            exactly_once=exactly_once,
         )
         self._curve = Curve.of(curve_server_key, curve_client_key)
         self._poll = select.poll()

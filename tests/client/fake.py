@@ -320,6 +320,8 @@ class FakeNode:
                 assert call.id == TOKEN_SLOT
                 self._told["calls", peer] = call.payload
                 continue
+            if call.kind == Kind.SESSION:
+                continue
             assert call.kind == Kind.CALL
             if call.method != Method.HELLO and self.raw:
                 self._router.send_multipart([peer, *self.raw.pop(0)])

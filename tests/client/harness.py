@@ -68,7 +68,13 @@ class Harness:
         return self.core.opening.pop()
 
     def connect(
-        self, *, cluster: int = 7, member: int = 1, members: tuple[str, ...] = (), request_bytes_max: int = 0
+        self,
+        *,
+        cluster: int = 7,
+        member: int = 1,
+        members: tuple[str, ...] = (),
+        request_bytes_max: int = 0,
+        sessions: bool = False,
     ) -> Connection:
         """Dial, finish ZeroMQ's handshake and answer Hello."""
         connection = self.dial()
@@ -78,6 +84,7 @@ class Harness:
         known = [pb.Endpoint(member_id=i, native=address) for i, address in enumerate(members, 1)]
         header = pb.ResponseHeader(cluster_id=cluster, member_id=member)
         answer = pb.HelloResponse(header=header, protocol=PROTOCOL, members=known, request_bytes_max=request_bytes_max)
+        answer.sessions = sessions
         self.answer(hello, answer.SerializeToString())
         return connection
 

@@ -7,8 +7,9 @@ import pytest
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
-from kvorum.core.channel import BATCH_RECORDS_MAX, DIAL_SECONDS, NEVER, SUSPECT_CALLS
+from kvorum.core.channel import DIAL_SECONDS, NEVER, SUSPECT_CALLS
 from kvorum.core.connection import Phase
+from kvorum.core.sender import BATCH_RECORDS_MAX
 from kvorum.wire import BATCH_BYTES_MAX, Kind, Method
 from tests.client.harness import A, B, C, Harness, reply
 

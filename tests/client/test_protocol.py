@@ -11,7 +11,7 @@ import pytest
 
 from kvorum import errors, transport, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.core import channel
+from kvorum.core import backlog
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import Kind, Method
 from tests.client.fake import FakeNode
@@ -83,4 +83,4 @@ def test_the_numbers_are_those_of_the_code() -> None:
     assert f"({wire.BATCH_BYTES_MAX} bytes)" in PAGE
     beats = f"{transport.HEARTBEAT_MS}, {transport.HEARTBEAT_TIMEOUT_MS}, {transport.HEARTBEAT_TTL_MS} ms"
     assert beats in PAGE
-    assert channel.RETRY_MAX <= 1
+    assert backlog.RETRY_MAX <= 1

@@ -1,0 +1,95 @@
+"""A channel's calls that are on no connection: those that wait to be sent, and the finished ones. Pure."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from random import Random
+
+from kvorum import errors
+from kvorum.core.call import Call
+from kvorum.core.login import NEVER
+from kvorum.core.session import ambiguous
+from kvorum.errors import KvorumError
+
+RETRY_MIN, RETRY_MAX = 0.025, 0.5
+"""Seconds before a call is retried because the node could not serve it: doubled each time, with jitter."""
+
+
+class Backlog:
+    """A call is in at most one of the four collections."""
+
+    __slots__ = ("_rng", "finished", "held", "outbox", "retries", "retry_at")
+
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
+        self.outbox: deque[Call] = deque()
+        self.retries: list[tuple[float, Call]] = []
+        self.retry_at = NEVER
+        """The earliest time in `retries`."""
+        self.held: list[Call] = []
+        """Writes that wait for the response to SessionOpen. Other calls pass them."""
+        self.finished: deque[Call] = deque()
+
+    def __len__(self) -> int:
+        """The number of calls that wait."""
+        return len(self.outbox) + len(self.retries) + len(self.held)
+
+    def finish(self, call: Call, error: KvorumError) -> None:
+        """End a call with an error. For a write in doubt, that is always an Ambiguous one."""
+        if not call.finished:
+            call.error = ambiguous(error) if call.in_doubt else error
+            call.finished = True
+            self.finished.append(call)
+
+    def fail_all(self, error: KvorumError) -> None:
+        for call in [*self.held, *self.outbox, *(call for _, call in self.retries)]:
+            self.finish(call, error)
+        self.held.clear()
+        self.outbox.clear()
+        self._set_retries([])
+
+    def retry(self, call: Call, error: KvorumError, now: float, needs: float = 0.0) -> None:
+        """Send a call again after a backoff. If less than `needs` seconds would be left then, end it with `error`."""
+        when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)
+        if when + needs >= call.deadline and not call.in_doubt:
+            self.finish(call, error)
+            return
+        call.error = error
+        call.attempts = min(call.attempts + 1, 16)
+        self.retries.append((when, call))
+        self.retry_at = min(self.retry_at, when)
+
+    def release_retries(self, now: float) -> None:
+        """Move the retries that are due to the outbox."""
+        if now >= self.retry_at:
+            self.outbox.extend(call for when, call in self.retries if when <= now)
+            self._set_retries([item for item in self.retries if item[0] > now])
+
+    def release_held(self) -> None:
+        self.outbox.extendleft(reversed(self.held))
+        self.held.clear()
+
+    def expire(self, now: float, unreachable: Callable[[], KvorumError]) -> float:
+        """End the calls whose deadline has passed. Returns the earliest deadline of the others."""
+        for call in self.held:
+            if call.deadline <= now and call.error is None:
+                call.error = errors.Unavailable("kvorum: the write was not sent: the cluster opened no session in time")
+        earliest = NEVER
+        for call in [*self.held, *self.outbox, *(call for _, call in self.retries)]:
+            if call.deadline > now:
+                earliest = min(earliest, call.deadline)
+            elif call.in_doubt:
+                self.finish(call, errors.DeadlineExceeded())
+            else:  # the error of an earlier attempt is more specific
+                self.finish(call, call.error or unreachable())
+        self.held = [call for call in self.held if not call.finished]
+        waiting = [call for call in self.outbox if not call.finished]
+        self.outbox.clear()
+        self.outbox.extend(waiting)
+        self._set_retries([item for item in self.retries if not item[1].finished])
+        return earliest
+
+    def _set_retries(self, retries: list[tuple[float, Call]]) -> None:
+        self.retries = retries
+        self.retry_at = min((when for when, _ in retries), default=NEVER)

@@ -1,0 +1,32 @@
+"""Hello, the first call on each connection. Pure."""
+
+from __future__ import annotations
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.connection import Connection
+from kvorum.wire import PROTOCOL
+
+
+def hello_request(client: str) -> bytes:
+    return pb.HelloRequest(protocol=PROTOCOL, client=client, chunks=True).SerializeToString()
+
+
+def read_hello(connection: Connection, status: int, payload: bytes, cluster: int) -> pb.HelloResponse:
+    """Decode and check the response. `cluster` is the ID of the client's cluster, or 0 if it is not known yet.
+
+    Raises:
+      Refused: the client can never use this node.
+      Unavailable, Ambiguous: it cannot use the node now.
+      DecodeError: the response is malformed.
+    """
+    if status:
+        raise errors.from_wire(status, payload.decode("utf-8", "replace"))
+    hello = pb.HelloResponse.FromString(payload)
+    if hello.protocol != PROTOCOL:
+        raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
+    if connection.expected not in (None, (hello.header.cluster_id, hello.header.member_id)):
+        raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
+    if cluster not in (0, hello.header.cluster_id):
+        raise errors.Refused(f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {cluster:x}")
+    return hello

@@ -1,0 +1,37 @@
+"""Detects a node that is connected but has no leader.
+
+Such a node holds a request for 7 s before it reports the problem. So when a call that needs a leader has waited for
+PROBE_SECONDS, the channel asks the node for its Status, which needs none. If that names no leader, the calls that are
+safe to repeat move to another endpoint. A slow call at a healthy node stays where it is. Pure.
+"""
+
+from __future__ import annotations
+
+from google.protobuf.message import DecodeError
+
+from kvorum import etcd_pb2 as pb
+from kvorum.core.call import Call
+from kvorum.wire import Method
+
+PROBE_SECONDS = 0.5
+
+_LEASE_READS = (Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES)
+
+
+def movable(call: Call) -> bool:
+    """Whether a pending call needs a leader and may be sent again to another node."""
+    if call.finished or not (call.idempotent or call.session):
+        return False
+    if call.session or call.method in _LEASE_READS:
+        return True
+    try:
+        if call.method in (Method.RANGE, Method.RANGE_STREAM):
+            return not pb.RangeRequest.FromString(call.payload).serializable
+        if call.method == Method.TXN:
+            txn = pb.TxnRequest.FromString(call.payload)
+            return not all(op.request_range.serializable for op in (*txn.success, *txn.failure))
+        if call.method == Method.MEMBER_LIST:
+            return pb.MemberListRequest.FromString(call.payload).linearizable
+    except DecodeError:  # the node refuses it without a leader
+        return False
+    return False

@@ -1,0 +1,188 @@
+"""Builds a channel's batches from its outbox, and takes back those that ZeroMQ did not accept. Pure."""
+
+from __future__ import annotations
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.backlog import Backlog
+from kvorum.core.call import CALL, OPEN, Call
+from kvorum.core.connection import Connection, Phase
+from kvorum.core.hello import hello_request
+from kvorum.core.login import TOKEN_SLOT, Login, State, token_record
+from kvorum.core.range_stream import Streams
+from kvorum.core.session import METHODS, SESSION_BYTES_MAX, Session
+from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method, encode
+
+BATCH_RECORDS_MAX = 4096
+"""A larger batch is no faster, and its first calls wait for its last."""
+OPEN_SECONDS = 10.0
+"""SessionOpen is repeated if it has no response after this time. A node times it out sooner."""
+
+_SESSION = int(Kind.SESSION)
+_PLAIN = b""
+_SESSION_RECORD_BYTES = HEADER.size + SESSION_BYTES_MAX
+
+
+class Sender:
+    """Assigns the IDs, and adds the records for the login, the session and the probe.
+
+    Args:
+      session: None if writes are sent without a session.
+      discover: repeat Hello after the login, to learn the other members.
+    """
+
+    def __init__(
+        self, backlog: Backlog, streams: Streams, login: Login | None, session: Session | None, discover: bool
+    ) -> None:
+        self.request_bytes_max = 1 << 32  # until Hello reports the node's limit; record lengths are u32
+        self._backlog = backlog
+        self._streams = streams
+        self._login = login
+        self._session = session
+        self._discover = discover
+        self._next_id = 0
+
+    def next_batch(self, connection: Connection, now: float) -> bytes:
+        """The next batch, or b"" if there is nothing to send."""
+        if connection.phase is not Phase.READY:
+            if connection.phase is not Phase.CONNECTED:
+                return b""
+            connection.phase = Phase.HELLO_SENT
+            return self._hello(connection, 0)
+        login, slot = self._login, 0
+        if login is not None and login.state is not State.DONE:
+            self._next_id += 1
+            return login.record(self._next_id)
+        parts, self._streams.controls = self._streams.controls, []
+        if login is not None:
+            slot = TOKEN_SLOT if login.token else 0
+            if connection.token != login.token:
+                connection.token = login.token
+                parts.insert(0, token_record(login.token))
+                if login.token and self._discover:  # without a token, Hello listed only one endpoint
+                    parts.insert(1, self._hello(connection, TOKEN_SLOT))
+        if connection.probe_due:
+            connection.probe_due, connection.probe_id = False, self._new_id()
+            parts.append(encode(Method.STATUS, CALL, slot, connection.probe_id, b""))
+        backlog = self._backlog
+        if backlog.outbox:
+            self._add_calls(parts, connection, slot, now)
+        if backlog.held and (not connection.open_id or now >= connection.open_sent_at + OPEN_SECONDS):
+            connection.open_id, connection.open_sent_at = self._new_id(), now
+            parts.append(encode(Method.SESSION_OPEN, CALL, slot, connection.open_id, b""))
+        return b"".join(parts)
+
+    def _add_calls(self, parts: list[bytes], connection: Connection, slot: int, now: float) -> None:
+        outbox, pending, pack, id = self._backlog.outbox, connection.pending, HEADER.pack, self._next_id
+        session = self._session
+        usable = session.id if session is not None and connection.sessions else _PLAIN
+        active = _PLAIN  # the session that covers the next record
+        size = sum(map(len, parts))
+        if connection.sessions:
+            size += _SESSION_RECORD_BYTES + HEADER.size  # space for one session record and for SessionOpen
+        while outbox:
+            call = outbox[0]
+            payload = call.payload
+            length = len(payload)
+            if size + 16 + length > BATCH_BYTES_MAX or len(parts) >= 2 * BATCH_RECORDS_MAX:
+                if parts:
+                    break
+                if length > self.request_bytes_max:
+                    self._backlog.finish(outbox.popleft(), errors.RequestTooLarge())
+                    continue
+            outbox.popleft()
+            if call.finished:  # cancelled while it waited
+                continue
+            if session is not None and call.method in METHODS:
+                if call.idempotent:
+                    call.id = id = id + 1
+                elif usable and not call.session:
+                    call.id = id = id + 1
+                    call.session = usable
+                    session.writes.append(call)
+                elif not usable or call.session != usable:
+                    if not self._may_send(call, session, connection, now):
+                        continue
+                    call.id = id = id + 1
+                if call.session != active:
+                    active = call.session
+                    parts += (pack(len(active), 0, _SESSION, 0, session.acknowledgement() or call.id), active)
+                    size += _SESSION_RECORD_BYTES
+            else:
+                call.id = id = id + 1
+            size += 16 + length
+            pending[call.id] = call
+            parts += (pack(length, call.method, call.kind, slot, call.id), payload)
+            if call.stream is not None:
+                parts.append(self._streams.opened(call.stream, id))
+        self._next_id = id
+
+    def _may_send(self, call: Call, session: Session, connection: Connection, now: float) -> bool:
+        """For a write whose session has ended, or that cannot have one on this connection. Returns whether it is to
+        be sent now with a new ID. Otherwise this has put it where it belongs."""
+        if call.in_doubt:
+            if call.session == session.id:  # this node is of an older release
+                self._backlog.retry(call, errors.ConnectionLost(), now)
+                connection.unfit = True
+            else:
+                self._backlog.finish(call, errors.ResultNotKept())
+            return False
+        if call.session:
+            session.remove(call)
+        if not connection.sessions:
+            return True
+        if session.id:
+            call.session = session.id
+            session.writes.append(call)
+        elif now >= session.paused_until:
+            self._backlog.held.append(call)
+            return False
+        return True
+
+    def requeue(self, connection: Connection, batch: bytes) -> None:
+        """ZeroMQ did not accept the last batch, so its calls were not sent. They return to the front of the outbox."""
+        if connection.phase is Phase.HELLO_SENT:
+            connection.phase = Phase.CONNECTED
+            return
+        if self._login is not None and self._login.state is State.SENT:
+            self._login.unsent()
+            return
+        at, calls = 0, []
+        while at < len(batch):
+            length, _, kind, _, id = HEADER.unpack_from(batch, at)
+            if kind == Kind.TOKEN:
+                connection.token = None
+            elif kind == _SESSION or id == connection.hello_id:
+                pass
+            elif id == connection.open_id:
+                connection.open_id = 0
+            elif id == connection.probe_id:
+                connection.probe_id = 0
+            elif kind in (CALL, OPEN):
+                call = connection.pending.pop(id)
+                calls.append(call)
+                if call.stream is not None:
+                    self._streams.unopened(call.stream)
+            elif kind == Kind.STREAM_CLOSE or self._streams[id] is not None:
+                self._streams.controls.append(batch[at : at + 16 + length])
+            at += 16 + length
+        self._backlog.outbox.extendleft(reversed(calls))
+
+    def last_batch(self, connection: Connection) -> bytes:
+        """SessionClose, or b"". A session with unfinished writes is left to expire, so that they can be applied."""
+        session = self._session
+        if session is None or not session.id or session.acknowledgement():
+            return b""
+        if connection.phase is not Phase.READY or not connection.sessions or connection.token is None:
+            return b""
+        request = pb.SessionCloseRequest(session=session.id).SerializeToString()
+        session.ended(session.id)
+        return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self._new_id(), request)
+
+    def _hello(self, connection: Connection, slot: int) -> bytes:
+        connection.hello_id = self._new_id()
+        return encode(Method.HELLO, CALL, slot, connection.hello_id, hello_request("kvorum-python"))
+
+    def _new_id(self) -> int:
+        self._next_id += 1
+        return self._next_id

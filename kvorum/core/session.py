@@ -1,0 +1,76 @@
+"""The client's session, in which a write can be sent again and is still applied once (docs/protocol.md).
+
+    none ──a write waits──▶ SessionOpen sent ──▶ open ──`session not found`──▶ none
+      ▲                            │
+      └──── paused ◀───────────────┘ the cluster refuses sessions: writes are sent once, without one
+
+A write joins the session when it is first sent, and keeps its ID from then on. It is *in doubt* once an attempt has
+ended without a definite outcome. A write that is not in doubt may leave its session and start again as a new one. A
+write in doubt never does: it ends with its recorded result or as Ambiguous. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from kvorum import errors
+from kvorum.core.call import Call
+from kvorum.errors import KvorumError
+from kvorum.wire import Method
+
+METHODS = frozenset(map(int, (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Method.LEASE_REVOKE)))
+"""The methods that a session covers."""
+SESSION_BYTES_MAX = 64
+UNSUPPORTED_SECONDS = 10.0
+"""How long writes go without a session after a cluster with older members has refused one."""
+REFUSED_SECONDS = 1.0
+"""The same after another refusal, such as an alarm or a missing login. The write itself then gets the proper error."""
+
+
+class Session:
+    """The session that new writes join, and its unfinished writes."""
+
+    __slots__ = ("id", "paused_until", "writes")
+
+    def __init__(self) -> None:
+        self.id = b""
+        """Empty while there is no session."""
+        self.paused_until = 0.0
+        self.writes: deque[Call] = deque()
+        """In the order of their IDs. Finished writes are removed when they reach the front."""
+
+    def acknowledgement(self) -> int:
+        """The lowest ID of an unfinished write, or 0. Amortized O(1): each write is removed once."""
+        writes = self.writes
+        while writes:
+            first = writes[0]
+            if not first.finished:
+                return first.id
+            writes.popleft()
+        return 0
+
+    def remove(self, call: Call) -> None:
+        """Take a write that was certainly not applied out of its session. It gets a new ID when it is sent again."""
+        if call.session == self.id:
+            self.writes.remove(call)
+        call.session, call.in_doubt = b"", False
+
+    def ended(self, id: bytes) -> None:
+        """The cluster no longer knows the session `id`."""
+        if id == self.id:
+            self.id = b""
+            self.writes.clear()
+
+    def refused(self, error: KvorumError, now: float) -> None:
+        """SessionOpen was refused."""
+        unsupported = isinstance(error, errors.SessionsUnsupported) or error.code is errors.Code.UNIMPLEMENTED
+        self.paused_until = now + (UNSUPPORTED_SECONDS if unsupported else REFUSED_SECONDS)
+
+
+def ambiguous(error: KvorumError) -> KvorumError:
+    """The error to report if `error` ends a write in doubt. It says nothing about the earlier attempts."""
+    if isinstance(error, errors.Ambiguous):
+        return error
+    if isinstance(error, errors.SessionNotFound):
+        return errors.ResultNotKept()
+    return errors.Ambiguous(f"kvorum: the write may have been applied, and its retry failed: {error.text}")
