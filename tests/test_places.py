@@ -52,9 +52,8 @@ def test_json_has_a_path_for_it(method: Method) -> None:
 
 @calls
 def test_the_client_library_can_send_it(method: Method) -> None:
-    """kvorum/core. `Hash` is only for etcd's tools; HashKV replaces it."""
-    if method is not Method.HASH:
-        assert f"Method.{method.name}" in CLIENT
+    """kvorum/core."""
+    assert f"Method.{method.name}" in CLIENT
 
 
 def test_every_method_of_a_log_entry_has_a_row() -> None:

@@ -12,7 +12,8 @@ import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
 from random import Random
-from typing import Any, BinaryIO, Concatenate, ParamSpec, TypeVar, Unpack
+from time import monotonic
+from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, TypeVar, Unpack
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
@@ -28,11 +29,14 @@ from kvorum.core.connection import Connection
 from kvorum.core.login import Login
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.range_stream import Stream
-from kvorum.core.snapshot import SnapshotReader
+from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
 from kvorum.keys import Curve
 from kvorum.results import KVMetadata
 from kvorum.txn import Key, Transactions, Txn
+
+if TYPE_CHECKING:
+    from kvorum.recipes.aio import Lock
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -42,7 +46,7 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], 
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         return self.call(build(*args, **kwargs))
 
-    api.describe(method, build)
+    api.describe(method, build, "Coroutine[Any, Any, {}]")
     return method
 
 
@@ -50,7 +54,7 @@ def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Clien
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
         return self.read_stream(build(*args, **kwargs))
 
-    api.describe(method, build)
+    api.describe(method, build, "AsyncGenerator[{}, None]")
     return method
 
 
@@ -66,7 +70,7 @@ def _pair_stream_method(
                 for pair in results.pairs(part):
                     yield pair
 
-    api.describe(method, build)
+    api.describe(method, build, "AsyncGenerator[tuple[bytes, KVMetadata], None]")
     return method
 
 
@@ -197,6 +201,7 @@ class Client:
     list_alarms = _method(api.list_alarms)
     create_alarm = _method(api.create_alarm)
     disarm_alarm = _method(api.disarm_alarm)
+    hash = _method(api.hash)
     hash_kv = _method(api.hash_kv)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
@@ -229,6 +234,12 @@ class Client:
         """Build a transaction: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
 
+    def lock(self, name: Key, ttl: int = 60) -> Lock:
+        """A kvorum.recipes.aio.Lock, not acquired yet: `async with client.lock("report"): ...`."""
+        from kvorum.recipes.aio import Lock  # the recipes import this module
+
+        return Lock(self, name, ttl)
+
     async def lease(
         self,
         ttl: int,
@@ -247,17 +258,25 @@ class Client:
         """
         return await self._keeper.grant(ttl, lease_id, on_lost, timeout)
 
-    async def snapshot(self, file: BinaryIO, *, progress: Callable[[int, int], None] | None = None) -> int:
+    async def snapshot(
+        self,
+        file: BinaryIO,
+        *,
+        progress: Callable[[int, int], None] | None = None,
+        prepare_timeout: float = PREPARE_SECONDS,
+    ) -> int:
         """Write a snapshot of the connected node into `file`: all keys, their history and the leases.
 
         etcd's tools can restore it. The file ends with its SHA-256. Returns its size in bytes. The client's timeout
-        applies to each chunk. After an error the file is incomplete. `progress(written, total)` is called after each
-        chunk, with byte counts.
+        applies to each chunk but the first, for which the node reads its whole store: `prepare_timeout` limits that.
+        After an error the file is incomplete. `progress(written, total)` is called after each chunk, with byte counts.
         """
-        reader = SnapshotReader()
+        reader = SnapshotReader(self.timeout, positive(prepare_timeout))
         try:
             while not reader.done:
-                file.write(reader.read(await self.call(reader.next_request())))
+                sent_at = monotonic()
+                response = await self.call(reader.next_request())
+                file.write(reader.read(response, monotonic() - sent_at))
                 if progress is not None:
                     progress(reader.bytes, reader.total_bytes)
         except BaseException:

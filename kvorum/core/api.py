@@ -4,21 +4,20 @@ The semantics are etcd's (v3 API: KV, Lease, Cluster, Maintenance). Invalid argu
 is sent.
 
 Every function accepts `timeout` in seconds; None means the client's timeout. When it expires, the call fails with
-DeadlineExceeded if the request was sent (it may have been applied), and otherwise with Unreachable. Any call can raise
+DeadlineExceeded if the request was sent (it may have been applied), and otherwise as Unavailable. Any call can raise
 any error of kvorum.errors.
 """
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Iterable
-from types import FunctionType
-from typing import Any, Generic, NamedTuple, TypeVar, Unpack, cast
+from typing import Generic, NamedTuple, TypeVar, Unpack, cast
 
 from google.protobuf.message import DecodeError
 
 from kvorum import _deprecation, results, txn
 from kvorum import etcd_pb2 as pb
+from kvorum.core.describe import describe
 from kvorum.errors import Ambiguous, Code
 from kvorum.results import Alarm, KVMetadata, Member, Status
 from kvorum.txn import AnyLease, Key, RangeOptions
@@ -48,6 +47,7 @@ __all__ = [
     "get_range",
     "get_range_response",
     "get_response",
+    "hash",
     "hash_kv",
     "hello",
     "lease_grant",
@@ -81,26 +81,13 @@ _RANGE, _PUT, _DELETE, _TXN = Method.RANGE, Method.PUT, Method.DELETE_RANGE, Met
 
 
 class Request(NamedTuple, Generic[T]):
-    """An encoded request and the function that decodes its response. Only an idempotent request is retried."""
+    """An encoded request and the function that decodes its response. An idempotent request may be executed twice."""
 
     method: int
     payload: bytes
     read: Callable[[bytes], T]
     idempotent: bool
     timeout: float | None
-
-
-def describe(method: Any, build: Any) -> None:
-    """Give a client's method the name, the signature and the docstring of the function that builds its request.
-
-    The method returns the response, not the Request, so that is what help() shows.
-    """
-    functools.update_wrapper(method, build)
-    shown = FunctionType(build.__code__, build.__globals__, build.__name__, build.__defaults__)
-    shown.__kwdefaults__ = build.__kwdefaults__
-    answer = build.__annotations__["return"].removeprefix("Request[").removesuffix("]")
-    shown.__annotations__ = {**build.__annotations__, "return": answer}
-    method.__wrapped__ = shown
 
 
 class Options(RangeOptions, total=False):
@@ -534,6 +521,11 @@ def disarm_alarm(
 ) -> Request[list[Alarm]]:
     """Disarm the alarm of this member and type. Returns an empty list if there was none."""
     return _alarms(alarm_response("deactivate", member_id, alarm_type, timeout=timeout))
+
+
+def hash(*, timeout: float | None = None) -> Request[int]:
+    """The connected node's checksum of its whole store. To compare members, use hash_kv()."""
+    return Request(Method.HASH, b"", lambda reply: pb.HashResponse.FromString(reply).hash, True, timeout)
 
 
 def hash_kv(revision: int = 0, *, timeout: float | None = None) -> Request[pb.HashKVResponse]:

@@ -99,6 +99,7 @@ class Channel:
         self._discover = discover
         self._dial_seconds = dial_seconds
         self._cluster = 0
+        self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
@@ -137,6 +138,10 @@ class Channel:
 
     def submit(self, call: Call, now: float) -> None:
         """Queue a call for the next batch. Without a connection, the next tick() dials."""
+        if self._avoided:
+            avoided, self._avoided = self._avoided, 0
+            if self.current is not None and self.current.member_id == avoided:
+                self._suspect(self.current, now, errors.NoLeader.text)
         if len(call.payload) > self._sender.request_bytes_max:
             self._finish(call, errors.RequestTooLarge())
             return
@@ -163,6 +168,10 @@ class Channel:
     def via(self) -> str:
         """The connected endpoint, or the one to be tried next."""
         return self.current.endpoint if self.current is not None else self.endpoints.next()
+
+    def avoid(self, member_id: int) -> None:
+        """A watch has found this member without a leader: leave it before the next call. Any thread may call this."""
+        self._avoided = member_id
 
     def cancel(self, call: Call) -> None:
         """Stop waiting for a call. If it was sent, the node can still execute it."""
@@ -440,7 +449,7 @@ class Channel:
             self._set_wake()
             return
         connection.phase, connection.sessions = Phase.READY, hello.sessions
-        self._cluster = hello.header.cluster_id
+        self._cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         self.endpoints.succeeded(connection.endpoint)

@@ -26,6 +26,7 @@ class Connection:
         "found",
         "give_up_at",
         "hello_id",
+        "member_id",
         "open_id",
         "open_sent_at",
         "pending",
@@ -47,6 +48,7 @@ class Connection:
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
+        self.member_id = 0
         self.sessions = False  # the node supports sessions
         self.unfit = False  # it does not, and a write in doubt waits for a node that does
         self.open_id = 0  # the ID of the SessionOpen in flight

@@ -13,16 +13,22 @@ import hashlib
 
 from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
-from kvorum.errors import Code, Unavailable
+from kvorum.core.call import TIMEOUT_SECONDS
+from kvorum.errors import Code, DeadlineExceeded, Unavailable
 from kvorum.wire import Method
 
 CHECKSUM_BYTES = 32
+PREPARE_SECONDS = 600.0
+"""The default time limit for the first chunk. The node reads its whole store before that, to compute the size."""
 
 
 class SnapshotReader:
-    """The state of one snapshot download."""
+    """The state of one snapshot download. `timeout` limits the wait for each chunk, and `prepare_timeout` for the
+    first."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout: float = TIMEOUT_SECONDS, prepare_timeout: float = PREPARE_SECONDS) -> None:
+        self._timeout, self._prepare_timeout = timeout, prepare_timeout
+        self._waited = 0.0  # since the last chunk
         self.bytes = 0
         """How many bytes have been read."""
         self.done = False
@@ -39,12 +45,18 @@ class SnapshotReader:
         """The request for the next chunk."""
         return _request(pb.SnapshotRequest(snapshot=self._id))
 
-    def read(self, answer: pb.SnapshotResponse) -> bytes:
-        """Process a response and return its snapshot bytes, which can be empty.
+    def read(self, answer: pb.SnapshotResponse, seconds: float = 0.0) -> bytes:
+        """Process a response and return its snapshot bytes, which can be empty. The request took `seconds`.
 
         Raises:
           Unavailable: the checksum is wrong, so the snapshot was damaged in transit.
+          DeadlineExceeded: the node responds, but has sent no chunk within the time limit.
         """
+        self._waited = 0.0 if self._id and answer.blob else self._waited + seconds
+        limit = self._prepare_timeout if (self._id or answer.snapshot) and not self.bytes else self._timeout
+        if self._waited > limit:
+            self._id = self._id or answer.snapshot
+            raise DeadlineExceeded(f"kvorum: the snapshot has made no progress for {limit:g} s")
         if not self._id:
             self._id = answer.snapshot
             return b""

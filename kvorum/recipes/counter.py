@@ -2,8 +2,9 @@
 
     Counter(client, "visits").add()
 
-If add() raises kvorum.Ambiguous, the addition may have been made. The counter does not retry it, because that could
-count twice. For an exact count despite such errors, put a separate key for each addition and count the keys.
+The client's session makes each addition count once, across lost connections and leader changes. If add() still raises
+kvorum.Ambiguous, as after a timeout, the addition may have been made. The counter does not repeat it, because that could
+count twice.
 """
 
 from __future__ import annotations

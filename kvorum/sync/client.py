@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from time import monotonic
-from typing import BinaryIO, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, TypeVar
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -37,7 +37,7 @@ from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
-from kvorum.core.snapshot import SnapshotReader
+from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
 from kvorum.keys import Curve
 from kvorum.results import KVMetadata, Member
@@ -46,7 +46,10 @@ from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.wakeup import Wakeup
 from kvorum.sync.watch import WatchMethods
 from kvorum.sync.watch_thread import WatchThread
-from kvorum.txn import Transactions, Txn
+from kvorum.txn import Key, Transactions, Txn
+
+if TYPE_CHECKING:
+    from kvorum.recipes import Lock
 
 __all__ = ["SUBMITTED_MAX", "Client", "client"]
 
@@ -71,7 +74,7 @@ def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Clien
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         return self.read_stream(build(*args, **kwargs))
 
-    api.describe(method, build)
+    api.describe(method, build, "Iterator[{}]")
     return method
 
 
@@ -82,7 +85,7 @@ def _pair_stream_method(
         parts = self.read_stream(build(*args, **kwargs))
         return (pair for part in parts for pair in results.pairs(part))
 
-    api.describe(method, build)
+    api.describe(method, build, "Iterator[tuple[bytes, KVMetadata]]")
     return method
 
 
@@ -215,6 +218,7 @@ class Client(WatchMethods):
     list_alarms = _method(api.list_alarms)
     create_alarm = _method(api.create_alarm)
     disarm_alarm = _method(api.disarm_alarm)
+    hash = _method(api.hash)
     hash_kv = _method(api.hash_kv)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
@@ -251,6 +255,12 @@ class Client(WatchMethods):
     def txn(self) -> Txn[tuple[bool, list[object]]]:
         """Build a transaction: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
+
+    def lock(self, name: Key, ttl: int = 60) -> Lock:
+        """A kvorum.recipes.Lock, not acquired yet: `with client.lock("report"): ...`."""
+        from kvorum.recipes import Lock  # the recipes import this module
+
+        return Lock(self, name, ttl)
 
     def lease(
         self,
@@ -296,17 +306,25 @@ class Client(WatchMethods):
                 self._closed_streams.append(stream)
                 self.drive()  # closes the stream, unless another thread has the I/O lock and closes it
 
-    def snapshot(self, file: BinaryIO, *, progress: Callable[[int, int], None] | None = None) -> int:
+    def snapshot(
+        self,
+        file: BinaryIO,
+        *,
+        progress: Callable[[int, int], None] | None = None,
+        prepare_timeout: float = PREPARE_SECONDS,
+    ) -> int:
         """Write a snapshot of the connected node into `file`: all keys, their history and the leases.
 
         etcd's tools can restore it. The file ends with its SHA-256. Returns its size in bytes. The client's timeout
-        applies to each chunk. After an error the file is incomplete. `progress(written, total)` is called after each
-        chunk, with byte counts.
+        applies to each chunk but the first, for which the node reads its whole store: `prepare_timeout` limits that.
+        After an error the file is incomplete. `progress(written, total)` is called after each chunk, with byte counts.
         """
-        reader = SnapshotReader()
+        reader = SnapshotReader(self.timeout, positive(prepare_timeout))
         try:
             while not reader.done:
-                file.write(reader.read(self.call(reader.next_request())))
+                sent_at = monotonic()
+                response = self.call(reader.next_request())
+                file.write(reader.read(response, monotonic() - sent_at))
                 if progress is not None:
                     progress(reader.bytes, reader.total_bytes)
         except BaseException:

@@ -37,7 +37,7 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P]
     def method(self: Pipeline, /, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         return self.call(build(*args, **kwargs))
 
-    api.describe(method, build)
+    api.describe(method, build, "Pending[{}]")
     return method
 
 

@@ -21,13 +21,19 @@ class Wakeup:
         self.fd = self._out.fileno()
 
     def notify(self) -> None:
-        with contextlib.suppress(BlockingIOError):  # the buffer is full, so `fd` is readable already
+        """Does nothing after close()."""
+        try:
             self._in.send(b"!")
+        except BlockingIOError:  # the buffer is full, so `fd` is readable already
+            pass
+        except OSError:
+            if self._in.fileno() != -1:
+                raise
 
     def clear(self) -> None:
         with contextlib.suppress(BlockingIOError):
             self._out.recv(4096)
 
     def close(self) -> None:
-        self._out.close()
         self._in.close()
+        self._out.close()

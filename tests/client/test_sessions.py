@@ -117,7 +117,8 @@ def test_an_unknown_session_is_replaced() -> None:
     harness.advance(0.03)
     open_session(harness, b"s2")
     session, again = harness.sent()
-    assert (session.payload, session.id) == (b"s2", again.id) and again.id == new.id > two.id
+    assert (session.payload, session.id) == (b"s2", again.id)
+    assert again.id == new.id > two.id
     assert isinstance(in_doubt.error, errors.ResultNotKept)
 
 
@@ -130,7 +131,8 @@ def test_a_write_in_doubt_stays_ambiguous_at_another_cluster() -> None:
     harness.lose()
     harness.advance(0.05)
     harness.connect(cluster=8, sessions=True)
-    assert isinstance(call.error, errors.Ambiguous) and "belongs to cluster 8" in call.error.text
+    assert isinstance(call.error, errors.Ambiguous)
+    assert "belongs to cluster 8" in call.error.text
 
 
 def test_session_open_logs_in_again() -> None:
@@ -154,7 +156,8 @@ def test_session_records_count_towards_the_size_of_a_batch(short: int) -> None:
     harness.connect(sessions=True)
     open_session(harness, b"s" * 64)
     sizes = list(map(len, iter(harness.core.next_batch, b"")))
-    assert sizes and max(sizes) <= BATCH_BYTES_MAX
+    assert sizes
+    assert max(sizes) <= BATCH_BYTES_MAX
 
 
 # ---- the probe
@@ -196,6 +199,16 @@ def test_a_write_that_waits_for_a_session_leaves_too() -> None:
     probe(harness, leader=0)
     assert harness.connect(sessions=True).endpoint == B
     open_session(harness)
+
+
+@pytest.mark.parametrize(("member", "endpoint"), [(1, B), (2, A)])
+def test_the_next_call_avoids_a_member_that_a_watch_has_left(member: int, endpoint: str) -> None:
+    harness = Harness(A, B)
+    harness.read()
+    harness.connect(member=1)
+    harness.core.avoid(member)
+    harness.read()
+    assert harness.core.via == endpoint
 
 
 def test_a_node_that_responds_in_time_is_not_probed() -> None:
@@ -247,8 +260,8 @@ def test_the_synchronous_client_retries_and_closes_its_session() -> None:
             assert client.put("k", "v").header.revision == 2
             assert [pending.result().header.revision for pending in [pipe.put("k", "v"), pipe.put("k", "v")]] == [3, 4]
         assert store.closed.get(timeout=30) == b"s1"
+        store.results.clear()
         with kvorum.client(node.address, exactly_once=False) as client, pytest.raises(errors.TimedOut):
-            store.results.clear()
             client.put("k", "v")
 
 

@@ -89,7 +89,7 @@ class Model:
             assert (times, call.reply) == (1, b"result of " + call.payload)
         elif not isinstance(call.error, errors.Ambiguous):
             assert times == 0, f"{call.error!r}, but it was applied"
-            assert not isinstance(call.error, errors.SessionNotFound | errors.SessionsUnsupported)
+            assert not isinstance(call.error, errors.SessionNotFound | errors.SessionsUnsupported), "an internal error"
         if self.calm and call.error is not None and call.error.code is not errors.Code.CANCELLED:
             assert isinstance(call.error, errors.LeaseNotFound), "a write without its result"
 
@@ -221,6 +221,11 @@ def test_every_write_is_applied_at_most_once_and_its_outcome_is_true() -> None:
     assert outcomes >= {errors.NoLeader, errors.TooManyRequests, errors.LeaseNotFound, errors.Unavailable}
 
 
+def run_all() -> None:
+    for seed in range(SEEDS):
+        Model(seed).run()
+
+
 def _never_in_doubt(self: Channel, calls: list[Call]) -> None:
     self.outbox.extendleft(reversed(calls))
 
@@ -250,6 +255,5 @@ def _starts_again(self: RetryPolicy, call: Call, error: KvorumError, now: float)
 )
 def test_the_model_catches(owner: type, name: str, mutant: object, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(owner, name, mutant)
-    with pytest.raises(AssertionError, match=r"applied|without its result"):
-        for seed in range(SEEDS):
-            Model(seed).run()
+    with pytest.raises(AssertionError, match=r"applied|without its result|an internal error"):
+        run_all()

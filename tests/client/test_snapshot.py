@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import hashlib
+import io
 import random
 import struct
 from pathlib import Path
@@ -12,6 +14,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
@@ -20,6 +23,7 @@ from kvorum.core.snapshot import SnapshotReader
 from kvorum.ctl.crc32c import Crc32c
 from native._wal import lib
 from storage.snapshot import bolt
+from tests.client.fake import FakeNode
 from tests.client.test_ctl import ctl
 
 PAGE = bolt.PAGE_BYTES
@@ -58,6 +62,31 @@ def test_a_wrong_checksum_is_an_error() -> None:
         reader.read(pb.SnapshotResponse(blob=hashlib.sha256(b"dota").digest()))
     assert not reader.done
     assert asked(reader.cancel_request()) == pb.SnapshotRequest(snapshot=5, cancel=True)
+
+
+@pytest.mark.parametrize(("id", "chunks", "limit"), [(0, 0, 3), (5, 0, 20), (5, 4, 3)])
+def test_responses_without_progress_end_at_the_time_limit(id: int, chunks: int, limit: int) -> None:
+    reader = SnapshotReader(timeout=3, prepare_timeout=20)
+    reader.read(pb.SnapshotResponse(snapshot=id))
+    for _ in range(chunks):
+        reader.read(pb.SnapshotResponse(), 2)
+        reader.read(pb.SnapshotResponse(blob=b"data", remaining_bytes=9), 2)
+    for _ in range(limit):
+        reader.read(pb.SnapshotResponse(), 1)
+    with pytest.raises(errors.DeadlineExceeded, match=f"no progress for {limit} s"):
+        reader.read(pb.SnapshotResponse(), 1)
+
+
+def test_both_clients_give_up_a_snapshot_without_progress() -> None:
+    async def save() -> None:
+        async with kvorum.aio.client(node.address) as client:
+            await client.snapshot(io.BytesIO(), prepare_timeout=0.02)
+
+    with FakeNode(lambda _: pb.SnapshotResponse(snapshot=5).SerializeToString()) as node:
+        with kvorum.client(node.address) as client, pytest.raises(errors.DeadlineExceeded, match="no progress"):
+            client.snapshot(io.BytesIO(), prepare_timeout=0.02)
+        with pytest.raises(errors.DeadlineExceeded, match="no progress"):
+            asyncio.run(save())
 
 
 def test_a_snapshot_that_was_not_begun_needs_no_cancel() -> None:

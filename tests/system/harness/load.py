@@ -5,9 +5,11 @@
     load.history                                       Operations, in the order of their calls
 
 Each of the first clients uses only one node, so that its failure shows. The others change to another node when theirs
-fails, as real programs do. Every value is written only once in a cluster (it contains the `name` of the Load). The keys
-are few and in groups ("g1/a"), so calls collide. Transactions stay within a group, so linearizability.py can check
-small groups. The time of a call is taken before the request is built, that of its end after the answer is read.
+fails, as real programs do. The clients retry writes in their sessions, except for every third one, which sends each
+write once, so that histories also have ambiguous outcomes. Every value is written only once in a cluster (it contains
+the `name` of the Load). The keys are few and in groups ("g1/a"), so calls collide. Transactions stay within a group, so
+linearizability.py can check small groups. The time of a call is taken before the request is built, that of its end
+after the answer is read.
 """
 
 from __future__ import annotations
@@ -133,7 +135,10 @@ class Load:
         member = number % len(self.endpoints)
         habits = _Habits(rng, f"{self._name}.{number}")
         where = [self.endpoints[member]] if tied else self.endpoints[member:] + self.endpoints[:member]
-        with kvorum.client(where, discover=not tied, shuffle=False, timeout=self._timeout) as client:
+        sessions = (number + self._seed) % 3 != 0
+        with kvorum.client(
+            where, discover=not tied, shuffle=False, timeout=self._timeout, exactly_once=sessions
+        ) as client:
             while not self._over.wait(rng.expovariate(1 / self._pause) if self._pause else 0.0):
                 request = habits.request()
                 method = _METHOD_OF[type(request)]
