@@ -23,7 +23,7 @@ from cluster.config import etcd_settings
 from cluster.config.node import resolve
 from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
-from cluster.runtime import call_counts
+from cluster.runtime import call_counts, native_calls
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from kvorum.ctl.main import cli as client_cli
 
@@ -224,6 +224,7 @@ def sample_scrape() -> str:
         metrics = metrics_text.NodeMetrics(config, lambda: {"supervisor": os.getpid()}, lambda: {"raft": 0})
         with (
             mock.patch.object(call_counts, "read", return_value=counts),
+            mock.patch.object(native_calls, "read", return_value=[[1] * native_calls.ROW] * native_calls.METHODS),
             mock.patch.object(metrics_text, "certificate_dates", return_value=[("server.pem", 0, 0)]),
         ):
             return metrics.text().decode()

@@ -23,9 +23,11 @@ from cluster.ipc.messages import Message, Progress, Status, Tick
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.ipc.visible_revision import VisibleRevision
+from cluster.runtime import native_calls
 from cluster.runtime.metrics import ApplyMetrics, WatchMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from native.call_meter import CallMeter
 from native.poller import Dealer, Poller, Router
 from storage.state.requests import Limits
 
@@ -43,6 +45,8 @@ RETRY_MS: Final = 2
 """The longest wait while a retry is pending for which no event might come, such as a send to a full queue."""
 _METHOD_AT: Final = 4
 _HELLO: Final = int(wire.Method.HELLO)
+_KIND_AT: Final = 5
+_STREAM_CLOSE: Final = int(wire.Kind.STREAM_CLOSE)
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -264,6 +268,7 @@ class ApplyLink:
         self._watch_identity = b""
         self._visible = VisibleRevision(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
+        self._meter = CallMeter(native_calls.open_rows(metrics.path), native_calls.BOUNDS_SECONDS, self.address)
         self.wake_on = own.wake_on
 
     def wait(self, *, idle: bool, retry: bool) -> None:
@@ -282,6 +287,7 @@ class ApplyLink:
         size = 0
         for client in self._sockets.receive_clients(self._clients):
             size += len(client.frame)
+            self._meter.received(client.identity, client.frame, _now())
             if asks_for_chunks(client.frame):
                 self._sockets.poller.enable_chunks(self._clients, client.identity)
             yield client
@@ -289,6 +295,7 @@ class ApplyLink:
             self._metrics.received_bytes.add(size)
         if self._ticker.follow() if raft_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for calls", self._refusals)
+            self._meter.tick(_now())
             if self._port:
                 self._port.tick()
             yield Tick()
@@ -320,6 +327,7 @@ class ApplyLink:
             if not accepted:
                 break
             sent += count
+            self._meter.sent(identity, frame, _now())
             self._metrics.sent_bytes.add(len(frame))
         return records[sent:]
 
@@ -348,6 +356,7 @@ class WatchLink:
         self._apply = own.add(sockets.local_dealer(node.ipc("watch")))
         self._visible = VisibleRevision(node.run_dir)
         self._received_bytes = 0  # from apply, in this turn
+        self._meter = CallMeter(native_calls.open_rows(metrics.path), native_calls.BOUNDS_SECONDS, self.address)
         self._refusals = sockets.Refusals(metrics.refused_connections)
 
     def wait(self, *, unused: bool, busy: bool = False) -> None:
@@ -376,11 +385,14 @@ class WatchLink:
             message = message_of(frames, 0)
             apply_ticked |= isinstance(message, Progress)
             yield message
-        yield from self._sockets.receive_clients(self._clients)
+        for client in self._sockets.receive_clients(self._clients):
+            self._meter.received(client.identity, client.frame, _now())
+            yield client
         if self._subscriber_keys:
             self._subscriber_keys.tick(failed)
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)
+            self._meter.tick(_now())
             if self._port:
                 self._port.tick()
             yield Tick()
@@ -401,7 +413,10 @@ class WatchLink:
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         """Returns False if the client's queue is full, None if the client is gone."""
-        return self._sockets.reply(self._clients, identity, frame)
+        accepted = self._sockets.reply(self._clients, identity, frame)
+        if accepted and len(frame) > _KIND_AT and frame[_KIND_AT] == _STREAM_CLOSE:  # always alone in its frame
+            self._meter.sent(identity, frame, _now())
+        return accepted
 
     def enable_chunks(self, identity: bytes) -> None:
         """From now on, send large batches to this client in chunks."""

@@ -1,4 +1,4 @@
-"""Metrics of etcd API requests, built from the gateway processes' counters (cluster/runtime/call_counts.py).
+"""Metrics of calls: those of etcd's API (cluster/runtime/call_counts.py), and native ones (native_calls.py there).
 
 As in etcd, each method has a series for every gRPC code from the start, because a rate needs a sample from before the
 first failure. etcd exports grpc_server_handling_seconds only with --metrics=extensive; kvorum always exports it for the
@@ -10,12 +10,14 @@ need no escaping: they are fixed method names and gRPC codes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import accumulate
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
+from cluster.runtime import native_calls
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED, Counts
+from kvorum.wire import METHODS, Method
 
 CODES = (
     *("OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists"),
@@ -27,6 +29,11 @@ CODES = (
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 """The streams whose failures etcd counts. In kvorum a send fails only after a disconnect, which etcd does not count."""
+_NATIVE_LABELS = {0: 'method="unknown",type="unary"'} | {
+    int(method): f'method="{shape.path.rpartition("/")[2]}",type="{type}"'
+    for method, shape in METHODS.items()
+    for type in ["stream" if method in (Method.WATCH, Method.RANGE_STREAM) else "unary"]
+}
 
 
 def families(counts: Counts) -> Iterator[Metric]:
@@ -78,6 +85,29 @@ def by_method(counts: Counts) -> str:
             buckets = zip(_BOUNDS, accumulate(row[LASTED]), strict=True)
             parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n}\n' for bound, n in buckets]
             parts.append(f"{name}_count{{{labels}}} {ended}\n{name}_sum{{{labels}}} {row[LASTED_MS] / 1000}\n")
+    return "".join(parts)
+
+
+def native_by_method(by_number: Sequence[Sequence[float]]) -> str:
+    """The series of native clients' calls, in Prometheus's text format."""
+    rows = [(labels, by_number[method]) for method, labels in _NATIVE_LABELS.items()]
+    name = "kvorum_native_calls_started_total"
+    parts = [f"# HELP {name} Calls and streams that native clients have started.\n# TYPE {name} counter\n"]
+    parts += [f"{name}{{{labels}}} {row[native_calls.STARTED]:.0f}\n" for labels, row in rows]
+    name = "kvorum_native_calls_total"
+    help = "Completed calls and streams of native clients, by status code. Canceled: closed or left by the client."
+    parts.append(f"# HELP {name} {help}\n# TYPE {name} counter\n")
+    for labels, row in rows:
+        ended = zip(CODES, row[native_calls.ENDED], strict=True)
+        parts += [f'{name}{{code="{code}",{labels}}} {n:.0f}\n' for code, n in ended]
+    name = "kvorum_native_call_duration_seconds"
+    help = "Time from reading a native client's request to queueing the end of its response, in seconds."
+    parts.append(f"# HELP {name} {help}\n# TYPE {name} histogram\n")
+    for labels, row in rows:
+        if timed := sum(row[native_calls.LASTED]):
+            buckets = zip((*native_calls.BOUNDS_SECONDS, "+Inf"), accumulate(row[native_calls.LASTED]), strict=True)
+            parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n:.0f}\n' for bound, n in buckets]
+            parts.append(f"{name}_count{{{labels}}} {timed:.0f}\n{name}_sum{{{labels}}} {row[native_calls.SECONDS]}\n")
     return "".join(parts)
 
 

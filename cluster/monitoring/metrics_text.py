@@ -18,7 +18,7 @@ from cluster.config.node import NodeConfig
 from cluster.config.validity import certificate_dates
 from cluster.monitoring import call_metrics
 from cluster.monitoring.etcd_features import IdleMetrics, feature_gates
-from cluster.runtime import call_counts, crash_loops, health_checks
+from cluster.runtime import call_counts, crash_loops, health_checks, native_calls
 from cluster.runtime.metric_set import OWN
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
@@ -59,7 +59,8 @@ class NodeMetrics:
             families += part
         # The library appends _total to counter names. etcd's counters without it are declared untyped and fixed here.
         text = generate_latest(families).replace(b" untyped\n", b" counter\n")
-        return text + call_metrics.by_method(counts).encode()
+        native = call_metrics.native_by_method(native_calls.read(self._directory))
+        return text + (call_metrics.by_method(counts) + native).encode()
 
     def _from_metric_sets(self) -> Iterator[Metric]:
         families: dict[str, Metric] = {}

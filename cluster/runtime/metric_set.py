@@ -65,6 +65,8 @@ class MetricSet:
 
     def __init__(self) -> None:
         self.series: list[SeriesSpec] = []
+        self.path: str | None = None
+        """The file that `open` has mapped; None for private memory."""
         self._size = _HEAD_CELLS
         self._cells = _cells(bytearray())
         self._cached_signature = b""
@@ -77,7 +79,7 @@ class MetricSet:
         kill the process (SIGBUS). So the blocks are reserved first, and without them the node runs without these
         metrics.
         """
-        size = self._size * 8
+        self.path, size = path, self._size * 8
         if path is None:
             self._bind(_cells(bytearray(size)))
             return

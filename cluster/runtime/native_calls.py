@@ -34,10 +34,11 @@ class _File(MetricSet):
         return self._cells[-METHODS * ROW :]
 
 
-def open_rows(metrics_directory: str, process: str) -> Cells:
-    """The counters of this process, for writing. They continue those of its predecessor."""
+def open_rows(beside: str | None) -> Cells:
+    """The counters of a process, for writing. They continue those of its predecessor. `beside` is the file of its
+    metric set, or None for private memory."""
     file = _File()
-    file.open(os.path.join(metrics_directory, f"{process}.native"))
+    file.open(f"{beside}.native" if beside else None)
     return file.rows()
 
 

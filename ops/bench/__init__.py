@@ -12,10 +12,13 @@
     keyspace     one node with many keys
     conditions   few calls at a time, an equal load, large values, a load that lasts, a dead leader
     kubernetes   Kubernetes' API server over both
+    bindings     the Node and Java clients beside etcd's, and the cost of exactly-once writes
+    pythonload   the load program of `bindings` for Python; node/ and java/ have the others
     steps        the time of a lone put in each process, also beside another version
     hops         the way of a lone put through the processes and the disk, without any work
     security     the cost of users, the audit log and encryption
     programs     builds etcd/, the newest release, and etcdload/
+    call_metrics the cost of the metrics of native calls
     holdups      how long others wait while a million keys are deleted
     edge         the cost of the gateway's C part alone
     profiling    where each kvorum process spends its time (py-spy)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from bisect import bisect_left
 from collections import Counter
+from collections.abc import Container
 from pathlib import Path
 
 import pytest
@@ -22,13 +23,11 @@ from native.call_meter import CHECKS_PER_TICK, CallMeter
 GATEWAY = b"gateway"
 
 
-class Meter(CallMeter):
-    def __init__(self, directory: Path, process: str = "apply") -> None:
-        self.gone: set[bytes] = set()
-        super().__init__(native_calls.open_rows(str(directory), process), BOUNDS_SECONDS, self.address)
+def new_meter(directory: Path, gone: Container[bytes] = (), process: str = "apply") -> CallMeter:
+    def address(identity: bytes) -> str | None:
+        return None if identity in gone else "" if identity == GATEWAY else "10.0.0.1"
 
-    def address(self, identity: bytes) -> str | None:
-        return None if identity in self.gone else "" if identity == GATEWAY else "10.0.0.1"
+    return CallMeter(native_calls.open_rows(str(directory / process)), BOUNDS_SECONDS, address)
 
 
 def batch(method: int, kind: int, *ids: int, status: int = 0) -> bytes:
@@ -38,7 +37,7 @@ def batch(method: int, kind: int, *ids: int, status: int = 0) -> bytes:
 def counted(directory: Path) -> Counter[tuple[int, int]]:
     """The cells that are not 0, by row and column."""
     rows = enumerate(native_calls.read(str(directory)))
-    return Counter({(row, at): n for row, cells in rows for at, n in enumerate(cells) if n})  # type: ignore[misc]
+    return Counter({(row, at): n for row, cells in rows for at, n in enumerate(cells) if n})
 
 
 class Model:
@@ -86,7 +85,8 @@ class Model:
 
 @pytest.mark.parametrize("ids", [4, 60, 3000])
 def test_random_batches_are_counted_like_the_model(tmp_path: Path, ids: int) -> None:
-    rng, meter, cells, now = random.Random(ids), Meter(tmp_path), Counter[tuple[int, int]](), 0.0
+    gone: set[bytes] = set()
+    rng, meter, cells, now = random.Random(ids), new_meter(tmp_path, gone), Counter[tuple[int, int]](), 0.0
     models: dict[bytes, Model] = {}
     for step in range(500):
         now += 2.0 ** rng.choice([-15, -15, -13, -11, -8, -4, 2])  # powers of two add up exactly
@@ -118,7 +118,7 @@ def test_random_batches_are_counted_like_the_model(tmp_path: Path, ids: int) -> 
         if step % 50 == 0:
             meter.tick(now)
             assert counted(tmp_path) == cells
-    meter.gone.update(models)
+    gone.update(models)
     meter.tick(now)
     for model in models.values():
         model.disconnected(now)
@@ -127,7 +127,7 @@ def test_random_batches_are_counted_like_the_model(tmp_path: Path, ids: int) -> 
 
 
 def test_calls_beyond_the_limit_are_counted_but_not_timed(tmp_path: Path) -> None:
-    meter, count, size = Meter(tmp_path), lib.METER_TIMED_MAX + wire.BATCH_RECORDS_MAX, wire.BATCH_RECORDS_MAX
+    meter, count, size = new_meter(tmp_path), lib.METER_TIMED_MAX + wire.BATCH_RECORDS_MAX, wire.BATCH_RECORDS_MAX
     meter.received(b"a", batch(Method.PUT, Kind.CALL, *range(size + 1)), 0)  # malformed: too many records
     for first in range(0, count, size):
         meter.received(b"a", batch(Method.PUT, Kind.CALL, *range(first, first + size)), 0)
@@ -140,10 +140,11 @@ def test_calls_beyond_the_limit_are_counted_but_not_timed(tmp_path: Path) -> Non
 
 
 def test_every_client_that_has_disconnected_is_found(tmp_path: Path) -> None:
-    meter, clients = Meter(tmp_path), [b"%d" % n for n in range(3 * CHECKS_PER_TICK)]
+    gone: set[bytes] = set()
+    meter, clients = new_meter(tmp_path, gone), [b"%d" % n for n in range(3 * CHECKS_PER_TICK)]
     for identity in clients:
         meter.received(identity, batch(Method.PUT, Kind.CALL, 1), 0)
-    meter.gone.update(clients[-7:])
+    gone.update(clients[-7:])
     for _ in range(3):
         meter.tick(1)
     assert native_calls.read(str(tmp_path))[Method.PUT][ENDED][Code.CANCELLED] == 7
@@ -151,7 +152,7 @@ def test_every_client_that_has_disconnected_is_found(tmp_path: Path) -> None:
 
 def test_the_page_adds_up_both_processes_and_their_predecessors(tmp_path: Path) -> None:
     for process in ("apply", "apply", "watch"):
-        meter = Meter(tmp_path, process)
+        meter = new_meter(tmp_path, process=process)
         meter.received(b"a", batch(Method.RANGE, Kind.CALL, 1, 2), 0)
         meter.sent(b"a", batch(Method.RANGE, Kind.REPLY, 1, status=Code.OUT_OF_RANGE), 0.25)
     families = text_string_to_metric_families(native_by_method(native_calls.read(str(tmp_path))))
