@@ -19,12 +19,20 @@ from functools import cached_property
 
 from cluster.config.node import NodeConfig
 from cluster.config.validity import certificate_dates
-from cluster.runtime import log
+from cluster.runtime import log, native_calls
 from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
 from kvorum import etcd_pb2 as pb
+from kvorum.errors import Code
+from kvorum.wire import Method
 from storage.keyspace import Keyspace
+
+_FAILURES = (
+    *(Code.UNKNOWN, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED),
+    *(Code.INTERNAL, Code.UNAVAILABLE, Code.DATA_LOSS),
+)
+"""The server-side errors, as in the alert KvorumCallsFail."""
 
 
 class Measurements:
@@ -38,6 +46,7 @@ class Measurements:
         yield "kvorum_time_seconds", time.time()
         yield "kvorum_leases", float(len(self._keyspace.leases.granted))
         yield from self._from_metric_sets()
+        yield from self._from_native_calls()
         yield from self._from_processes()
         for directory, path in (("data", self._config.data_dir), ("wal", self._config.wal_dir)):
             disk = os.statvfs(path)
@@ -65,6 +74,15 @@ class Measurements:
                     yield f"{name}_sum", cells[at + len(bounds) + 1]
                 else:
                     yield f'{name}{{process="{labels[0][1]}"}}' if labels else name, cells[at]
+
+    def _from_native_calls(self) -> Iterator[tuple[str, float]]:
+        """Totals over all methods. The duration omits streams, which last as long as their clients want."""
+        rows = native_calls.read(metrics_directory(self._config.run_dir))
+        unary = [row for method, row in enumerate(rows) if method not in (Method.WATCH, Method.RANGE_STREAM)]
+        yield "kvorum_native_calls_started_total", sum(row[native_calls.STARTED] for row in rows)
+        yield "kvorum_native_calls_failed_total", sum(row[native_calls.ENDED][n] for row in rows for n in _FAILURES)
+        yield "kvorum_native_call_duration_seconds_count", sum(sum(row[native_calls.LASTED]) for row in unary)
+        yield "kvorum_native_call_duration_seconds_sum", sum(row[native_calls.SECONDS] for row in unary)
 
     def _from_processes(self) -> Iterator[tuple[str, float]]:
         try:

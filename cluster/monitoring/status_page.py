@@ -116,7 +116,7 @@ def content(view: View) -> Iterator[str]:
         yield f'<p class="problem">{where}{escape(what)}<br><small>{escape(remedy)}</small>'
     if not view.problems:
         yield '<p class="well">All is well.'
-    yield from (table(one) for one in (view.members, view.load) if one.rows)
+    yield from (table(one) for one in (view.members, view.load, view.native) if one.rows)
 
 
 def table(table: Table) -> str:

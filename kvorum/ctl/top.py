@@ -45,6 +45,9 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     APPLY     mean duration of a write to the store
     GETS/s    range reads per second, including those in transactions
     CALLS/s   requests per second from etcd clients
+    NATIVE    requests per second from kvorum's own clients
+    FAILED/s  native requests per second that end in a server-side error
+    MEAN      mean latency of native requests, without streams
     """
     settings.printer().refuse("fields", "json", "protobuf", "table")
     refresh = sys.stdout.isatty() and not once
@@ -93,7 +96,7 @@ def lines(view: View, width: int, time: str) -> Iterator[str]:
         yield from textwrap.wrap(f"! {member}: {what}" if member else f"! {what}", width, subsequent_indent="  ")
     if not view.problems:
         yield "All is well."
-    for table in (view.members, view.load, view.prefixes):
+    for table in (view.members, view.load, view.native, view.prefixes):
         if table.rows:
             yield ""
             yield from layout(table, width)

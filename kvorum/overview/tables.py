@@ -27,11 +27,13 @@ class View(NamedTuple):
     problems: Sequence[Problem]
     members: Table
     load: Table
+    native: Table
     prefixes: Table
 
 
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
 LOAD = ("MEMBER", "GETS/s", "CALLS/s", "EVENTS/s", "WATCHERS", "STREAMS", "CPU", "MEMORY")
+NATIVE = ("MEMBER", "NATIVE CALLS/s", "FAILED/s", "MEAN ms")
 
 
 def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
@@ -44,6 +46,7 @@ def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
         problems(now),
         Table(MEMBERS, [_member_row(now, change) for change in changes]),
         Table(LOAD, [_load_row(change) for change in changes if change.now.status is not None]),
+        Table(NATIVE, [_native_row(change) for change in changes if change.now.status is not None]),
         _prefixes(now, _hexadecimal if hex else _shown),
     )
 
@@ -126,6 +129,15 @@ def _load_row(change: Change) -> list[str]:
         number(metrics.get("etcd_debugging_mvcc_watch_stream_total")),
         f"{cpu:.0%}" if cpu is not None else "-",
         size(metrics["process_resident_memory_bytes"]) if "process_resident_memory_bytes" in metrics else "-",
+    ]
+
+
+def _native_row(change: Change) -> list[str]:
+    return [
+        change.now.name,
+        number(change.per_second("kvorum_native_calls_started_total")),
+        number(change.per_second("kvorum_native_calls_failed_total")),
+        number(change.mean_ms("kvorum_native_call_duration_seconds")),
     ]
 
 

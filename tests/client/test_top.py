@@ -67,6 +67,18 @@ def test_the_numbers_follow_from_two_surveys() -> None:
     )
 
 
+def test_native_calls_have_a_rate_failures_and_a_mean_latency() -> None:
+    names = ("calls_started_total", "calls_failed_total", "call_duration_seconds_count", "call_duration_seconds_sum")
+
+    def survey(seconds: float, *values: float) -> Survey:
+        metrics = {f"kvorum_native_{name}": value for name, value in zip(names, values, strict=True)}
+        return Survey(0xC1, [at(seconds, seen(1, metrics=metrics)), at(seconds, seen(2, metrics={}))])
+
+    shown = view(survey(10, 100, 1, 100, 1.0), survey(12, 700, 9, 600, 2.25))
+    assert shown.native.rows == [["n1", "300", "4", "2.50"], ["n2", "-", "-", "-"]], "n2 runs an earlier release"
+    assert any("NATIVE CALLS/s" in line for line in top.lines(shown, 80, "12:00:00"))
+
+
 def test_everything_fits_into_80_columns() -> None:
     shown = example()
     for row in shown.members.rows:
