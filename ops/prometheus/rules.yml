@@ -27,6 +27,14 @@ groups:
             job=~".*kvorum.*", grpc_type="unary",
             grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
           }[5m]))
+      - record: instance:kvorum_native_calls:rate5m
+        expr: sum without (type, method, code) (rate(kvorum_native_calls_total{job=~".*kvorum.*", type="unary"}[5m]))
+      - record: instance:kvorum_native_calls_failed:rate5m
+        expr: |
+          sum without (type, method, code) (rate(kvorum_native_calls_total{
+            job=~".*kvorum.*", type="unary",
+            code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
+          }[5m]))
       - record: instance:etcd_mvcc_db:quota_ratio
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"} / etcd_server_quota_backend_bytes{job=~".*kvorum.*"}
 
@@ -161,14 +169,20 @@ groups:
           summary: "Cluster {{ $labels.job }}: p99 round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}"
           runbook_url: docs/monitoring.md#kvorumslownetwork
 
+      # Each protocol has its own ratio, so that the traffic of one cannot hide the failures of the other.
       - alert: KvorumCallsFail
         expr: |
           instance:grpc_server_failed:rate5m / instance:grpc_server_handled:rate5m > 0.05
             and instance:grpc_server_handled:rate5m > 0.1
+          or label_replace(
+            instance:kvorum_native_calls_failed:rate5m / instance:kvorum_native_calls:rate5m > 0.05
+              and instance:kvorum_native_calls:rate5m > 0.1,
+            "protocol", "native", "", ""
+          )
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $value | humanizePercentage }} of gRPC requests fail"
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $value | humanizePercentage }} of {{ or $labels.protocol `gRPC` }} requests fail"
           runbook_url: docs/monitoring.md#kvorumcallsfail
 
       - alert: KvorumOverloaded

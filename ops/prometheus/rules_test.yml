@@ -39,6 +39,12 @@ tests:
       - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="a", grpc_type="unary", grpc_method="Put", grpc_code="OK"}', values: "0+6000x60"}
       - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="a", grpc_type="unary", grpc_method="Put", grpc_code="Unavailable"}', values: "0+60x60"}
       - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="a", grpc_type="bidi_stream", grpc_method="Watch", grpc_code="Unavailable"}', values: "0+6000x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="OK"}', values: "0+6000x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="Unavailable"}', values: "0+60x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Range", code="OutOfRange"}', values: "0+6000x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Range", code="Canceled"}', values: "0+6000x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="stream", method="Watch", code="Unavailable"}', values: "0+6000x60"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="b", type="unary", method="Put", code="Unavailable"}', values: "0+1x60"}
       - {series: 'kvorum_apply_too_many_requests_total{job="kvorum-etcd", instance="a"}', values: "0x60"}
       - {series: 'process_open_fds{job="kvorum-etcd", instance="a"}', values: "400x60"}
       - {series: 'process_max_fds{job="kvorum-etcd", instance="a"}', values: "1024x60"}
@@ -289,3 +295,28 @@ tests:
             exp_annotations:
               summary: "a of cluster kvorum-etcd is overloaded and rejects 2 writes per second"
               runbook_url: docs/monitoring.md#kvorumoverloaded
+
+  - name: native calls fail, beside much healthy gRPC traffic (a) and beside failing gRPC calls (b)
+    interval: 1m
+    input_series:
+      - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="a", grpc_type="unary", grpc_method="Put", grpc_code="OK"}', values: "0+600000x20"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="OK"}', values: "0+480x20"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="Unavailable"}', values: "0+120x20"}
+      - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="b", grpc_type="unary", grpc_method="Put", grpc_code="Unavailable"}', values: "0+60x20"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="b", type="unary", method="Txn", code="ResourceExhausted"}', values: "0+60x20"}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: KvorumCallsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a, protocol: native}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd: 20% of native requests fail"
+              runbook_url: docs/monitoring.md#kvorumcallsfail
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: b}
+            exp_annotations:
+              summary: "b of cluster kvorum-etcd: 100% of gRPC requests fail"
+              runbook_url: docs/monitoring.md#kvorumcallsfail
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: b, protocol: native}
+            exp_annotations:
+              summary: "b of cluster kvorum-etcd: 100% of native requests fail"
+              runbook_url: docs/monitoring.md#kvorumcallsfail
