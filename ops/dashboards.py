@@ -22,6 +22,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import kvorum
@@ -96,6 +97,9 @@ def make_calls(nodes: list[local.LocalNode], seconds: float) -> None:
             client.get(key)
             body = {"key": base64.b64encode(key.encode()).decode()}
             _post(f"{gateways[i % 3]}/kv/range", body)
+            if i % 50 == 0:
+                with suppress(kvorum.Refused):  # a future revision, for the panel of failed requests
+                    client.get(key, revision=1 << 60)
             if i % 3 == 0:
                 _post(f"{gateways[i % 3]}/kv/put", {**body, "value": "eA=="})
             time.sleep(0.01)

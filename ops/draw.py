@@ -102,14 +102,25 @@ def _color(value: float, steps: list[dict[str, Any]]) -> str:
     return [NAMED[step["color"]] for step in steps if step["value"] is None or value >= step["value"]][-1]
 
 
+def _mapped(value: float, mappings: list[dict[str, Any]]) -> str:
+    """The text that a value mapping shows instead of this value, or ""."""
+    found = (each["options"].get(f"{value:g}") for each in mappings if each["type"] == "value")
+    return next((str(result["text"]) for result in found if result), "")
+
+
 def _draw_stat(axes: Axes, panel: Mapping[str, Any], found: list[Series]) -> None:
     defaults, mode = panel["fieldConfig"]["defaults"], panel["options"]["textMode"]
     said = []
     for series in found:
         value = series.points[-1][1]
-        text = text_of(value, defaults["unit"], defaults.get("decimals"))
+        text = _mapped(value, defaults.get("mappings", [])) or text_of(
+            value, defaults["unit"], defaults.get("decimals")
+        )
         said.append(series.name if mode == "name" else f"{text} {series.name}" if mode == "value_and_name" else text)
     color = _color(found[0].points[-1][1], defaults["thresholds"]["steps"]) if found else FAINT
+    if panel["options"]["colorMode"] == "background":
+        axes.add_patch(pyplot.Rectangle((0.02, 0.05), 0.96, 0.67, facecolor=color))
+        color = PANEL
     axes.text(0.5, 0.4, "   ".join(said) or "no data", ha="center", va="center", fontsize=17, color=color)
     axes.set_axis_off()
 
