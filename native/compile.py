@@ -60,6 +60,7 @@ INTERPRETED = "INTERPRET_KVORUM"
 MODULES = {
     "store": [
         "kvorum.wire",
+        "native.call_meter",
         "native.fast_path",
         "native.key_cache",
         "native.offsets",
