@@ -45,8 +45,6 @@ RETRY_MS: Final = 2
 """The longest wait while a retry is pending for which no event might come, such as a send to a full queue."""
 _METHOD_AT: Final = 4
 _HELLO: Final = int(wire.Method.HELLO)
-_KIND_AT: Final = 5
-_STREAM_CLOSE: Final = int(wire.Kind.STREAM_CLOSE)
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -414,7 +412,7 @@ class WatchLink:
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         """Returns False if the client's queue is full, None if the client is gone."""
         accepted = self._sockets.reply(self._clients, identity, frame)
-        if accepted and len(frame) > _KIND_AT and frame[_KIND_AT] == _STREAM_CLOSE:  # always alone in its frame
+        if accepted:
             self._meter.sent(identity, frame, _now())
         return accepted
 

@@ -8,6 +8,7 @@ import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import zmq
@@ -73,3 +74,15 @@ def test_a_watch_stream_ends_by_an_error_by_its_client_or_with_its_connection(on
         eventually(lambda: ended(one) - before == {"Watch Canceled": 1, "Watch Internal": 1})
     eventually(lambda: ended(one) - before == {"Watch Canceled": 2, "Watch Internal": 1})
     assert one.metric(0, 'kvorum_native_calls_started_total{method="Watch",type="stream"}') == 3
+
+
+def test_a_watch_stream_that_loses_the_leader_ends_as_unavailable(tmp_path: Path) -> None:
+    """Its stream-close follows its last progress notification in one batch."""
+    options = pb.WatchStreamOptions(require_leader=True).SerializeToString()
+    create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString()
+    with Cluster(tmp_path, nodes=2) as pair, connected(pair, local.STEP_WATCH) as client:
+        client.send(wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 1, options))
+        client.send(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, create))
+        client.recv()
+        pair.destroy(1)
+        eventually(lambda: ended(pair)["Watch Unavailable"] == 1)
