@@ -1,0 +1,192 @@
+/** The driver of the conformance suite: tests/bindings/DRIVER.md. */
+import { createInterface } from "node:readline";
+import {
+  Client,
+  ClosedError,
+  type Leadership,
+  type Lock,
+  LostError,
+  op,
+  type Operation,
+  type OpResult,
+  type Txn,
+} from "../src";
+import {
+  bytes,
+  type Command,
+  comparison,
+  failure,
+  keys,
+  leader,
+  number,
+  pair,
+  putOptions,
+  rangeOptions,
+  result,
+} from "./commands";
+
+const clients = new Map<string, Client>();
+const running = new Map<number, AbortController>();
+const locks = new Map<string, Lock>();
+/** The function that ends each handle. */
+const handles = new Map<string, () => unknown>();
+
+function print(line: object): void {
+  process.stdout.write(JSON.stringify(line) + "\n");
+}
+
+function notify(handle: string, notice: object): void {
+  if (handles.has(handle)) print({ notice: handle, ...notice });
+}
+
+async function forward<T>(handle: string, source: AsyncIterable<T>, notice: (item: T) => object): Promise<void> {
+  try {
+    for await (const item of source) notify(handle, notice(item));
+  } catch (error) {
+    if (!(error instanceof ClosedError)) notify(handle, { error: failure(error) });
+  }
+}
+
+function lookUp<T>(map: Map<string, T>, name: string): T {
+  const found = map.get(name);
+  if (found === undefined) throw new Error(`unknown name ${name}`);
+  return found;
+}
+
+function transaction(client: Client, command: Command): Txn {
+  const operation = (each: Command): Operation => {
+    if (each.op === "get") return op.range(keys(each), rangeOptions(each));
+    if (each.op === "put") return op.put(bytes(each.key), bytes(each.value), putOptions(each));
+    if (each.op === "delete") return op.delete(keys(each), { prevKv: each.prev_kv });
+    return op.txn(transaction(client, each));
+  };
+  return client
+    .txn()
+    .if(...(command.if ?? []).map((each) => (each.held ? lookUp(locks, each.held).held : comparison(each))))
+    .do(...(command.then ?? []).map(operation))
+    .else(...(command.else ?? []).map(operation));
+}
+
+function open(command: Command): Client {
+  const { endpoints, discover, user, password, curve_server_key: serverKey, curve_client_key: clientKey } = command;
+  const curve = serverKey === undefined ? undefined : { serverKey, clientKey };
+  return new Client({
+    endpoints,
+    discover,
+    user,
+    password,
+    curve,
+    timeout: command.timeout_ms,
+    exactlyOnce: command.exactly_once,
+  });
+}
+
+async function execute(command: Command, controller: AbortController): Promise<object | void> {
+  if (command.op === "cancel") return running.get(command.target)?.abort();
+  if (command.op === "open") return void clients.set(command.client, open(command));
+  const client = lookUp(clients, command.client);
+  const { handle, prev_kv: prevKv } = command;
+  const { signal } = controller;
+  const call = { signal, timeout: command.timeout_ms };
+  const withRevision = (of: OpResult) => ({ revision: String(of.revision), ...result(of) });
+  switch (command.op) {
+    case "close":
+      return client.close();
+    case "get":
+      return withRevision({
+        type: "range",
+        ...(await client.range(keys(command), { ...rangeOptions(command), ...call })),
+      });
+    case "stream": {
+      const pairs = [];
+      for await (const kv of await client.rangeStream(keys(command), { revision: number(command.revision), ...call }))
+        pairs.push(pair(kv));
+      return { pairs };
+    }
+    case "put":
+      return withRevision({
+        type: "put",
+        ...(await client.put(bytes(command.key), bytes(command.value), { ...putOptions(command), ...call })),
+      });
+    case "delete":
+      return withRevision({ type: "delete", ...(await client.delete(keys(command), { prevKv, ...call })) });
+    case "txn":
+      return withRevision({ type: "txn", ...(await transaction(client, command).commit(call)) });
+    case "compact":
+      return client.compact(Number(command.revision), call);
+    case "grant": {
+      const { id, ttl } = await client.leases.grant(Number(command.ttl), call);
+      return { lease: String(id), ttl: String(ttl) };
+    }
+    case "revoke":
+      return client.leases.revoke(BigInt(command.lease!), call);
+    case "time_to_live": {
+      const info = await client.leases.timeToLive(BigInt(command.lease!), { keys: true, ...call });
+      return {
+        ttl: String(info?.ttl ?? -1),
+        granted: String(info?.grantedTtl ?? 0),
+        keys: info?.keys.map((key) => key.toString("hex")) ?? [],
+      };
+    }
+    case "lease": {
+      const lease = await client.lease(Number(command.ttl), call);
+      handles.set(handle, () => lease.revoke());
+      lease.signal.onabort = () => lease.signal.reason instanceof LostError && notify(handle, { lost: true });
+      return { lease: String(lease.id), ttl: String(lease.ttl) };
+    }
+    case "watch": {
+      const only = command.filter && ({ noput: "delete", nodelete: "put" } as const)[command.filter];
+      const watch = await client.watch(keys(command), {
+        startRevision: number(command.revision),
+        prevKv,
+        only,
+        ...call,
+      });
+      handles.set(handle, () => watch.close());
+      return void forward(handle, watch.batches(), (events) => ({
+        events: events.map((event) => ({ type: event.type, pair: pair(event.kv), prev: pair(event.prevKv) })),
+      }));
+    }
+    case "lock":
+    case "campaign": {
+      if (call.timeout !== undefined) setTimeout(() => controller.abort(new Error("timed out")), call.timeout).unref();
+      const name = bytes(command.name);
+      const options = { ttl: number(command.ttl), signal };
+      const lock = await (command.op === "lock"
+        ? client.lock(name, options)
+        : client.election(name).campaign(bytes(command.value), options));
+      locks.set(handle, lock);
+      handles.set(handle, () => lock.release());
+      return { token: String(lock.token), key: lock.key.toString("hex") };
+    }
+    case "proclaim":
+      return (lookUp(locks, handle) as Leadership).proclaim(bytes(command.value), call);
+    case "leader":
+      return { leader: leader(await client.election(bytes(command.name)).leader(call)) };
+    case "observe":
+      handles.set(handle, () => controller.abort());
+      return void forward(handle, client.election(bytes(command.name)).observe({ signal }), (each) => ({
+        leader: leader(each),
+      }));
+    case "end": {
+      const end = lookUp(handles, handle);
+      handles.delete(handle);
+      return void (await end());
+    }
+    default:
+      throw new Error(`unknown op ${command.op}`);
+  }
+}
+
+createInterface({ input: process.stdin })
+  .on("line", (line) => {
+    const command = JSON.parse(line) as Command;
+    const { id } = command;
+    const controller = new AbortController();
+    running.set(id, controller);
+    execute(command, controller)
+      .then((ok) => print({ id, ok: ok ?? {} }))
+      .catch((error) => print({ id, error: failure(error) }))
+      .finally(() => running.delete(id));
+  })
+  .on("close", () => clients.forEach((client) => void client.close()));

@@ -1,0 +1,53 @@
+/** Checks of arguments, which JavaScript programs can get wrong despite the types. */
+import { inspect } from "node:util";
+
+/** A key or value. A string stands for its UTF-8 encoding. */
+export type Bytes = string | Uint8Array;
+
+export function invalid(name: string, expected: string, value: unknown): TypeError {
+  const shown = inspect(value, { depth: 0, maxStringLength: 60, maxArrayLength: 5, breakLength: Infinity });
+  return new TypeError(`${name} must be ${expected}, not ${shown}`);
+}
+
+/** Returns a copy, because requests can outlive the caller's use of a buffer. */
+export function bytes(name: string, value: Bytes): Buffer {
+  if (typeof value === "string" || value instanceof Uint8Array) return Buffer.from(value);
+  throw invalid(name, "a string or Uint8Array", value);
+}
+
+export function text(name: string, value: string): string {
+  if (typeof value === "string" && value) return value;
+  throw invalid(name, "a nonempty string", value);
+}
+
+export function integer(name: string, value: number, minimum = 0): bigint {
+  if (Number.isSafeInteger(value) && value >= minimum) return BigInt(value);
+  throw invalid(name, `an integer of at least ${minimum}`, value);
+}
+
+export function milliseconds(name: string, value: number): number {
+  if (typeof value === "number" && value >= 0) return value;
+  throw invalid(name, "a number of milliseconds", value);
+}
+
+export function choice<T>(name: string, value: string, choices: Record<string, T>): T {
+  if (Object.hasOwn(choices, value)) return choices[value];
+  throw invalid(name, `one of ${Object.keys(choices).join(", ")}`, value);
+}
+
+/** A lease, or its ID. */
+export type LeaseRef = bigint | { readonly id: bigint };
+
+export function leaseId(lease: LeaseRef): bigint {
+  const id = typeof lease === "object" && lease !== null ? lease.id : lease;
+  if (typeof id === "bigint" && BigInt.asIntN(64, id) === id) return id;
+  throw invalid("lease", "a lease or a signed 64-bit bigint", lease);
+}
+
+/** Rejects misspelled options, which would otherwise change the meaning of a request silently. */
+export function checkOptions<T extends object>(options: T, known: readonly (keyof T)[]): void {
+  if (typeof options !== "object" || options === null) throw invalid("options", "an object", options);
+  for (const name in options) {
+    if (!known.includes(name)) throw new TypeError(`unknown option "${name}"; the options are ${known.join(", ")}`);
+  }
+}

@@ -1,0 +1,136 @@
+/** Timeouts and cancellation. */
+import { invalid, milliseconds } from "./arguments";
+import { Code, messageOf, UnavailableError } from "./errors";
+
+export interface CallOptions {
+  /** Milliseconds for the call, including its retries. The default is the client's `timeout`. */
+  timeout?: number;
+  /** Rejects the call with the signal's reason. A write may still be applied. */
+  signal?: AbortSignal;
+}
+
+export const CALL_OPTIONS = ["timeout", "signal"] as const;
+export const MAX_TIMER = 2 ** 31 - 1;
+
+const listeners = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>();
+
+/**
+ * Calls `listener` when the signal aborts, or at once if it has. Returns the function that unsubscribes.
+ * All subscribers share one event listener, because EventTarget is slow with many and warns above ten.
+ */
+export function onAbort(signal: AbortSignal | undefined, listener: (reason: unknown) => void): () => void {
+  if (signal === undefined) return ignore;
+  if (!(signal instanceof AbortSignal)) throw invalid("signal", "an AbortSignal", signal);
+  if (signal.aborted) {
+    listener(signal.reason);
+    return ignore;
+  }
+  const all = listeners.get(signal) ?? new Set();
+  if (!listeners.has(signal)) {
+    listeners.set(signal, all);
+    signal.addEventListener("abort", () => all.forEach((each) => each(signal.reason)), { once: true });
+  }
+  all.add(listener);
+  return () => all.delete(listener);
+}
+
+/** A controller that also aborts when one of `signals` does. Abort it when done, so that it unsubscribes. */
+export function linkedController(...signals: (AbortSignal | undefined)[]): AbortController {
+  const controller = new AbortController();
+  for (const signal of signals)
+    onAbort(
+      controller.signal,
+      onAbort(signal, (reason) => controller.abort(reason)),
+    );
+  return controller;
+}
+
+/** Resolves after `delay` milliseconds, or rejects with the signal's reason. */
+export function sleep(delay: number, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => resolve(unsubscribe()), Math.max(0, Math.min(delay, MAX_TIMER)));
+    const unsubscribe = onAbort(signal, (reason) => {
+      clearTimeout(timer);
+      reject(reason);
+    });
+  });
+}
+
+/** Milliseconds to wait after so many failures in a row: exponential with jitter, up to a second. */
+export function backoff(failures: number): number {
+  return Math.min(1000, 10 * 2 ** failures) * (0.5 + Math.random() / 2);
+}
+
+export function ignore(): void {}
+
+/** The time limit of one operation, which waits for one thing at a time. Call `clear()` at its end. */
+export class Deadline {
+  /** The last failure, which a timeout reports as its cause. */
+  cause: unknown;
+  timedOut = false;
+  #ended = false;
+  #reason: unknown;
+  #interrupt: (reason: unknown) => void = ignore;
+  #timer?: NodeJS.Timeout;
+  #pause?: NodeJS.Timeout;
+  readonly #unsubscribe: (() => void)[];
+
+  constructor(timeout: number, closed: AbortSignal, signal?: AbortSignal) {
+    milliseconds("timeout", timeout);
+    const end = (reason: unknown) => this.#end(reason);
+    this.#unsubscribe = [onAbort(signal, end), onAbort(closed, end)];
+    if (timeout <= MAX_TIMER) this.#timer = setTimeout(() => this.#timeOut(timeout), timeout);
+  }
+
+  get ended(): boolean {
+    return this.#ended;
+  }
+
+  check(): void {
+    if (this.#ended) throw this.#reason;
+  }
+
+  /** A promise that `start` settles, unless the deadline comes first. */
+  promise<T>(start: (resolve: (value: T) => void, reject: (reason: unknown) => void) => void): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.check();
+      this.#interrupt = reject;
+      start(resolve, reject);
+    });
+  }
+
+  wait<T>(start: () => Promise<T>): Promise<T> {
+    return this.promise((resolve, reject) => void start().then(resolve, reject));
+  }
+
+  sleep(delay: number): Promise<void> {
+    return this.promise((resolve) => (this.#pause = setTimeout(resolve, delay)));
+  }
+
+  clear(): void {
+    clearTimeout(this.#timer);
+    clearTimeout(this.#pause);
+    for (const unsubscribe of this.#unsubscribe) unsubscribe();
+  }
+
+  #timeOut(timeout: number): void {
+    if (this.#ended) return;
+    this.timedOut = true;
+    const { cause } = this;
+    const message = `deadline of ${Math.round(timeout)} ms exceeded${cause ? `: ${messageOf(cause)}` : ""}`;
+    this.#end(new UnavailableError(Code.DeadlineExceeded, message, cause ? { cause } : undefined));
+  }
+
+  #end(reason: unknown): void {
+    if (this.#ended) return;
+    this.#ended = true;
+    this.#reason = reason;
+    this.#interrupt(reason);
+  }
+}
+
+/** Wraps `start` so that callers share the run that is in progress. */
+export function shared<T>(start: () => Promise<T>): () => Promise<T> {
+  let running: Promise<T> | undefined;
+  return () => (running ??= start().finally(() => (running = undefined)));
+}

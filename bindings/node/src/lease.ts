@@ -1,0 +1,142 @@
+/** Leases: the single calls, and a lease that renews itself. */
+import { checkOptions, integer, leaseId, type LeaseRef } from "./arguments";
+import { CALL_OPTIONS, type CallOptions, ignore, linkedController, sleep } from "./deadline";
+import { hasText, LostError, messageOf, Text } from "./errors";
+import type { Channel } from "./transport/channel";
+import { methods } from "./transport/methods";
+
+const RENEWAL_TIMEOUT_MILLISECONDS = 3000;
+const RETRY_MILLISECONDS = 50;
+
+export interface LeaseInfo {
+  /** The remaining seconds. */
+  ttl: number;
+  grantedTtl: number;
+  /** The attached keys, with the option `keys`. */
+  keys: Buffer[];
+}
+
+/** The lease calls of the protocol. They renew nothing by themselves. */
+export class Leases {
+  readonly #channel: Channel;
+
+  /** @internal */
+  constructor(channel: Channel) {
+    this.#channel = channel;
+  }
+
+  /** Grants a lease of at least `ttl` seconds. By default, the cluster chooses the ID. */
+  async grant(ttl: number, options: CallOptions & { id?: bigint } = {}): Promise<{ id: bigint; ttl: number }> {
+    checkOptions(options, ["id", ...CALL_OPTIONS]);
+    const request = { TTL: integer("ttl", ttl), ID: leaseId(options.id ?? 0n) };
+    const { ID, TTL } = await this.#channel.call(methods.leaseGrant, request, options);
+    return { id: ID, ttl: Number(TTL) };
+  }
+
+  /** Ends the lease and deletes its keys. An unknown lease is refused. */
+  async revoke(lease: LeaseRef, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    await this.#channel.call(methods.leaseRevoke, { ID: leaseId(lease) }, options);
+  }
+
+  /** Renews the lease once. Returns its TTL in seconds, or 0 if it has ended. */
+  async renew(lease: LeaseRef, options: CallOptions = {}): Promise<number> {
+    checkOptions(options, CALL_OPTIONS);
+    return Number((await this.#channel.call(methods.leaseKeepAlive, { ID: leaseId(lease) }, options)).TTL);
+  }
+
+  /** Returns undefined for an unknown lease. */
+  async timeToLive(lease: LeaseRef, options: CallOptions & { keys?: boolean } = {}): Promise<LeaseInfo | undefined> {
+    checkOptions(options, ["keys", ...CALL_OPTIONS]);
+    const request = { ID: leaseId(lease), keys: !!options.keys };
+    const { TTL, grantedTTL, keys } = await this.#channel.call(methods.leaseTimeToLive, request, options);
+    return TTL < 0 && !grantedTTL ? undefined : { ttl: Number(TTL), grantedTtl: Number(grantedTTL), keys };
+  }
+
+  async list(options: CallOptions = {}): Promise<bigint[]> {
+    checkOptions(options, CALL_OPTIONS);
+    return (await this.#channel.call(methods.leaseLeases, {}, options)).leases.map((lease) => lease.ID);
+  }
+}
+
+/** A lease that is renewed until it is revoked or lost, or the client is closed. */
+export class Lease {
+  readonly #leases: Leases;
+  readonly #ended: AbortController;
+
+  private constructor(
+    readonly id: bigint,
+    /** The granted TTL in seconds. */
+    readonly ttl: number,
+    leases: Leases,
+    closed: AbortSignal,
+  ) {
+    this.#leases = leases;
+    this.#ended = linkedController(closed);
+  }
+
+  /** @internal */
+  static async grant(leases: Leases, closed: AbortSignal, ttl: number, options: CallOptions): Promise<Lease> {
+    let requestedAt = performance.now();
+    const granted = await leases.grant(ttl, options);
+    if (performance.now() - requestedAt > (granted.ttl * 1000) / 2) {
+      // A failover has used up much of the time that the client can count on.
+      requestedAt = performance.now();
+      if (!(await leases.renew(granted, options))) return Lease.grant(leases, closed, ttl, options);
+    }
+    const lease = new Lease(granted.id, granted.ttl, leases, closed);
+    lease.#keepAlive(requestedAt).catch((error: unknown) => lease.#ended.abort(error));
+    return lease;
+  }
+
+  /** Aborts as soon as the lease may have ended: with a LostError, or a ClosedError if the client was closed. */
+  get signal(): AbortSignal {
+    return this.#ended.signal;
+  }
+
+  /** Stops the renewals, ends the lease and deletes its keys. It is no error if the lease has ended already. */
+  async revoke(options: CallOptions = {}): Promise<void> {
+    this.#ended.abort(this.#lost("was revoked"));
+    try {
+      await this.#leases.revoke(this.id, options);
+    } catch (error) {
+      if (!hasText(error, Text.leaseNotFound)) throw error;
+    }
+  }
+
+  /** @internal Revokes the lease if the cluster is available. Otherwise it expires. */
+  async discard(): Promise<void> {
+    await this.revoke({ timeout: RENEWAL_TIMEOUT_MILLISECONDS }).catch(ignore);
+  }
+
+  /** Ends only by throwing. The TTL counts from before each request, so the lease never ends earlier than assumed. */
+  async #keepAlive(renewedAt: number): Promise<void> {
+    const { signal } = this;
+    const period = (this.ttl * 1000) / 3;
+    let failure: unknown = "the process was paused";
+    for (let due = renewedAt + period; ;) {
+      await sleep(due - performance.now(), signal);
+      const now = performance.now();
+      const left = renewedAt + 3 * period - now;
+      if (left <= 0) throw this.#lost(`was not renewed in time: ${messageOf(failure)}`);
+      let ttl: number;
+      try {
+        ttl = await this.#leases.renew(this.id, {
+          signal,
+          timeout: Math.min(left, period, RENEWAL_TIMEOUT_MILLISECONDS),
+        });
+      } catch (error) {
+        failure = error;
+        due = Math.min(now + RETRY_MILLISECONDS, now + left);
+        continue;
+      }
+      if (ttl <= 0) throw this.#lost("has ended");
+      renewedAt = now;
+      due = now + period;
+    }
+  }
+
+  #lost(what: string): LostError {
+    return new LostError(`lease ${BigInt.asUintN(64, this.id).toString(16)} ${what}`);
+  }
+}

@@ -1,0 +1,31 @@
+import { invalid } from "../arguments";
+
+export interface Address {
+  host: string;
+  port: number;
+}
+
+const DEFAULT_PORT = 2381;
+
+export function parseAddress(endpoint: string): Address {
+  const match =
+    typeof endpoint === "string" && /^(?:tcp:\/\/)?(?:\[([\w:.%]+)\]|([\w.*-]+))(?::(\d+))?$/.exec(endpoint.trim());
+  const port = match ? Number(match[3] ?? DEFAULT_PORT) : 0;
+  if (!match || port < 1 || port > 65535) throw invalid("an endpoint", "host:port of a node's request port", endpoint);
+  return { host: match[1] ?? match[2], port };
+}
+
+export function formatAddress({ host, port }: Address): string {
+  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** The address at which to reach an endpoint that the node at `source` has advertised. */
+export function reachable(advertised: string, source: Address): Address {
+  const { host, port } = parseAddress(advertised);
+  const unusable = ["*", "0.0.0.0", "::"].includes(host) || (isLoopback(host) && !isLoopback(source.host));
+  return { host: unusable ? source.host : host, port };
+}
+
+function isLoopback(host: string): boolean {
+  return host === "localhost" || host === "::1" || /^127(\.\d+){3}$/.test(host);
+}

@@ -1,0 +1,207 @@
+/** Makes calls, and decides after each failed attempt whether to resend: the table in docs/protocol.md. */
+import { backoff, type CallOptions, Deadline, ignore, onAbort } from "../deadline";
+import {
+  AmbiguousError,
+  Code,
+  hasText,
+  isOutage,
+  isTransient,
+  KvorumError,
+  messageOf,
+  RefusedError,
+  Text,
+  UnavailableError,
+} from "../errors";
+import type { Cluster, Link } from "./cluster";
+import type { Exchange } from "./connection";
+import { Failover } from "./failover";
+import { Login } from "./login";
+import { type Method, methods } from "./methods";
+import { type Session, Sessions } from "./session";
+import { Kind } from "./wire";
+
+const DISCOVERY_MILLISECONDS = 30_000;
+const SESSION_CLOSE_MILLISECONDS = 500;
+
+export interface ChannelOptions {
+  timeout: number;
+  exactlyOnce: boolean;
+  credentials?: { name: string; password: string };
+}
+
+/** The state of a call across its attempts. */
+interface Call {
+  id: number;
+  token: string;
+  session?: Session;
+  /** Whether an attempt of a write may have been applied. */
+  inDoubt: boolean;
+  /** Whether the last error is the write's result. */
+  recorded: boolean;
+}
+
+export class Channel {
+  readonly login: Login;
+  readonly #links: Failover<Link>;
+  readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {})).session);
+
+  constructor(
+    readonly cluster: Cluster,
+    private readonly options: ChannelOptions,
+  ) {
+    const { credentials } = options;
+    this.#links = new Failover(cluster, (address, deadline) => cluster.connectForCalls(address, deadline));
+    this.login = new Login(
+      credentials &&
+        (async () => {
+          const { token } = await this.call(methods.authenticate, credentials);
+          await this.#discover(token);
+          return token;
+        }),
+    );
+    const timer = setInterval(() => void this.#discover(this.login.token ?? ""), DISCOVERY_MILLISECONDS).unref();
+    onAbort(cluster.closed, () => clearInterval(timer));
+  }
+
+  deadline({ timeout = this.options.timeout, signal }: CallOptions): Deadline {
+    return new Deadline(timeout, this.cluster.closed, signal);
+  }
+
+  /** The connection for a request of this size. A node would close it if the request were far too large. */
+  async link(deadline: Deadline, requestBytes: number): Promise<Link> {
+    const link = this.#links.current ?? (await this.#links.connect(deadline));
+    const limit = link.hello.requestBytesMax;
+    if (limit && requestBytes > limit) throw new RefusedError(Code.InvalidArgument, Text.tooLarge);
+    return link;
+  }
+
+  async call<Request, Response>(
+    method: Method<Request, Response>,
+    request: Request,
+    options: CallOptions = {},
+  ): Promise<Response> {
+    const payload = method.request.encode(request).finish();
+    const deadline = this.deadline(options);
+    const call: Call = { id: 0, token: "", inDoubt: false, recorded: false };
+    try {
+      for (let failures = 0; ; failures++) {
+        try {
+          return await this.#attempt(method, payload, call, deadline);
+        } catch (error) {
+          if (deadline.ended || !this.#prepareResend(method, call, error)) throw error;
+          deadline.cause = error;
+          if (failures) await deadline.sleep(backoff(failures));
+        }
+      }
+    } catch (error) {
+      if (deadline.timedOut) this.#leaveIfStalled();
+      throw this.#classify(call, error, options.signal);
+    } finally {
+      deadline.clear();
+      call.session?.pending.delete(call.id);
+    }
+  }
+
+  /** Frees the session if that is quick. Otherwise it expires. */
+  async closeSession(): Promise<void> {
+    const session = this.#sessions.current;
+    if (!session || session.pending.size || !this.#links.current) return;
+    await this.call(methods.sessionClose, { session: session.secret }, { timeout: SESSION_CLOSE_MILLISECONDS }).catch(
+      ignore,
+    );
+  }
+
+  async #attempt<Response>(
+    method: Method<unknown, Response>,
+    payload: Uint8Array,
+    call: Call,
+    deadline: Deadline,
+  ): Promise<Response> {
+    call.token =
+      method.number === methods.authenticate.number ? "" : (this.login.token ?? (await this.login.obtain(deadline)));
+    let link = await this.link(deadline, payload.length);
+    const inSession = method.resend === "in-session" && this.options.exactlyOnce;
+    if (inSession && !call.inDoubt && link.hello.sessions && this.#sessions.due) {
+      await this.#sessions.open(deadline);
+      link = await this.link(deadline, payload.length);
+    }
+    if (!call.inDoubt) {
+      // No earlier attempt has had an effect, so this one starts as a new request.
+      call.session?.pending.delete(call.id);
+      call.id = this.cluster.nextId();
+      call.session = inSession && link.hello.sessions ? this.#sessions.current : undefined;
+      call.session?.pending.add(call.id);
+    } else if (!link.hello.sessions) {
+      const error = new UnavailableError(Code.Unavailable, `${link.connection.name} does not support sessions`);
+      link.connection.abandon(error);
+      throw error;
+    }
+
+    const { connection } = link;
+    let exchange: Exchange | undefined;
+    let failure: KvorumError | undefined;
+    try {
+      return await deadline.promise<Response>((resolve, reject) => {
+        exchange = {
+          method: method.number,
+          kind: Kind.Call,
+          id: call.id,
+          payload,
+          token: call.token,
+          session: method.resend === "in-session" ? (call.session ?? null) : undefined,
+          sent: false,
+          movable: method.resend === "always" || call.session !== undefined,
+          receive: (response) => resolve(method.response.decode(response)),
+          fail: (error, recorded) => {
+            call.recorded = recorded;
+            reject((failure = error));
+          },
+        };
+        connection.start(exchange);
+      });
+    } catch (error) {
+      if (exchange) connection.cancel(exchange);
+      const unknown = failure ? failure instanceof AmbiguousError : exchange?.sent;
+      if (unknown && method.resend !== "always") call.inDoubt = true;
+      throw error;
+    }
+  }
+
+  /** Whether to make another attempt. Drops the token or session that the error has rejected. */
+  #prepareResend(method: Method<unknown, unknown>, call: Call, error: unknown): boolean {
+    if (call.recorded || (call.inDoubt && !call.session)) return false;
+    if (method.number === methods.authenticate.number)
+      return isTransient(error) && !hasText(error, Text.tooManyRequests);
+    if (call.session && hasText(error, Text.noSession)) {
+      this.#sessions.expire(call.session);
+      return !call.inDoubt;
+    }
+    return this.login.rejected(error, call.token) || isOutage(error);
+  }
+
+  /** The error that tells the caller what is known about the effect of the whole call. */
+  #classify(call: Call, error: unknown, signal?: AbortSignal): unknown {
+    if (signal?.aborted && error === signal.reason) return error;
+    if (error instanceof AmbiguousError) {
+      return call.inDoubt ? error : new UnavailableError(error.code, error.message);
+    }
+    if (!call.inDoubt || (call.recorded && error instanceof KvorumError)) return error;
+    return new AmbiguousError(error instanceof KvorumError ? error.code : Code.Cancelled, messageOf(error), {
+      cause: error,
+    });
+  }
+
+  #leaveIfStalled(): void {
+    const connection = this.#links.current?.connection;
+    if (connection?.stalled) connection.abandon(new UnavailableError(Code.Unavailable, "the node does not respond"));
+  }
+
+  /** Refreshes the list of members. After a failure the old list stays, until the next refresh. */
+  async #discover(token: string): Promise<void> {
+    const link = this.#links.current;
+    if (!link) return;
+    const deadline = this.deadline({});
+    await this.cluster.greet(link.connection, link.address, token, deadline).catch(ignore);
+    deadline.clear();
+  }
+}

@@ -1,0 +1,56 @@
+/** Obtains the auth token, and replaces it when a node rejects it. */
+import { type Deadline, shared } from "../deadline";
+import { hasText, Text } from "../errors";
+
+const MAX_DELAY_MILLISECONDS = 60_000;
+
+export class Login {
+  /** "" if requests need no token, and undefined if the client has to log in. */
+  token: string | undefined;
+  #delay = 0;
+  #retryAt = 0;
+
+  /** @param authenticate Requests a token. It is absent if the client has no password. */
+  constructor(private readonly authenticate?: () => Promise<string>) {
+    this.token = authenticate ? undefined : "";
+  }
+
+  async obtain(deadline: Deadline): Promise<string> {
+    while (this.token === undefined) {
+      const wait = this.#retryAt - performance.now();
+      if (wait > 0) {
+        deadline.cause = Text.tooManyRequests;
+        await deadline.sleep(wait);
+      } else {
+        await deadline.wait(this.#logIn);
+      }
+    }
+    return this.token;
+  }
+
+  /** Whether a new login can cure this error of a request that carried `token`. If so, the token is dropped. */
+  rejected(error: unknown, token: string): boolean {
+    const stale = token
+      ? hasText(error, Text.invalidToken) || hasText(error, Text.authOldRevision)
+      : hasText(error, Text.noUser);
+    if (!stale || !this.authenticate) return false;
+    if (this.token === token) this.token = undefined;
+    return true;
+  }
+
+  readonly #logIn = shared(async () => {
+    try {
+      this.token = await this.authenticate?.();
+      this.#delay = 0;
+    } catch (error) {
+      if (hasText(error, Text.authNotEnabled)) {
+        this.token = "";
+      } else if (hasText(error, Text.tooManyRequests)) {
+        this.#delay = Math.min(this.#delay * 2 || 1000, MAX_DELAY_MILLISECONDS);
+        this.#retryAt = performance.now() + this.#delay;
+      } else {
+        throw error;
+      }
+    }
+  });
+}

@@ -1,0 +1,245 @@
+/** A watch that resumes at another member, or after its consumer has caught up, and misses nothing. */
+import { checkOptions, choice } from "./arguments";
+import { backoff, CALL_OPTIONS, type CallOptions, Deadline, linkedController, onAbort } from "./deadline";
+import { Code, CompactedError, fromWire, isOutage, type KvorumError, RefusedError, UnavailableError } from "./errors";
+import * as pb from "./generated/etcd";
+import { type Keys, selection } from "./keys";
+import { optional } from "./requests";
+import { keyValue, type KeyValue, revisionOf } from "./results";
+import type { Channel } from "./transport/channel";
+import type { Connection, Exchange } from "./transport/connection";
+import type { Failover } from "./transport/failover";
+import { WATCH } from "./transport/methods";
+import { Kind } from "./transport/wire";
+
+/** `timeout` limits only the creation of the watch. `signal` ends it at any time. */
+export interface WatchOptions extends CallOptions {
+  /** The first revision to deliver. By default, the watch starts with the next change. */
+  startRevision?: number;
+  /** Add the previous pair to events. */
+  prevKv?: boolean;
+  /** Deliver only events of this type. */
+  only?: "put" | "delete";
+}
+
+export interface WatchEvent {
+  type: "put" | "delete";
+  /** For a deletion, only `key` and `modRevision` are set. */
+  kv: KeyValue;
+  prevKv: KeyValue | undefined;
+}
+
+/** @internal */
+export type WatchConnections = Failover<{ connection: Connection }>;
+
+const BUFFER_BYTES = 4 << 20;
+/** Roughly the memory of an event's objects. */
+const EVENT_BYTES = 400;
+/** Progress keeps the resume point of an idle watch ahead of compactions. */
+const PROGRESS_MILLISECONDS = 5000;
+const FILTERS: Record<string, pb.WatchCreateRequest_FilterType[]> = { put: [1], delete: [0] };
+const STREAM_OPTIONS = pb.WatchStreamOptions.encode({ requireLeader: true, chunks: true }).finish();
+const PROGRESS_REQUEST = pb.WatchRequest.encode({ progressRequest: {} }).finish();
+const CLOSED = Symbol("closed");
+
+interface Batch {
+  events: WatchEvent[];
+  size: number;
+}
+
+/** The changes of some keys, in revision order and once each. Leaving a `for await` loop closes it. */
+export class Watch implements AsyncIterable<WatchEvent> {
+  readonly #channel: Channel;
+  readonly #connections: WatchConnections;
+  readonly #request: pb.WatchCreateRequest;
+  readonly #stop: AbortController;
+  /** The first revision that is neither delivered nor buffered, or 0 until the node has chosen it. */
+  #next: number;
+  #buffer: Batch[] = [];
+  #buffered = 0;
+  #consumed = false;
+  /** Ends the iteration after the buffered events. */
+  #failure?: { error: unknown };
+  #onCreated?: () => void;
+  #onDrained?: () => void;
+  #wakeConsumer?: () => void;
+
+  private constructor(channel: Channel, connections: WatchConnections, keys: Keys, options: WatchOptions) {
+    checkOptions(options, ["startRevision", "prevKv", "only", ...CALL_OPTIONS]);
+    this.#channel = channel;
+    this.#connections = connections;
+    this.#next = Number(optional("startRevision", options.startRevision));
+    const filters = options.only === undefined ? [] : choice("only", options.only, FILTERS);
+    this.#request = pb.WatchCreateRequest.create({
+      ...selection(keys),
+      filters,
+      prevKv: !!options.prevKv,
+      fragment: true,
+    });
+    this.#stop = linkedController(options.signal, channel.cluster.closed);
+    onAbort(this.#stop.signal, () => {
+      this.#buffer = [];
+      this.#wakeConsumer?.();
+    });
+  }
+
+  /** @internal Resolves once a node has created the watch. */
+  static async create(
+    channel: Channel,
+    connections: WatchConnections,
+    keys: Keys,
+    options: WatchOptions,
+  ): Promise<Watch> {
+    const watch = new Watch(channel, connections, keys, options);
+    let deadline: Deadline | undefined;
+    try {
+      deadline = channel.deadline(options);
+      await channel.link(deadline, watch.#request.key.length + watch.#request.rangeEnd.length);
+      await deadline.promise<void>((resolve, reject) => {
+        watch.#onCreated = resolve;
+        watch.#run().catch((error: unknown) => {
+          reject(error);
+          watch.#failure = { error };
+          watch.#wakeConsumer?.();
+        });
+      });
+      return watch;
+    } catch (error) {
+      watch.close();
+      throw error;
+    } finally {
+      deadline?.clear();
+    }
+  }
+
+  /** Ends the watch. A loop over it ends without an error. */
+  close(): void {
+    this.#stop.abort(CLOSED);
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<WatchEvent, void, undefined> {
+    for await (const events of this.batches()) {
+      for (const event of events) if (!this.#stop.signal.aborted) yield event;
+    }
+  }
+
+  /** The events in arrays that each hold one or more whole revisions. */
+  async *batches(): AsyncGenerator<WatchEvent[], void, undefined> {
+    if (this.#consumed) throw new TypeError("a watch can be iterated only once");
+    this.#consumed = true;
+    const { signal } = this.#stop;
+    try {
+      while (!signal.aborted) {
+        const batch = this.#buffer.shift();
+        if (batch) {
+          this.#buffered -= batch.size;
+          if (this.#buffered <= BUFFER_BYTES / 2) this.#onDrained?.();
+          yield batch.events;
+        } else if (this.#failure) {
+          throw this.#failure.error;
+        } else {
+          await new Promise<void>((resolve) => (this.#wakeConsumer = resolve));
+        }
+      }
+      if (signal.reason !== CLOSED) throw signal.reason;
+    } finally {
+      this.close();
+    }
+  }
+
+  /** Opens one stream after another. Ends only by throwing. */
+  async #run(): Promise<void> {
+    const { login } = this.#channel;
+    const deadline = new Deadline(Infinity, this.#stop.signal);
+    try {
+      for (let failures = 0; ;) {
+        const start = this.#next;
+        let token = "";
+        try {
+          token = await login.obtain(deadline);
+          const { connection } = await this.#connections.connect(deadline);
+          await this.#follow(connection, token, deadline);
+          while (this.#buffered > BUFFER_BYTES / 2)
+            await deadline.promise<void>((resolve) => (this.#onDrained = resolve));
+        } catch (error) {
+          if (deadline.ended || !(login.rejected(error, token) || isOutage(error))) throw error;
+          failures = this.#next > start ? 0 : failures + 1;
+          await deadline.sleep(backoff(Math.min(failures, 4)));
+        }
+      }
+    } finally {
+      deadline.clear();
+    }
+  }
+
+  /** Buffers the events of one stream. Resolves when the buffer is full. */
+  async #follow(connection: Connection, token: string, deadline: Deadline): Promise<void> {
+    const createRequest = { ...this.#request, startRevision: BigInt(this.#next) };
+    let close: (() => void) | undefined;
+    try {
+      await deadline.promise<void>((resolve, reject) => {
+        const fragments: Batch = { events: [], size: 0 };
+        const exchange: Exchange = {
+          method: WATCH,
+          kind: Kind.StreamOpen,
+          id: this.#channel.cluster.nextId(),
+          payload: STREAM_OPTIONS,
+          token,
+          movable: true,
+          receive: (payload) => {
+            const response = pb.WatchResponse.decode(payload);
+            this.#channel.cluster.checkId(response.header);
+            if (response.canceled) reject(cancellation(response));
+            else this.#accept(response, payload.length, fragments);
+            if (response.canceled || this.#buffered > BUFFER_BYTES) resolve(connection.cancel(exchange));
+          },
+          finish: () => reject(new UnavailableError(Code.Unavailable, "the node closed the watch stream")),
+          fail: reject,
+        };
+        const timer = setInterval(
+          () => connection.continue(exchange, Kind.StreamMessage, PROGRESS_REQUEST),
+          PROGRESS_MILLISECONDS,
+        );
+        close = () => {
+          clearInterval(timer);
+          connection.cancel(exchange);
+        };
+        connection.start(exchange);
+        connection.continue(exchange, Kind.StreamMessage, pb.WatchRequest.encode({ createRequest }).finish());
+      });
+    } finally {
+      close?.();
+    }
+  }
+
+  #accept(response: pb.WatchResponse, size: number, fragments: Batch): void {
+    if (response.created) {
+      this.#next ||= revisionOf(response) + 1;
+      this.#onCreated?.();
+      return;
+    }
+    for (const { type, kv, prevKv } of response.events) {
+      if (!kv) throw new Error("an event without a key");
+      fragments.events.push({ type: type ? "delete" : "put", kv: keyValue(kv), prevKv: prevKv && keyValue(prevKv) });
+    }
+    fragments.size += size + response.events.length * EVENT_BYTES;
+    if (response.fragment) return;
+    if (response.events.length) {
+      this.#next = fragments.events[fragments.events.length - 1].kv.modRevision + 1;
+      this.#buffer.push({ ...fragments });
+      this.#buffered += fragments.size;
+      Object.assign(fragments, { events: [], size: 0 });
+      this.#wakeConsumer?.();
+    } else if (this.#next && !fragments.events.length) {
+      this.#next = Math.max(this.#next, revisionOf(response) + 1);
+    }
+  }
+}
+
+/** The error of a watch that the node has cancelled. */
+function cancellation({ compactRevision, cancelReason }: pb.WatchResponse): KvorumError {
+  if (compactRevision) return new CompactedError(Number(compactRevision));
+  const status = /^rpc error: code = (\w+) desc = (.*)$/s.exec(cancelReason);
+  if (status) return fromWire(Code[status[1] as keyof typeof Code] ?? Code.Unknown, status[2]);
+  return new RefusedError(Code.InvalidArgument, cancelReason || "the node cancelled the watch");
+}
