@@ -20,9 +20,11 @@ export function text(name: string, value: string): string {
   throw invalid(name, "a nonempty string", value);
 }
 
-export function integer(name: string, value: number, minimum = 0): bigint {
-  if (Number.isSafeInteger(value) && value >= minimum) return BigInt(value);
-  throw invalid(name, `an integer of at least ${minimum}`, value);
+/** Converts a count or revision to int64. Its maximum is 2^63 as a number. */
+export function integer(name: string, value: number): bigint {
+  if (value === 2 ** 63) return 2n ** 63n - 1n;
+  if (Number.isInteger(value) && value >= 0 && value < 2 ** 63) return BigInt(value);
+  throw invalid(name, "an integer from 0 to 2^63", value);
 }
 
 export function milliseconds(name: string, value: number): number {

@@ -88,7 +88,8 @@ export class Channel {
         try {
           return await this.#attempt(method, payload, call, deadline);
         } catch (error) {
-          if (deadline.ended || !this.#prepareResend(method, call, error)) throw error;
+          deadline.check();
+          if (!this.#prepareResend(method, call, error)) throw error;
           deadline.cause = error;
           if (failures) await deadline.sleep(backoff(failures));
         }

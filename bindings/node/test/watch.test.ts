@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import type { ClientOptions, WatchOptions } from "../src";
+import { Text } from "../src/errors";
+import * as pb from "../src/generated/etcd";
+import { Kind } from "../src/transport/wire";
+import { type FakeNode, setUp } from "./fake-node";
+
+/** Accepts the next watch at revision 10. */
+async function accept(node: FakeNode) {
+  const open = await node.next(undefined, Kind.StreamOpen);
+  assert.deepEqual(pb.WatchStreamOptions.decode(open.record.payload), { requireLeader: true, chunks: true });
+  let request: pb.WatchCreateRequest | undefined;
+  while (!request)
+    request = pb.WatchRequest.decode((await node.next(undefined, Kind.StreamMessage)).record.payload).createRequest;
+  const send = (response: pb.DeepPartial<pb.WatchResponse>) =>
+    open.reply(pb.WatchResponse, response, Kind.StreamMessage);
+  send({ created: true, header: { revision: 10 } });
+  const noLeader = () => open.fail(14, Text.noLeader, Kind.StreamClose);
+  return { start: Number(request.startRevision), token: open.token, send, noLeader };
+}
+
+async function startWatch(t: TestContext, options: WatchOptions = {}, clientOptions: ClientOptions = {}) {
+  const { a, b, client } = await setUp(t, clientOptions);
+  const [watch, stream] = await Promise.all([client.watch("k", options), accept(a)]);
+  const batches = watch.batches();
+  const revisions = async () => (await batches.next()).value?.map((event) => event.kv.modRevision);
+  return { a, b, watch, stream, revisions };
+}
+
+const events = (...revisions: number[]) => revisions.map((modRevision) => ({ kv: { modRevision } }));
+
+test("a watch resumes after its creation, its last whole revision or its progress", async (t) => {
+  const { a, b, stream, revisions } = await startWatch(t);
+  stream.noLeader();
+  const second = await accept(b);
+  assert.equal(second.start, 11);
+  second.send({ events: events(12), header: { revision: 50 } });
+  second.send({ events: events(13), fragment: true });
+  second.noLeader();
+  const third = await accept(a);
+  assert.equal(third.start, 13);
+  third.send({ events: events(13), fragment: true });
+  third.send({ events: events(13) });
+  third.send({ header: { revision: 20 } });
+  third.send({ header: { revision: 15 } });
+  third.noLeader();
+  assert.equal((await accept(b)).start, 21);
+  assert.deepEqual([await revisions(), await revisions()], [[12], [13, 13]]);
+});
+
+test("the creation of a watch does not skip the history that it asked for", async (t) => {
+  const { b, stream } = await startWatch(t, { startRevision: 3 });
+  stream.noLeader();
+  assert.equal((await accept(b)).start, 3);
+});
+
+test("a slow consumer closes the stream, and resumes when it has caught up", async (t) => {
+  const { a, stream, revisions } = await startWatch(t);
+  for (const modRevision of [11, 12, 13])
+    stream.send({ events: [{ kv: { modRevision, value: Buffer.alloc(3 << 20) } }] });
+  await a.next(undefined, Kind.StreamClose);
+  assert.deepEqual([await revisions(), await revisions()], [[11], [12]]);
+  assert.equal((await accept(a)).start, 13);
+});
+
+test("a compaction ends the watch after its buffered events", async (t) => {
+  const { a, stream, revisions } = await startWatch(t);
+  stream.send({ events: events(11) });
+  stream.send({ canceled: true, compactRevision: 30 });
+  await a.next(undefined, Kind.StreamClose);
+  assert.deepEqual(await revisions(), [11]);
+  await assert.rejects(revisions(), { name: "CompactedError", compactRevision: 30 });
+});
+
+test("a watch logs in again, but gives up if it is denied", async (t) => {
+  const { a, stream, revisions } = await startWatch(t, {}, { user: "ada", password: "secret" });
+  stream.send({ canceled: true, cancelReason: `rpc error: code = Unauthenticated desc = ${Text.invalidToken}` });
+  const second = await accept(a);
+  assert.deepEqual([stream.token, second.token], ["t1", "t2"]);
+  second.send({
+    canceled: true,
+    cancelReason: "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
+  });
+  await assert.rejects(revisions(), { name: "RefusedError", code: 7 });
+});
+
+test("close() ends a waiting loop quietly, and a signal with its reason", async (t) => {
+  const closed = await startWatch(t);
+  const waiting = closed.revisions();
+  closed.watch.close();
+  assert.equal(await waiting, undefined);
+  const controller = new AbortController();
+  const aborted = (await startWatch(t, { signal: controller.signal })).revisions();
+  controller.abort(new RangeError());
+  await assert.rejects(aborted, RangeError);
+});

@@ -1,0 +1,71 @@
+"""The npm package installs into an empty project, where its examples and the programs of the manual run."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.bindings.programs import NODE, ROOT, run
+from tests.system.harness.cluster import Cluster
+
+PROGRAMS = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/node.md").read_text(), re.S | re.M)
+
+TYPED = """
+import { Client, type KeyValue, op, prefix } from "kvorum";
+
+export async function use(client: Client): Promise<[KeyValue[], bigint]> {
+  const lock = await client.lock("name");
+  await client.txn().if(lock.held).do(op.put("key", "value")).commit();
+  // @ts-expect-error A value is not a number.
+  await client.put("key", 1);
+  return [(await client.range(prefix(""))).kvs, (await client.lease(5)).id];
+}
+"""
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("node-project")
+    run(["npm", "pack", "--ignore-scripts", "--pack-destination", str(directory)], NODE)
+    (package,) = directory.glob("*.tgz")
+    (directory / "package.json").write_text("{}")
+    run(["npm", "install", "--prefer-offline", "--no-audit", "--no-fund", str(package)], directory)
+    return directory
+
+
+def test_the_examples_run(project: Path, cluster: Cluster) -> None:
+    def output(name: str) -> str:
+        (project / name).write_text((project / "node_modules/kvorum/examples" / name).read_text())
+        return run(["node", name, ",".join(cluster.endpoints)], project)
+
+    assert {path.name for path in (NODE / "examples").iterdir()} == {"lock-and-follow.mjs", "election.cjs"}
+    first, *events = output("lock-and-follow.mjs").splitlines()
+    assert re.fullmatch(r"holding the lock with token \d+", first)
+    assert events == [f"put example/jobs/step = {step}" for step in (1, 2, 3)]
+    assert re.fullmatch(r"process \d+ leads with token \d+\n", output("election.cjs"))
+
+
+def test_the_programs_of_the_manual_print_what_their_comments_say(project: Path, cluster: Cluster) -> None:
+    assert PROGRAMS
+    for program in PROGRAMS:
+        (project / "program.mjs").write_text(program)
+        expected = re.findall(r"console\.log\(.*// (.*)", program)
+        assert expected
+        assert run(["node", "program.mjs", cluster.endpoint(0)], project).splitlines() == expected
+
+
+@pytest.mark.soak
+def test_the_types_work_from_both_module_systems(project: Path) -> None:
+    names = ["typed.mts", "typed.cts"]
+    for name in names:
+        (project / name).write_text(TYPED)
+    tools = NODE / "node_modules"
+    options = ["--noEmit", "--strict", "--module", "node16", "--target", "es2022", "--types", "node"]
+    run([str(tools / ".bin/tsc"), *options, "--typeRoots", str(tools / "@types"), *names], project)
+
+
+def test_the_lockfiles_name_no_registry() -> None:
+    for folder in (NODE, ROOT / "ops/bench/node"):
+        assert '"resolved"' not in (folder / "package-lock.json").read_text()
