@@ -1,0 +1,67 @@
+package io.kvorum;
+
+import com.google.protobuf.MessageLite;
+import com.google.protobuf.Parser;
+import java.util.concurrent.CompletableFuture;
+
+/** A request and the state of its attempts. It completes on the I/O thread, so the application never sees it. */
+class Call<T> extends CompletableFuture<T> {
+    final Method method;
+    final Parser<T> parser;
+    byte[] payload;
+
+    /** The link of the attempt in flight, or null. */
+    Link link;
+    long id;
+    long sentAt;
+    String token;
+    Session session;
+    int attempts;
+    /** Whether an earlier attempt may have been applied. */
+    boolean inDoubt;
+    KvorumException lastError;
+
+    Call(Method method, MessageLite request, Parser<T> parser) {
+        this.method = method;
+        this.payload = request.toByteArray();
+        this.parser = parser;
+    }
+
+    boolean isWrite() {
+        return method.resend != Method.Resend.ALWAYS;
+    }
+
+    boolean isResendable() {
+        return !isWrite() || session != null;
+    }
+
+    /** Writes the records of an attempt. */
+    void send(Connection connection, int slot) {
+        if (method.resend == Method.Resend.IN_SESSION) {
+            connection.sendWrite(session, method.number, slot, id, payload);
+        } else {
+            connection.send(method.number, WireRecord.CALL, slot, id, payload);
+        }
+    }
+
+    /** Handles a record with status 0. */
+    void receive(WireRecord record) {
+        if (record.kind() != WireRecord.REPLY) {
+            throw record.unexpected();
+        }
+        complete(record.parse(parser));
+    }
+
+    /** Whether an error can arrive in a record of this kind. */
+    boolean acceptsError(int kind) {
+        return kind == WireRecord.REPLY || kind == WireRecord.RECORDED_ERROR && session != null;
+    }
+
+    /** Fails with the error, or as ambiguous if an attempt may have been applied. */
+    void giveUp(KvorumException error) {
+        boolean uncertain = isWrite() && (inDoubt || link != null);
+        completeExceptionally(uncertain && !(error instanceof AmbiguousException)
+                ? new AmbiguousException(error.code(), "the write may have been applied: " + error.getMessage(), error)
+                : error);
+    }
+}

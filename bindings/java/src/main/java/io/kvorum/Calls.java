@@ -1,0 +1,398 @@
+package io.kvorum;
+
+import com.google.protobuf.ByteString;
+import com.google.protobuf.MessageLite;
+import com.google.protobuf.Parser;
+import io.kvorum.proto.HelloResponse;
+import io.kvorum.proto.SessionCloseRequest;
+import io.kvorum.proto.SessionCloseResponse;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+
+/**
+ * Sends calls to one member at a time, fails over, and decides what is sent again (docs/protocol.md, "Rules for
+ * clients" and "Exactly-once writes").
+ *
+ * <pre>
+ * submit ──▶ waiting ──▶ in flight ──▶ done
+ *               ▲            │
+ *               └─ back-off ◀┘  if the attempt had no effect, or repeating it is harmless
+ * </pre>
+ *
+ * <p>A write that may have been applied is sent again only with its session and ID. Any other attempt is a new request
+ * with a new ID. A link that the client leaves stays open until its calls have ended.
+ */
+final class Calls implements Connection.Handler {
+    static final long INTERNAL_TIMEOUT_NANOS = 5 * Loop.SECOND;
+    private static final int IN_FLIGHT_MAX = 2048;
+    private static final long IN_FLIGHT_BYTES_MAX = 8 << 20;
+    /** A deadline that passes sooner than this after the attempt says nothing about the member. */
+    private static final long SUSPICIOUS_NANOS = 400 * Loop.MILLISECOND;
+
+    final Members members;
+    final Login login;
+    /** The latest reason why calls cannot be sent, for the message of a deadline. */
+    KvorumException obstacle;
+
+    private final Loop loop;
+    private final Options options;
+    private final Sessions sessions;
+    private final Consumer<KvorumException> refused;
+    private final Map<Connection, Link> links = new HashMap<>();
+    private final Set<Call<?>> unfinished = new LinkedHashSet<>();
+    private final Set<Call<?>> urgent = new LinkedHashSet<>();
+    private final Set<Call<?>> waiting = new LinkedHashSet<>();
+    private final Set<Call<?>> newWrites = new LinkedHashSet<>();
+    private final Set<Members.Member> refusing = new HashSet<>();
+    private Link current;
+    private boolean backingOff;
+    private boolean closed;
+    private long lastId;
+
+    /** {@code refused} is told if the cluster rejects the client itself: its password, key or protocol version. */
+    Calls(Loop loop, Options options, Consumer<KvorumException> refused) {
+        this.loop = loop;
+        this.options = options;
+        this.refused = refused;
+        members = new Members(options.endpoints(), options.discover());
+        sessions = new Sessions(loop, this, options);
+        login = new Login(loop, this, options.credentials(), this::refuse);
+    }
+
+    <T> Call<T> call(Method method, MessageLite request, Parser<T> parser, long timeoutNanos) {
+        return submit(new Call<>(method, request, parser), timeoutNanos);
+    }
+
+    <T> Call<T> submit(Call<T> call, long timeoutNanos) {
+        if (closed) {
+            call.giveUp(Errors.closed());
+            return call;
+        }
+        Loop.Timer deadline = loop.after(timeoutNanos, () -> expire(call));
+        unfinished.add(call);
+        queueOf(call).add(call);
+        call.whenComplete((response, error) -> {
+            deadline.cancel();
+            unfinished.remove(call);
+            if (call.link == null) {
+                queueOf(call).remove(call);
+            }
+            detach(call);
+            leaveSession(call);
+        });
+        return call;
+    }
+
+    private Set<Call<?>> queueOf(Call<?> call) {
+        boolean newWrite = call.method.resend == Method.Resend.IN_SESSION && !call.inDoubt;
+        return call.method.isUrgent() ? urgent : newWrite ? newWrites : waiting;
+    }
+
+    /** Asks for the members again, which changes after a login and with the membership. */
+    void discover() {
+        Link asked = current;
+        if (options.discover() && asked != null && asked.hello != null) {
+            call(Method.HELLO, Link.HELLO, HelloResponse.parser(), INTERNAL_TIMEOUT_NANOS).thenAccept(hello -> {
+                if (current == asked) {
+                    members.learn(asked.member, hello);
+                }
+            });
+        }
+    }
+
+    /** The link for new requests. Returns null and connects if there is none yet. */
+    Link link() {
+        if (current == null && !backingOff && !closed) {
+            Members.Member member = members.next();
+            long wait = member.notBefore - loop.now();
+            if (wait > 0) {
+                backingOff = true;
+                loop.after(wait, () -> backingOff = false);
+            } else {
+                Connection connection = new Connection(loop, member.address, member.failures, options.curve(), this);
+                current = new Link(member, connection, ++lastId);
+                links.put(connection, current);
+            }
+        }
+        return current == null || current.hello == null ? null : current;
+    }
+
+    /** Sends the waiting calls that can be sent now. */
+    void send() {
+        if (urgent.isEmpty() && waiting.isEmpty() && newWrites.isEmpty()) {
+            return;
+        }
+        Link link = link();
+        if (link == null) {
+            return;
+        }
+        String token = login.token();
+        boolean writable = token != null && !newWrites.isEmpty() && sessions.prepare(link);
+        for (Call<?> call : List.copyOf(urgent)) {
+            if (token != null || call.method == Method.AUTHENTICATE) {
+                urgent.remove(call);
+                attempt(call, link, call.method == Method.AUTHENTICATE ? null : token);
+            }
+        }
+        // The two queues take turns, so that neither starves the other when the link is full.
+        boolean more = token != null;
+        while (more) {
+            more = sendFirst(waiting, link, token) | (writable && sendFirst(newWrites, link, token));
+        }
+    }
+
+    private boolean sendFirst(Set<Call<?>> queue, Link link, String token) {
+        if (queue.isEmpty() || link != current || link.inFlight.size() >= IN_FLIGHT_MAX
+                || link.bytesInFlight >= IN_FLIGHT_BYTES_MAX) {
+            return false;
+        }
+        Call<?> call = queue.iterator().next();
+        queue.remove(call);
+        attempt(call, link, token);
+        return true;
+    }
+
+    private void attempt(Call<?> call, Link link, String token) {
+        if (call.payload.length > link.hello.getRequestBytesMax()) {
+            call.giveUp(new RefusedException(Errors.INVALID_ARGUMENT, Errors.TOO_LARGE));
+            return;
+        }
+        if (call.inDoubt && !link.hello.getSessions()) {
+            leave(link.member);
+            retry(call);
+            return;
+        }
+        if (!call.inDoubt) {
+            call.id = ++lastId;
+            call.session = call.method.resend == Method.Resend.IN_SESSION ? sessions.on(link) : null;
+            if (call.session != null) {
+                call.session.pending.add(call.id);
+            }
+        }
+        call.link = link;
+        call.token = token;
+        call.sentAt = loop.now();
+        link.inFlight.put(call.id, call);
+        link.bytesInFlight += call.payload.length;
+        call.send(link.connection, token == null ? 0 : link.connection.slotOf(token));
+    }
+
+    @Override
+    public void received(Connection connection, WireRecord record) {
+        Link link = links.get(connection);
+        Call<?> call = link.inFlight.get(record.id());
+        if (record.id() == 0) {
+            leave(link.member); // The node is shutting down.
+        } else if (link.hello == null) {
+            greeted(link, record);
+        } else if (call == null) {
+            return; // Its deadline has passed, or it was cancelled.
+        } else if (record.method() != call.method.number || record.status() != 0 && !call.acceptsError(record.kind())) {
+            throw record.unexpected();
+        } else if (record.status() == 0) {
+            if (call.method != Method.HELLO) {
+                link.member.failures = 0;
+                obstacle = null;
+            }
+            call.receive(record);
+        } else if (record.kind() == WireRecord.RECORDED_ERROR) {
+            call.completeExceptionally(record.error());
+        } else {
+            failed(call, record.error());
+        }
+    }
+
+    private void greeted(Link link, WireRecord record) {
+        if (record.method() != Method.HELLO.number || record.kind() != WireRecord.REPLY) {
+            throw record.unexpected();
+        }
+        if (record.status() != 0) {
+            link.connection.end(record.error());
+            return;
+        }
+        HelloResponse hello = record.parse(HelloResponse.parser());
+        if (members.isOurs(hello.getHeader())) {
+            link.hello = hello;
+            members.learn(link.member, hello);
+            refusing.clear();
+        } else {
+            link.connection.end("the node belongs to another cluster");
+        }
+    }
+
+    /** Handles an attempt that ended with an error which no session has recorded. */
+    private void failed(Call<?> call, KvorumException error) {
+        Link link = call.link;
+        detach(call);
+        call.lastError = error;
+        boolean uncertain = error instanceof AmbiguousException && error.code() == Errors.UNAVAILABLE;
+        if (uncertain || Errors.is(error, Errors.NO_LEADER)) {
+            obstacle = error;
+            leave(link.member);
+        }
+        if (uncertain) {
+            interrupted(call, error);
+        } else if (Errors.is(error, Errors.SESSION_NOT_FOUND) && call.session != null) {
+            sessions.expired(call.session);
+            if (call.inDoubt) {
+                call.giveUp(error);
+            } else {
+                retry(call);
+            }
+        } else if (Errors.is(error, Errors.NO_LEADER) || login.renews(error, call.token)
+                || Errors.is(error, Errors.TOO_MANY_REQUESTS) && call.method != Method.AUTHENTICATE) {
+            retry(call);
+        } else {
+            call.giveUp(error);
+        }
+    }
+
+    /** Handles an attempt whose outcome is unknown. */
+    private void interrupted(Call<?> call, KvorumException error) {
+        detach(call);
+        call.lastError = error;
+        call.inDoubt = call.isWrite();
+        if (call.isResendable()) {
+            retry(call);
+        } else {
+            call.giveUp(error);
+        }
+    }
+
+    private void retry(Call<?> call) {
+        if (!call.inDoubt) {
+            leaveSession(call);
+        }
+        loop.after(Members.backoff(call.attempts++) / 4, () -> {
+            if (!call.isDone()) {
+                queueOf(call).add(call);
+            }
+        });
+    }
+
+    private void expire(Call<?> call) {
+        Link link = call.link;
+        KvorumException cause = call.lastError != null ? call.lastError : link == null ? obstacle : null;
+        call.giveUp(deadlineExceeded(cause));
+        if (link != null && loop.now() - call.sentAt >= SUSPICIOUS_NANOS) {
+            suspect(link, call.sentAt);
+        }
+    }
+
+    /** Leaves a link on which a request got no response. If nothing else arrived either, its calls move too. */
+    void suspect(Link link, long since) {
+        if (link == current) {
+            leave(link.member);
+        }
+        if (link.connection.heardAt < since) {
+            for (Call<?> other : List.copyOf(link.inFlight.values())) {
+                // A slow login or long read would never end if each short deadline of another call restarted it.
+                if (other.link == link && other.isResendable() && other.attempts == 0) {
+                    interrupted(other, new UnavailableException(Errors.UNAVAILABLE,
+                            link.member.address + " does not respond"));
+                }
+            }
+        }
+    }
+
+    static UnavailableException deadlineExceeded(KvorumException cause) {
+        return new UnavailableException(Errors.DEADLINE_EXCEEDED,
+                "deadline exceeded" + (cause == null ? "" : " (" + cause.getMessage() + ")"));
+    }
+
+    /** Sends no more requests to the member, until the others have failed too. */
+    void leave(Members.Member member) {
+        Link link = current;
+        if (link != null && link.member == member) {
+            current = null;
+            members.failed(member, loop.now());
+            closeIfDrained(link);
+        }
+    }
+
+    @Override
+    public void ended(Connection connection, KvorumException reason) {
+        Link link = links.remove(connection);
+        obstacle = reason;
+        if (link == current) {
+            leave(link.member);
+        }
+        for (Call<?> call : List.copyOf(link.inFlight.values())) {
+            if (call.link == link) {
+                interrupted(call, reason);
+            }
+        }
+        if (reason instanceof RefusedException) {
+            refusing.add(link.member);
+            if (refusing.contains(members.next())) {
+                refusing.clear();
+                refuse(reason);
+            }
+        }
+    }
+
+    private void refuse(KvorumException reason) {
+        for (Call<?> call : List.copyOf(unfinished)) {
+            if (call.link == null) {
+                call.giveUp(reason);
+            }
+        }
+        refused.accept(reason);
+    }
+
+    private void detach(Call<?> call) {
+        Link link = call.link;
+        if (link != null) {
+            call.link = null;
+            link.inFlight.remove(call.id);
+            link.bytesInFlight -= call.payload.length;
+            closeIfDrained(link);
+        }
+    }
+
+    private void closeIfDrained(Link link) {
+        if (link != current && link.inFlight.isEmpty()) {
+            link.connection.close();
+            links.remove(link.connection);
+        }
+    }
+
+    private static void leaveSession(Call<?> call) {
+        if (call.session != null) {
+            call.session.pending.remove(call.id);
+            call.session = null;
+        }
+    }
+
+    /** Completes when the writes that are unfinished now have ended. */
+    CompletableFuture<Void> writesEnded() {
+        return CompletableFuture.allOf(unfinished.stream().filter(Call::isWrite).toArray(CompletableFuture<?>[]::new));
+    }
+
+    /** Frees the session, if a member is connected. Otherwise the session expires. */
+    CompletableFuture<?> closeSession(long timeoutNanos) {
+        Session session = current == null || current.hello == null ? null : sessions.on(current);
+        if (session == null) {
+            return CompletableFuture.completedFuture(null);
+        }
+        return call(Method.SESSION_CLOSE,
+                SessionCloseRequest.newBuilder().setSession(ByteString.copyFrom(session.secret)).build(),
+                SessionCloseResponse.parser(), timeoutNanos);
+    }
+
+    boolean isClosed() {
+        return closed;
+    }
+
+    /** Fails all calls, also future ones. */
+    void abort() {
+        closed = true;
+        List.copyOf(unfinished).forEach(call -> call.giveUp(Errors.closed()));
+    }
+}

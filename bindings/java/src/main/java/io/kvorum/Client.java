@@ -1,0 +1,250 @@
+package io.kvorum;
+
+import com.google.protobuf.ByteString;
+import com.google.protobuf.MessageLite;
+import com.google.protobuf.Parser;
+import io.kvorum.proto.CompactionRequest;
+import io.kvorum.proto.CompactionResponse;
+import io.kvorum.proto.DeleteRangeRequest;
+import io.kvorum.proto.DeleteRangeResponse;
+import io.kvorum.proto.KeyValue;
+import io.kvorum.proto.LeaseGrantRequest;
+import io.kvorum.proto.LeaseGrantResponse;
+import io.kvorum.proto.LeaseKeepAliveRequest;
+import io.kvorum.proto.LeaseKeepAliveResponse;
+import io.kvorum.proto.LeaseRevokeRequest;
+import io.kvorum.proto.LeaseRevokeResponse;
+import io.kvorum.proto.LeaseTimeToLiveRequest;
+import io.kvorum.proto.LeaseTimeToLiveResponse;
+import io.kvorum.proto.MemberListRequest;
+import io.kvorum.proto.MemberListResponse;
+import io.kvorum.proto.PutRequest;
+import io.kvorum.proto.PutResponse;
+import io.kvorum.proto.RangeRequest;
+import io.kvorum.proto.RangeResponse;
+import io.kvorum.proto.StatusRequest;
+import io.kvorum.proto.StatusResponse;
+import io.kvorum.proto.TxnResponse;
+import io.kvorum.proto.WatchCreateRequest;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.stream.Stream;
+
+/**
+ * A client of a kvorum cluster. It is thread-safe, and one is enough for a process: concurrent calls share batches.
+ *
+ * <p>Futures fail with a {@link KvorumException}. They complete on a callback thread, so their callbacks may block.
+ * Cancelling one stops its retries, but a write that was sent may still be applied. Calls in flight are not ordered.
+ */
+public final class Client implements AutoCloseable {
+    private final Core core;
+    private final long timeoutNanos;
+
+    Client(Core core, long timeoutNanos) {
+        this.core = core;
+        this.timeoutNanos = timeoutNanos;
+    }
+
+    /** A client with the default settings. See {@link #builder}. */
+    public static Client connect(String... endpoints) {
+        return builder(endpoints).build();
+    }
+
+    /** Each argument is the {@code host:port} of a request port, or several with commas between them. */
+    public static ClientBuilder builder(String... endpoints) {
+        return new ClientBuilder(endpoints);
+    }
+
+    /** A view of this client whose calls have another deadline. It is cheap. Closing either closes both. */
+    public Client withTimeout(Duration timeout) {
+        return new Client(core, Arguments.nanos("timeout", timeout));
+    }
+
+    /** Reads one key. */
+    public CompletableFuture<Optional<KeyValue>> get(ByteString key) {
+        return call(Method.RANGE, Keys.of(key).rangeRequest().build(), RangeResponse.parser(),
+                found -> found.getKvsCount() == 0 ? Optional.empty() : Optional.of(found.getKvs(0)));
+    }
+
+    public CompletableFuture<Optional<KeyValue>> get(String key) {
+        return get(Arguments.utf8("key", key));
+    }
+
+    /** Reads keys in one response. {@link Keys#rangeRequest} starts a request with options. */
+    public CompletableFuture<RangeResponse> range(RangeRequest request) {
+        return call(Method.RANGE, request, RangeResponse.parser());
+    }
+
+    public CompletableFuture<RangeResponse> range(Keys keys) {
+        return range(keys.rangeRequest().build());
+    }
+
+    /**
+     * Reads a range of any size in key order and with bounded memory, at one revision (0: the current one). This method
+     * and the stream block, and throw a {@link KvorumException}. The deadline applies to each part. Close the stream
+     * unless you read it to its end.
+     */
+    public Stream<KeyValue> stream(Keys keys, long revision) {
+        long fixed = Arguments.revision(revision);
+        if (fixed == 0) {
+            // Only the last part has the revision, which is too late to continue at another member.
+            fixed = Errors.join(range(Keys.of(keys.key()).rangeRequest().setCountOnly(true).build()))
+                    .getHeader().getRevision();
+        }
+        return RangeStream.open(core, keys.rangeRequest().setRevision(fixed).build(), timeoutNanos);
+    }
+
+    public Stream<KeyValue> stream(Keys keys) {
+        return stream(keys, 0);
+    }
+
+    public CompletableFuture<PutResponse> put(PutRequest request) {
+        return call(Method.PUT, request, PutResponse.parser());
+    }
+
+    public CompletableFuture<PutResponse> put(ByteString key, ByteString value) {
+        return put(PutRequest.newBuilder().setKey(Objects.requireNonNull(key, "key"))
+                .setValue(Objects.requireNonNull(value, "value")).build());
+    }
+
+    public CompletableFuture<PutResponse> put(String key, String value) {
+        return put(Op.putRequest(key, value).build());
+    }
+
+    /** Puts a key that is deleted when the lease ends. */
+    public CompletableFuture<PutResponse> put(String key, String value, Lease lease) {
+        return put(Op.putRequest(key, value).setLease(lease.id()).build());
+    }
+
+    public CompletableFuture<DeleteRangeResponse> delete(DeleteRangeRequest request) {
+        return call(Method.DELETE_RANGE, request, DeleteRangeResponse.parser());
+    }
+
+    public CompletableFuture<DeleteRangeResponse> delete(Keys keys) {
+        return delete(keys.deleteRequest().build());
+    }
+
+    public CompletableFuture<DeleteRangeResponse> delete(String key) {
+        return delete(Keys.of(key));
+    }
+
+    public CompletableFuture<TxnResponse> txn(Txn txn) {
+        return call(Txn.methodOf(txn.build()), txn.build(), TxnResponse.parser());
+    }
+
+    /** Discards the history before the revision. */
+    public CompletableFuture<CompactionResponse> compact(long revision) {
+        return call(Method.COMPACT, CompactionRequest.newBuilder().setRevision(revision).build(),
+                CompactionResponse.parser());
+    }
+
+    /** Starts a watch, and completes once a member has created it. {@link Keys#watchRequest} starts a request. */
+    public CompletableFuture<Watch> watch(WatchCreateRequest request, WatchListener listener) {
+        Arguments.revision(Objects.requireNonNull(request, "request").getStartRevision());
+        Objects.requireNonNull(listener, "listener");
+        return core.loop.start(() -> Watch.start(core, request, List.of(), listener, timeoutNanos), watch -> watch,
+                Watch::close);
+    }
+
+    /** Watches the changes from now on. */
+    public CompletableFuture<Watch> watch(Keys keys, WatchListener listener) {
+        return watch(keys.watchRequest().build(), listener);
+    }
+
+    /** Grants a lease and keeps it alive. The TTL is in whole seconds. */
+    public CompletableFuture<Lease> lease(Duration ttl) {
+        long seconds = Arguments.seconds("ttl", ttl);
+        return core.loop.start(() -> Lease.grant(core, seconds, timeoutNanos), lease -> lease, Lease::end);
+    }
+
+    /** Grants a lease that is not renewed. */
+    public CompletableFuture<LeaseGrantResponse> grant(Duration ttl) {
+        return call(Method.LEASE_GRANT, LeaseGrantRequest.newBuilder().setTTL(Arguments.seconds("ttl", ttl)).build(),
+                LeaseGrantResponse.parser());
+    }
+
+    /** Renews a lease once. The response's TTL is 0 if the lease has ended. */
+    public CompletableFuture<LeaseKeepAliveResponse> keepAlive(long lease) {
+        return call(Method.LEASE_KEEP_ALIVE, LeaseKeepAliveRequest.newBuilder().setID(lease).build(),
+                LeaseKeepAliveResponse.parser());
+    }
+
+    public CompletableFuture<LeaseRevokeResponse> revoke(long lease) {
+        return call(Method.LEASE_REVOKE, LeaseRevokeRequest.newBuilder().setID(lease).build(),
+                LeaseRevokeResponse.parser());
+    }
+
+    /** The remaining TTL of a lease, which is -1 if it has ended, and its keys. */
+    public CompletableFuture<LeaseTimeToLiveResponse> timeToLive(long lease) {
+        return call(Method.LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest.newBuilder().setID(lease).setKeys(true).build(),
+                LeaseTimeToLiveResponse.parser());
+    }
+
+    /**
+     * Waits for a lock, in the order of arrival. The lock is not reentrant. If the holder dies, it is released after
+     * {@code ttl}. The future fails with an {@link UnavailableException} after {@code maxWait}, and with a
+     * {@link RefusedException} if the waiter's lease is lost. Cancelling it leaves the queue.
+     */
+    public CompletableFuture<Lock> lock(ByteString name, Duration ttl, Duration maxWait) {
+        Keys queue = QueueEntry.queueOf(Objects.requireNonNull(name, "name"));
+        long seconds = Arguments.seconds("ttl", ttl);
+        long waitNanos = Arguments.nanos("maxWait", maxWait);
+        return core.loop.start(
+                () -> QueueEntry.acquire(core, queue, ByteString.EMPTY, seconds, waitNanos, timeoutNanos),
+                Lock::new, entry -> entry.lease.end());
+    }
+
+    public CompletableFuture<Lock> lock(String name, Duration ttl, Duration maxWait) {
+        return lock(Arguments.utf8("name", name), ttl, maxWait);
+    }
+
+    /** Waits for a lock without a time limit. */
+    public CompletableFuture<Lock> lock(String name, Duration ttl) {
+        return lock(name, ttl, Arguments.FOREVER);
+    }
+
+    public Election election(ByteString name) {
+        return new Election(core, Objects.requireNonNull(name, "name"), timeoutNanos);
+    }
+
+    public Election election(String name) {
+        return election(Arguments.utf8("name", name));
+    }
+
+    /** Manages users and roles. */
+    public Auth auth() {
+        return new Auth(this);
+    }
+
+    public CompletableFuture<MemberListResponse> members() {
+        return call(Method.MEMBER_LIST, MemberListRequest.newBuilder().setLinearizable(true).build(),
+                MemberListResponse.parser());
+    }
+
+    /** The status of the member that the client is connected to. */
+    public CompletableFuture<StatusResponse> status() {
+        return call(Method.STATUS, StatusRequest.getDefaultInstance(), StatusResponse.parser());
+    }
+
+    /**
+     * Ends all calls and watches, within about two seconds. Leases and locks that are still open count as lost, and
+     * expire after their TTL. Later calls throw an {@link IllegalStateException}.
+     */
+    @Override
+    public void close() {
+        core.close();
+    }
+
+    private <T> CompletableFuture<T> call(Method method, MessageLite request, Parser<T> parser) {
+        return call(method, request, parser, response -> response);
+    }
+
+    <T, R> CompletableFuture<R> call(Method method, MessageLite request, Parser<T> parser, Function<T, R> convert) {
+        Call<T> call = new Call<>(method, Objects.requireNonNull(request, "request"), parser);
+        return core.loop.start(() -> core.calls.submit(call, timeoutNanos), convert, response -> { });
+    }
+}

@@ -1,0 +1,68 @@
+package io.kvorum;
+
+import io.kvorum.proto.AuthenticateRequest;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+
+/** The settings of a new client. Each method checks its arguments at once. */
+public final class ClientBuilder {
+    private final List<Address> endpoints = new ArrayList<>();
+    private long timeoutNanos = 10 * Loop.SECOND;
+    private boolean discover = true;
+    private boolean exactlyOnce = true;
+    private AuthenticateRequest credentials;
+    private CurveKeys curve;
+
+    ClientBuilder(String... lists) {
+        for (String list : lists) {
+            for (String endpoint : Objects.requireNonNull(list, "endpoint").split(",", -1)) {
+                endpoints.add(Address.parse(endpoint.strip()).orElseThrow(() -> new IllegalArgumentException(
+                        "the endpoint \"" + endpoint + "\" is not HOST:PORT of a request port (2381 by default)")));
+            }
+        }
+        if (endpoints.isEmpty()) {
+            throw new IllegalArgumentException("at least one endpoint is needed");
+        }
+    }
+
+    /** The deadline of each call, with all its retries. The default is 10 s. */
+    public ClientBuilder timeout(Duration timeout) {
+        timeoutNanos = Arguments.nanos("timeout", timeout);
+        return this;
+    }
+
+    /** Whether to use the members that the cluster advertises, besides the given endpoints. The default is true. */
+    public ClientBuilder discover(boolean enabled) {
+        discover = enabled;
+        return this;
+    }
+
+    /** Whether to resend writes in a session, which applies them once. The default is true. */
+    public ClientBuilder exactlyOnce(boolean enabled) {
+        exactlyOnce = enabled;
+        return this;
+    }
+
+    /** Logs in as this user, and again whenever the token expires. */
+    public ClientBuilder user(String name, String password) {
+        credentials = AuthenticateRequest.newBuilder().setName(Auth.name("user", name))
+                .setPassword(Objects.requireNonNull(password, "password")).build();
+        return this;
+    }
+
+    /** Encrypts with CURVE, given the cluster's {@code NAME.key} and the client's {@code NAME.key_secret}. */
+    public ClientBuilder curve(Path serverKey, Path clientKey) {
+        curve = CurveKeys.load(Objects.requireNonNull(serverKey, "serverKey"),
+                Objects.requireNonNull(clientKey, "clientKey"));
+        return this;
+    }
+
+    /** Creates the client. It connects when it is first used. */
+    public Client build() {
+        return new Client(new Core(new Options(List.copyOf(endpoints), discover, exactlyOnce, credentials, curve)),
+                timeoutNanos);
+    }
+}

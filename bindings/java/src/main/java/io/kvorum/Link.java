@@ -1,0 +1,35 @@
+package io.kvorum;
+
+import io.kvorum.proto.HelloRequest;
+import io.kvorum.proto.HelloResponse;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Optional;
+
+/** A connection to a member's request port: its Hello, and the calls in flight on it. */
+final class Link {
+    static final HelloRequest HELLO =
+            HelloRequest.newBuilder().setProtocol(1).setClient("kvorum-java").setChunks(true).build();
+
+    final Members.Member member;
+    final Connection connection;
+    final Map<Long, Call<?>> inFlight = new LinkedHashMap<>();
+    long bytesInFlight;
+    /** Null until the node has responded. */
+    HelloResponse hello;
+
+    Link(Members.Member member, Connection connection, long helloId) {
+        this.member = member;
+        this.connection = connection;
+        connection.send(Method.HELLO.number, WireRecord.CALL, 0, helloId, HELLO.toByteArray());
+    }
+
+    /** The member's watch port, unless it has not published it yet. */
+    Optional<Address> watchAddress() {
+        return hello.getMembersList().stream()
+                .filter(endpoint -> endpoint.getMemberId() == hello.getHeader().getMemberId())
+                .findFirst()
+                .flatMap(endpoint -> Address.parse(endpoint.getWatch()))
+                .map(address -> address.seenFrom(member.address));
+    }
+}

@@ -1,0 +1,62 @@
+package io.kvorum;
+
+import io.kvorum.proto.AuthenticateRequest;
+import io.kvorum.proto.AuthenticateResponse;
+import java.util.function.Consumer;
+
+/** The user's token. One login at a time serves all calls and watches. */
+final class Login {
+    private static final long DELAY_NANOS_MAX = 32 * Loop.SECOND;
+
+    private final Loop loop;
+    private final Calls calls;
+    private final AuthenticateRequest credentials;
+    private final Consumer<KvorumException> refused;
+    private String token;
+    private boolean pending;
+    private long delay = Loop.SECOND;
+
+    Login(Loop loop, Calls calls, AuthenticateRequest credentials, Consumer<KvorumException> refused) {
+        this.loop = loop;
+        this.calls = calls;
+        this.credentials = credentials;
+        this.refused = refused;
+        this.token = credentials == null ? "" : null;
+    }
+
+    /** The token, which is empty if none is needed. Returns null and logs in if it is not known. */
+    String token() {
+        if (token == null && !pending) {
+            pending = true;
+            calls.call(Method.AUTHENTICATE, credentials, AuthenticateResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
+                    .whenComplete(this::finished);
+        }
+        return token;
+    }
+
+    /** Whether a new login can cure the error of a request that carried {@code used}. If so, that token is dropped. */
+    boolean renews(KvorumException error, String used) {
+        boolean curable = credentials != null && used != null && (Errors.is(error, Errors.INVALID_TOKEN)
+                || Errors.is(error, Errors.OLD_AUTH_REVISION) || Errors.is(error, Errors.USER_EMPTY) && used.isEmpty());
+        if (curable && used.equals(token)) {
+            token = null;
+        }
+        return curable;
+    }
+
+    private void finished(AuthenticateResponse response, Throwable error) {
+        pending = false;
+        if (error == null || Errors.is(error, Errors.AUTH_NOT_ENABLED)) {
+            token = error == null ? response.getToken() : "";
+            delay = Loop.SECOND;
+            calls.discover();
+        } else if (error instanceof RefusedException refusal) {
+            refused.accept(refusal);
+        } else if (error instanceof KvorumException failure && failure.code() != Errors.DEADLINE_EXCEEDED) {
+            calls.obstacle = failure;
+            pending = true;
+            loop.after(delay, () -> pending = false);
+            delay = Math.min(2 * delay, DELAY_NANOS_MAX);
+        }
+    }
+}

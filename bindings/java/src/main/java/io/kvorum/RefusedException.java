@@ -1,0 +1,10 @@
+package io.kvorum;
+
+/** The request had no effect, and every member would reject a retry. */
+public sealed class RefusedException extends KvorumException permits CompactedException {
+    private static final long serialVersionUID = 1;
+
+    RefusedException(int code, String text) {
+        super(code, text, null);
+    }
+}

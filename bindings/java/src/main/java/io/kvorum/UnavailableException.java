@@ -1,0 +1,10 @@
+package io.kvorum;
+
+/** The request had no effect, and a retry can succeed. */
+public final class UnavailableException extends KvorumException {
+    private static final long serialVersionUID = 1;
+
+    UnavailableException(int code, String text) {
+        super(code, text, null);
+    }
+}

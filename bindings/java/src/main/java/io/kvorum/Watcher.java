@@ -1,0 +1,73 @@
+package io.kvorum;
+
+import io.kvorum.proto.Event;
+import io.kvorum.proto.WatchCreateRequest;
+import io.kvorum.proto.WatchRequest;
+import io.kvorum.proto.WatchResponse;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+
+/** The position of one watch in the history, across its streams (docs/protocol.md, "Resuming"). */
+final class Watcher {
+    /** Receives the results, on the I/O thread. */
+    interface Sink {
+        /** Returns false to suspend the watch until {@link Watches#resume}. */
+        boolean deliver(List<Event> events, int bytes);
+
+        void fail(KvorumException error);
+    }
+
+    final Sink sink;
+    final CompletableFuture<Void> created = new CompletableFuture<>();
+    /** The ID of the open stream, or 0. */
+    long stream;
+    String token;
+    int attempts;
+    boolean ended;
+
+    private final WatchCreateRequest request;
+    private final List<Event> fragments = new ArrayList<>();
+    private int fragmentBytes;
+    /** The first revision that has not been delivered, or 0 until a node has said where the watch starts. */
+    private long next;
+
+    Watcher(WatchCreateRequest request, Sink sink) {
+        this.request = request;
+        this.sink = sink;
+        next = request.getStartRevision();
+    }
+
+    /** The request that starts or resumes the watch on a new stream. */
+    WatchRequest restart() {
+        fragments.clear();
+        fragmentBytes = 0;
+        return WatchRequest.newBuilder().setCreateRequest(
+                request.toBuilder().setStartRevision(next).setFragment(true).clearWatchId().clearBroadcast()).build();
+    }
+
+    /** Handles a response that does not cancel the watch. Returns false if the sink is full. */
+    boolean receive(WatchResponse response, int bytes) {
+        if (response.getCreated()) {
+            next = next == 0 ? response.getHeader().getRevision() + 1 : next;
+            attempts = 0;
+            created.complete(null);
+            return true;
+        }
+        fragments.addAll(response.getEventsList());
+        fragmentBytes += bytes;
+        if (response.getFragment()) {
+            return true;
+        }
+        List<Event> events = List.copyOf(fragments);
+        int total = fragmentBytes;
+        fragments.clear();
+        fragmentBytes = 0;
+        if (events.isEmpty()) {
+            next = Math.max(next, response.getHeader().getRevision() + 1);
+            return true;
+        }
+        next = events.get(events.size() - 1).getKv().getModRevision() + 1;
+        return sink.deliver(events, total);
+    }
+}
