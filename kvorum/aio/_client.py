@@ -113,7 +113,7 @@ class Client:
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._run_callbacks, curve, CallTransport
         )
-        self._watcher = Watcher(self, self._channel.login, discover, curve)
+        self._watcher = Watcher(self, self._channel.login, discover, curve, on_leaderless=self._channel.avoid)
         self._keeper = LeaseKeeper(self.call)
         self._closed = False
 

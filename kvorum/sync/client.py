@@ -443,7 +443,11 @@ class Client(WatchMethods):
             if self._watches is None:
                 has_user = self._channel.login is not None
                 self._watches = WatchThread(
-                    self._hello_via, discover=self._discover, has_user=has_user, curve=self._curve
+                    self._hello_via,
+                    discover=self._discover,
+                    has_user=has_user,
+                    curve=self._curve,
+                    on_leaderless=self._channel.avoid,
                 )
             return self._watches
 

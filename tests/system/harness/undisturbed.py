@@ -84,9 +84,8 @@ def undisturbed(
 
 
 def _put(client: kvorum.Client, key: str, value: bytes) -> None:
-    """A client gives a connection up that is silent for two seconds, as on a very busy machine. On a slow disk, large
-    writes of others may leave no room for this one (cluster/apply/session/raft_client.py). The time counts in both
-    cases, up to the client's timeout."""
+    """On a slow disk, large writes of others may leave no room for this one (cluster/apply/session/raft_client.py).
+    The time counts, up to the client's timeout."""
     until = time.monotonic() + client.timeout
     while True:
         try:
@@ -96,9 +95,6 @@ def _put(client: kvorum.Client, key: str, value: bytes) -> None:
             if time.monotonic() > until:
                 raise
             time.sleep(0.05)
-        except errors.ConnectionLost:
-            if client.get(key)[0] == value:
-                return
 
 
 def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading.Event) -> None:
