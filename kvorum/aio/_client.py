@@ -46,7 +46,7 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], 
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         return self.call(build(*args, **kwargs))
 
-    api.describe(method, build, "Coroutine[Any, Any, {}]")
+    api.describe(method, build)
     return method
 
 

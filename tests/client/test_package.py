@@ -87,6 +87,6 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
 @pytest.mark.parametrize("client", [kvorum.Client, kvorum.aio.Client])
 def test_help_shows_what_a_method_returns(client: type) -> None:
     shown = inspect.signature(client.get_prefix)  # type: ignore[attr-defined]
-    assert list(shown.parameters) == ["prefix", "options"]
+    assert list(shown.parameters) == ["self", "prefix", "options"]
     assert shown.return_annotation == "list[tuple[bytes, KVMetadata]]"
     assert "every key that starts with `prefix`" in client.get_prefix.__doc__  # type: ignore[attr-defined]

@@ -83,8 +83,7 @@ def test_help_shows_the_parameters_of_every_method(owner: str) -> None:
             assert inspect.signature(getattr(instance, name)).parameters == expected, name
         shown = pydoc.plain(pydoc.render_doc(instance.put))  # type: ignore[attr-defined]
         assert re.search(r"put\(\s*key: 'Key',\s+value: 'Key'", shown)
-        result = {"sync": "pb.PutResponse", "aio": "Coroutine[Any, Any, pb.PutResponse]"}
-        assert f"-> '{result.get(owner, 'Pending[pb.PutResponse]')}'" in shown
+        assert ("-> 'Pending[pb.PutResponse]'" if owner == "pipeline" else "-> 'pb.PutResponse'") in shown
 
 
 def test_lock_returns_the_recipe_of_each_client() -> None:

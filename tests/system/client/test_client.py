@@ -21,7 +21,7 @@ import pytest
 import kvorum
 import kvorum.aio
 from kvorum import errors
-from kvorum.core import api, channel
+from kvorum.core import api, hello
 from kvorum.core.call import Call
 from kvorum.recipes import Lock
 from kvorum.results import Event, WatchResponse
@@ -210,7 +210,7 @@ def test_the_client_on_the_protocols_page_works_here_too(cluster: Cluster, clien
 
 def test_a_client_of_another_version_is_told_so(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """It gets a clear error and not only a closed connection."""
-    monkeypatch.setattr(channel, "PROTOCOL", 99)
+    monkeypatch.setattr(hello, "PROTOCOL", 99)
     with at(cluster, 0) as client, pytest.raises(kvorum.Refused, match="protocol version not supported: 99"):
         client.get("k")
 
