@@ -50,7 +50,8 @@ class Router(NamedTuple):
     sockets `fds`. The limits are `message_max` bytes for a received message, `queue_max` queued messages for a client,
     and `connections_max` connections of non-local clients (zmtp.h defines which one is closed); 0 means no limit.
     `curve` is a secret key of 32 bytes; with it, non-local clients need a key that was passed to `Poller.allow`. `tls`
-    does not apply to the first `plain_listeners` of `fds`."""
+    does not apply to the first `plain_listeners` of `fds`. With `pongs_while_busy`, clients' heartbeats survive a
+    long computation between two waits."""
 
     fds: Sequence[int]
     message_max: int = 0
@@ -59,6 +60,7 @@ class Router(NamedTuple):
     tls: TlsConfig | None = None
     curve: bytes = b""
     plain_listeners: int = 0
+    pongs_while_busy: bool = False
 
 
 class Dealer(NamedTuple):
@@ -116,7 +118,7 @@ class Poller:
         if isinstance(source, int):
             number: int = lib.poller_add_fd(self._poller, source)
         elif isinstance(source, Router):
-            names = "message_max", "queue_max", "connections_max", "plain_listeners"
+            names = "message_max", "queue_max", "connections_max", "plain_listeners", "pongs_while_busy"
             options = {name: getattr(source, name) for name in names}
             limits = ffi.new("struct zmtp_limits *", options)
             number = lib.poller_add_router(self._poller, limits, source.fds, len(source.fds))

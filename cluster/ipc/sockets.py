@@ -18,7 +18,7 @@
 The peers' sockets use TLS where the address begins with tls:// (native/src/zmtp/zmtp_tls.h). Those for clients and
 subscribers use CURVE if the node has a key for it (cluster/ipc/client_keys.py).
 
-The ROUTER and DEALER sockets are kvorum's own and have no threads (native/src/zmtp/zmtp.h gives the reasons). Every
+The ROUTER and DEALER sockets are kvorum's own, with no I/O threads (native/src/zmtp/zmtp.h gives the reasons). Every
 ZeroMQ client can connect to them. libzmq provides the XPUB socket, because it copies a publication to many subscribers
 in C, and the DEALER socket of the health check, which is rarely used.
 
@@ -172,7 +172,9 @@ def client_listener(
     `curve`, the cluster's keys, remote clients need a key too. Raises OSError if an address is taken."""
     secret, limit = curve.secret if curve else b"", client_connection_limit()
     fds = [_listening(url) for url in urls]
-    return Router(fds, message_max=bytes_max, queue_max=send, connections_max=limit, curve=secret)
+    return Router(
+        fds, message_max=bytes_max, queue_max=send, connections_max=limit, curve=secret, pongs_while_busy=True
+    )
 
 
 def gateway_dealer(path: str) -> Dealer:

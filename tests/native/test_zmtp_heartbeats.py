@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from native.poller import Router
 from tests.conftest import PortBlock
 from tests.native.talks import Lone, Place, heard, is_closed, is_cut_off, until
 from tests.system.harness.zmtp import COMMAND, GREETING, frame, ready
@@ -91,3 +92,16 @@ def test_a_pause_of_the_owner_does_not_count(port: Place) -> None:
         time.sleep(1.3)
         end.turn()
         assert not is_closed(client)
+
+
+def test_an_owner_that_computes_gives_signs_of_life_and_one_that_is_blocked_does_not(port: Place) -> None:
+    end = Lone(Router([port.listen().detach()], pongs_while_busy=True))
+    with pinging(port, end, 6000) as client:
+        time.sleep(0.3)
+        end.turn()
+        assert not select.select([client], [], [], 1.5)[0]
+        end.turn()
+        deadline = time.monotonic() + 10
+        while not select.select([client], [], [], 0)[0]:
+            assert time.monotonic() < deadline
+        assert client.recv(len(PONG)) == PONG

@@ -208,6 +208,7 @@ static void check_deadlines(struct zmtp *z) {
 
 bool zmtp_serve(struct zmtp *z) {
     struct epoll_event events[EVENTS_MAX];
+    pthread_mutex_lock(&z->lock);
     zmtp_release_taken(z);
     int count = epoll_wait(z->epoll, events, EVENTS_MAX, 0), steps = 0;
     bool has_room = false;
@@ -250,6 +251,7 @@ bool zmtp_serve(struct zmtp *z) {
     keep_limit(z);
     check_deadlines(z);
     zmtp_check_heartbeats(z);
+    pthread_mutex_unlock(&z->lock);
     return has_room || zmtp_has_something(z);
 }
 
@@ -287,6 +289,7 @@ int zmtp_timeout_ms(const struct zmtp *z) {
 struct zmtp *zmtp_router(const struct zmtp_limits *limits) {
     struct zmtp *z = calloc(1, sizeof *z);
     if (!z) return NULL;
+    z->lock = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
     z->limits = *limits;
     if (!limits->message_max) z->limits.message_max = ZMTP_UNLIMITED;
     TAILQ_INIT(&z->handshaking.all);
@@ -355,6 +358,7 @@ const char *zmtp_refusal(struct zmtp *z) {
 
 void zmtp_free(struct zmtp *z) {
     if (!z) return;
+    zmtp_stop_stand_in(z);
     struct dial *dial = z->dial;
     z->dial = NULL; /* don't connect again */
     for (uint32_t i = 0; i < z->slots_count; i++)

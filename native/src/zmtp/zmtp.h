@@ -8,7 +8,7 @@
  * over libzmq's ipc and 70 us over these sockets (two virtual CPUs). Any ZeroMQ program can be the peer. Other socket
  * types, CURVE for DEALERs, and names chosen by peers are missing, because a node doesn't need them.
  *
- * The owner's thread does everything, when it waits (zmtp_serve) and when it sends. Sending never blocks: what the
+ * The owner's thread moves all messages, when it waits (zmtp_serve) and when it sends. Sending never blocks: what the
  * kernel doesn't take is queued, and leaves only when the owner waits again.
  *
  *   bytes ──zmtp_serve──▶ a buffer for each connection ──zmtp_take──▶ parts that point into it
@@ -49,6 +49,7 @@ struct zmtp_limits {
                                  for longest. Those that have never sent a message may take only a quarter of the places.
                                  Half as many more, 16 to 512, may be in their handshake */
     uint32_t plain_listeners; /* ROUTER: so many of its first listeners have no TLS, in spite of zmtp_encrypt */
+    uint32_t pongs_while_busy; /* keep the peers' heartbeats alive while the owner computes (zmtp_heartbeat.c) */
     uint32_t retry_ms;    /* DEALER: the first pause between attempts to connect; it doubles ... */
     uint32_t retry_ms_max; /* ... up to this */
     uint32_t queue_offline; /* DEALER: queue messages while there is no connection, instead of refusing them */

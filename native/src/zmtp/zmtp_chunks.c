@@ -25,7 +25,9 @@ struct batch {
 
 void zmtp_enable_chunks(struct zmtp *z, const void *name, size_t name_size) {
     struct connection *c = zmtp_named(z, name, name_size);
+    pthread_mutex_lock(&z->lock);
     if (c && *c->address) c->chunks = c->knows_pong = true;
+    pthread_mutex_unlock(&z->lock);
 }
 
 static void drop_first(struct backlog *backlog) {
@@ -108,12 +110,15 @@ bool zmtp_borrows(const struct zmtp *z, const void *name, size_t name_size, size
 
 int zmtp_lend(struct zmtp *z, const void *name, size_t name_size, const struct zmtp_loan *loan) {
     struct connection *c = zmtp_named(z, name, name_size);
+    pthread_mutex_lock(&z->lock);
     int error = !c || c->write_failed ? EHOSTUNREACH : zmtp_is_full(z, c) ? EAGAIN : add(c, loan);
     if (error) {
         loan->release(loan->owner);
-        return error;
+    } else {
+        zmtp_push_backlog(z, c);
+        zmtp_want(z, c, zmtp_has_output(c));
+        if (c->write_failed) error = EHOSTUNREACH;
     }
-    zmtp_push_backlog(z, c);
-    zmtp_want(z, c, zmtp_has_output(c));
-    return c->write_failed ? EHOSTUNREACH : 0;
+    pthread_mutex_unlock(&z->lock);
+    return error;
 }

@@ -5,14 +5,20 @@
  * little, so a pause of this process or machine is not held against the peer.
  *
  * Our liveness. On a slow link, a peer's PING waits behind its requests while its timeout runs. So a peer that keeps
- * sending and gets nothing back receives a PONG without a PING. ZeroMQ counts it as traffic, and hides it from the program. */
+ * sending and gets nothing back receives a PONG without a PING. ZeroMQ counts it as traffic, and hides it from the program.
+ *
+ * The owner can also be busy for seconds, for example with joining a response of a gigabyte. With `pongs_while_busy`, a
+ * thread then sends PONGs in its place. It does so only while the owner's thread uses CPU time, and for a limited time, so
+ * peers still leave an owner that is blocked or in an endless loop. It begins with the first peer that has a time to live. */
 #define _GNU_SOURCE
+#include <signal.h>
 #include <string.h>
 #include <sys/ioctl.h>
 
 #include "zmtp_inside.h"
 
 enum { CHECK_MS = 250 };
+enum { STAND_IN_MS = 500, BUSY_CPU_MS = 5, BUSY_MS_MAX = 15000 }; /* busy: so much CPU time in one STAND_IN_MS */
 enum { NAME_BYTES = 5, CONTEXT_AT = 7, CONTEXT_BYTES_MAX = 16, TTL_UNIT_MS = 100 }; /* of a PING */
 
 /* While output is queued, the peer either receives that or does not read. Then it gets no PONG. */
@@ -63,6 +69,8 @@ static bool check(struct zmtp *z, struct connection *c, uint32_t passed_ms) {
     return has_unhandled_input(c);
 }
 
+static void start_stand_in(struct zmtp *z);
+
 void zmtp_check_heartbeats(struct zmtp *z) {
     if (!z->heartbeats_at) return;
     int64_t now = zmtp_milliseconds(), late = now - z->heartbeats_at;
@@ -78,4 +86,64 @@ void zmtp_check_heartbeats(struct zmtp *z) {
             zmtp_end(z, c);
     }
     z->heartbeats_at = has_ttls ? now + CHECK_MS : 0;
+    if (has_ttls && z->limits.pongs_while_busy && !z->stand_in.runs) start_stand_in(z);
+}
+
+/* ---- while the owner is busy */
+
+static int64_t cpu_milliseconds(clockid_t clock) {
+    struct timespec used = {0};
+    clock_gettime(clock, &used); /* if the owner's thread has ended, the time stays 0 */
+    return (int64_t)used.tv_sec * 1000 + used.tv_nsec / 1000000;
+}
+
+static void pong_all(struct zmtp *z) {
+    for (uint32_t i = 0; i < z->slots_count; i++) {
+        struct connection *c = z->slots[i];
+        if (!c || !c->open || !c->knows_pong) continue;
+        zmtp_write_queue(c);
+        send_pong(z, c, "", 0);
+    }
+}
+
+static void *stand_in(void *socket) {
+    struct zmtp *z = socket;
+    struct stand_in *s = &z->stand_in;
+    pthread_mutex_lock(&z->lock);
+    for (int64_t used = cpu_milliseconds(s->owner_clock); s->runs;) {
+        int64_t wake_at = zmtp_milliseconds() + STAND_IN_MS, used_before = used;
+        pthread_cond_timedwait(&s->stop, &z->lock, &(struct timespec){wake_at / 1000, wake_at % 1000 * 1000000});
+        used = cpu_milliseconds(s->owner_clock);
+        int64_t late = z->heartbeats_at ? zmtp_milliseconds() - z->heartbeats_at : 0;
+        if (late > CHECK_MS && late < BUSY_MS_MAX && used - used_before >= BUSY_CPU_MS) pong_all(z);
+    }
+    pthread_mutex_unlock(&z->lock);
+    return NULL;
+}
+
+/* If this fails, the next check tries again. */
+static void start_stand_in(struct zmtp *z) {
+    struct stand_in *s = &z->stand_in;
+    pthread_condattr_t monotonic;
+    if (pthread_getcpuclockid(pthread_self(), &s->owner_clock) || pthread_condattr_init(&monotonic)) return;
+    bool has_condition = !pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC) && !pthread_cond_init(&s->stop, &monotonic);
+    pthread_condattr_destroy(&monotonic);
+    if (!has_condition) return;
+    sigset_t all, before; /* signals must interrupt the owner's wait */
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    s->runs = !pthread_create(&s->thread, NULL, stand_in, z);
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (!s->runs) pthread_cond_destroy(&s->stop);
+}
+
+void zmtp_stop_stand_in(struct zmtp *z) {
+    struct stand_in *s = &z->stand_in;
+    if (!s->runs) return;
+    pthread_mutex_lock(&z->lock);
+    s->runs = false;
+    pthread_cond_signal(&s->stop);
+    pthread_mutex_unlock(&z->lock);
+    pthread_join(s->thread, NULL);
+    pthread_cond_destroy(&s->stop);
 }

@@ -11,6 +11,7 @@
 
 #include <netinet/in.h>
 #include <openssl/ssl.h>
+#include <pthread.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -77,7 +78,17 @@ struct connection {
     uint32_t ttl_ms, silent_ms; /* ttl_ms: of its last PING; 0: no limit */
 };
 
+/* The thread that sends PONGs while the owner is busy. */
+struct stand_in {
+    bool runs;
+    pthread_t thread;
+    pthread_cond_t stop;
+    clockid_t owner_clock; /* the CPU time of the owner's thread */
+};
+
 struct zmtp {
+    pthread_mutex_t lock; /* held by the stand-in, and by the owner while it serves or sends */
+    struct stand_in stand_in;
     struct zmtp_limits limits;
     int epoll;
     int listening[LISTENING_MAX], listening_count;
@@ -141,6 +152,7 @@ void zmtp_note_input(struct zmtp *z, struct connection *c);
 /* Handle a command of an open connection, if it is a PING. */
 void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size);
 void zmtp_check_heartbeats(struct zmtp *z);
+void zmtp_stop_stand_in(struct zmtp *z);
 
 /* zmtp_write.c */
 /* Returns the size of the head. */
@@ -152,6 +164,8 @@ bool zmtp_is_full(const struct zmtp *z, struct connection *c);
 void zmtp_want(struct zmtp *z, struct connection *c, bool writable);
 /* Shut the socket down. The next read ends the connection, after its messages are taken. */
 void zmtp_stop_writing(struct connection *c);
+/* Write as much of the queue as the kernel takes; zmtp_flush also goes on with the backlog. */
+void zmtp_write_queue(struct connection *c);
 void zmtp_flush(struct zmtp *z, struct connection *c);
 /* Send everything, now or later, after what is queued. Returns 0 or an errno. */
 int zmtp_push(struct zmtp *z, struct connection *c, struct iovec *parts, int count, bool ends_message);

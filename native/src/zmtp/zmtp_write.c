@@ -43,7 +43,7 @@ bool zmtp_has_output(const struct connection *c) {
     return !c->write_failed && (!STAILQ_EMPTY(&c->out.pieces) || c->backlog.count);
 }
 
-void zmtp_flush(struct zmtp *z, struct connection *c) {
+void zmtp_write_queue(struct connection *c) {
     while (!c->write_failed && !STAILQ_EMPTY(&c->out.pieces)) {
         struct iovec parts[PIECES_MAX];
         int count = 0;
@@ -65,6 +65,10 @@ void zmtp_flush(struct zmtp *z, struct connection *c) {
         }
         if ((size_t)sent < wanted) break;
     }
+}
+
+void zmtp_flush(struct zmtp *z, struct connection *c) {
+    zmtp_write_queue(c);
     zmtp_push_backlog(z, c);
     zmtp_want(z, c, zmtp_has_output(c));
 }
@@ -156,8 +160,8 @@ bool zmtp_is_full(const struct zmtp *z, struct connection *c) {
     return is_full;
 }
 
-int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *head, size_t head_size, const void *body,
-              size_t body_size) {
+static int send_locked(struct zmtp *z, const void *name, size_t name_size, const void *head, size_t head_size,
+                       const void *body, size_t body_size) {
     struct connection *c = z->peer;
     struct queue *q = c ? &c->out : &z->waiting;
     if (c) end_if_stalled(z, c);
@@ -183,4 +187,12 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
     int count = body_size ? 4 : 2;
     if (c) return zmtp_push(z, c, parts, count, true);
     return z->limits.queue_offline ? queue_add(q, parts, count, 0, true) : EAGAIN;
+}
+
+int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *head, size_t head_size, const void *body,
+              size_t body_size) {
+    pthread_mutex_lock(&z->lock);
+    int error = send_locked(z, name, name_size, head, head_size, body, body_size);
+    pthread_mutex_unlock(&z->lock);
+    return error;
 }
