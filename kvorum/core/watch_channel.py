@@ -53,8 +53,6 @@ from kvorum.errors import KvorumError
 from kvorum.results import WatchResponse
 from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 
-__all__: list[str] = []
-
 PROBE_AFTER_SECONDS = 5.0
 PROBE_TIMEOUT_SECONDS = 10.0
 SILENCE_SECONDS = 10.0

@@ -138,7 +138,9 @@ class WatchThread:
             self._closed = True
             thread = self._thread
         self._wakeup.notify()
-        if thread is not None and thread is not threading.current_thread():
+        if thread is None:
+            self._wakeup.close()
+        elif thread is not threading.current_thread():
             thread.join()
 
     # ---- the thread
@@ -171,6 +173,7 @@ class WatchThread:
         finally:
             self._closed = True
             self._transport.close()
+            self._wakeup.close()
             for watch, receive in list(self._receivers.items()):
                 self._hand_over(receive, Delivery(watch, end, 0))
 

@@ -282,3 +282,10 @@ def test_a_forgotten_watch_ends_quietly(node: FakeNode, monkeypatch: pytest.Monk
     del client, cycle
     gc.collect()
     assert unraisable == []
+
+
+def test_closing_the_client_closes_the_sockets_of_the_watch_thread(node: FakeNode) -> None:
+    with kvorum.client(node.address) as client:
+        client.watch("k")
+        wakeup = client._watch_thread()._wakeup
+    assert wakeup._in.fileno() == wakeup._out.fileno() == -1
