@@ -365,6 +365,7 @@ def run(world: BroadcastWorld, subscribers: list[Subscriber], dice: random.Rando
 def heal(world: BroadcastWorld, subscribers: list[Subscriber], rounds: int = 400) -> None:
     world.loss = 0.0
     for _ in range(rounds):
+        world.feed.tick(1)  # if apply is silent, the streams are closed
         world.settle(1)
         for subscriber in subscribers:
             subscriber.turn()
