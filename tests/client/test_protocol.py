@@ -51,7 +51,7 @@ def test_every_method_and_kind_is_on_the_page_with_its_number() -> None:
         if method is not Method.WATCH:
             assert f"{row}{shape.request.DESCRIPTOR.name} → {shape.response.DESCRIPTOR.name} |" in PAGE
     kinds = ", ".join(f"{kind.value} {kind.name.lower().replace('_', '-')}" for kind in Kind)
-    assert kinds in PAGE
+    assert kinds in re.sub(r"\[(\w+)\]\(#[^)]*\)", r"\1", PAGE)  # without links
 
 
 def families() -> list[tuple[type[KvorumError], str]]:
