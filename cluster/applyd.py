@@ -34,6 +34,7 @@ from cluster.apply.admission import Admission
 from cluster.apply.auth.builder import AuthOptions, build_auth
 from cluster.apply.auth_sharing import AuthSharing
 from cluster.apply.calls.builder import CallOptions, build_calls
+from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.feed import Feed
 from cluster.apply.leases.builder import build_lessor
@@ -167,7 +168,9 @@ class Applyd:
         self.shutdown = Shutdown(keyspace, raft, reads.pending, calls.outbox)
         self._corruption = CorruptionCheck(keyspace, raft, *member.corruption_check, clock)
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
-        self._admission = Admission(session, calls, auth, reads, space.quota, member.limits, self._audit is not None)
+        self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
+        audited = self._audit is not None
+        self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._maintenance = maintenance = Maintenance(
             session, calls, reads, space.quota, catch_up, member.limits.max_request_bytes, member.measure
         )
@@ -175,7 +178,7 @@ class Applyd:
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )
         self._reporter = Reporter(metrics, keyspace, raft, space.flushes, maintenance, reads.ranges, self._open_reads)
-        calls.routes.update(method_table(auth, reads, space, lessor, maintenance, changes, snapshots))
+        calls.routes.update(method_table(auth, reads, space, lessor, maintenance, changes, snapshots, sessions))
 
     # ---- callbacks from components to those that are built after them
 
@@ -443,6 +446,7 @@ class Applyd:
         self._auth_sharing.tick()
         self._quota.tick()
         self._expire()
+        self._client_sessions.tick()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
         raft.proposals.resend(raft.ticks, all=False)
         self._maintenance.tick()

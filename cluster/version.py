@@ -16,6 +16,6 @@ members, as in etcd, so they rise when the last member is upgraded."""
 ETCD_FIRST = "3.6.0"
 """The etcd version assumed for members of the early releases, which did not publish one."""
 
-FEATURE_LEVEL = 1
+FEATURE_LEVEL = 2
 """The highest feature level, which selects the rules for applying log entries, that this version supports
-(cluster/apply/session/features.py). The first releases have 0."""
+(cluster/apply/session/features.py). The first releases have 0, and 89e0005 has 1."""

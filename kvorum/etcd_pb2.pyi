@@ -1144,7 +1144,7 @@ class LeaseCheckpoints(_message.Message):
     def __init__(self, term: _Optional[int] = ..., checkpoints: _Optional[_Iterable[_Union[LeaseCheckpoint, _Mapping]]] = ..., applied: _Optional[int] = ...) -> None: ...
 
 class HashCheck(_message.Message):
-    __slots__ = ("hash_revision", "compact_revision", "hash", "entry", "keys_hash", "leases_hash", "lease_index_hash", "inconsistent")
+    __slots__ = ("hash_revision", "compact_revision", "hash", "entry", "keys_hash", "leases_hash", "lease_index_hash", "inconsistent", "sessions_hash")
     HASH_REVISION_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     HASH_FIELD_NUMBER: _ClassVar[int]
@@ -1153,6 +1153,7 @@ class HashCheck(_message.Message):
     LEASES_HASH_FIELD_NUMBER: _ClassVar[int]
     LEASE_INDEX_HASH_FIELD_NUMBER: _ClassVar[int]
     INCONSISTENT_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_HASH_FIELD_NUMBER: _ClassVar[int]
     hash_revision: int
     compact_revision: int
     hash: int
@@ -1161,7 +1162,8 @@ class HashCheck(_message.Message):
     leases_hash: int
     lease_index_hash: int
     inconsistent: bool
-    def __init__(self, hash_revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash: _Optional[int] = ..., entry: _Optional[int] = ..., keys_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., lease_index_hash: _Optional[int] = ..., inconsistent: bool = ...) -> None: ...
+    sessions_hash: int
+    def __init__(self, hash_revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash: _Optional[int] = ..., entry: _Optional[int] = ..., keys_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., lease_index_hash: _Optional[int] = ..., inconsistent: bool = ..., sessions_hash: _Optional[int] = ...) -> None: ...
 
 class ActFor(_message.Message):
     __slots__ = ("user", "auth_revision", "node")
@@ -1172,6 +1174,26 @@ class ActFor(_message.Message):
     auth_revision: int
     node: bool
     def __init__(self, user: _Optional[str] = ..., auth_revision: _Optional[int] = ..., node: bool = ...) -> None: ...
+
+class InSession(_message.Message):
+    __slots__ = ("session", "acknowledged")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    session: bytes
+    acknowledged: int
+    def __init__(self, session: _Optional[bytes] = ..., acknowledged: _Optional[int] = ...) -> None: ...
+
+class SessionCreate(_message.Message):
+    __slots__ = ("session",)
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    session: bytes
+    def __init__(self, session: _Optional[bytes] = ...) -> None: ...
+
+class SessionTick(_message.Message):
+    __slots__ = ("period",)
+    PERIOD_FIELD_NUMBER: _ClassVar[int]
+    period: int
+    def __init__(self, period: _Optional[int] = ...) -> None: ...
 
 class Login(_message.Message):
     __slots__ = ("name", "password", "prefix")

@@ -130,6 +130,9 @@ class Method(IntEnum):
     LOGIN = 70
     CLUSTER_SECRET = 71
     LIMITED = 72
+    IN_SESSION = 73
+    SESSION_CREATE = 74
+    SESSION_TICK = 75
 
 
 class Shape(NamedTuple):

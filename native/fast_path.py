@@ -83,6 +83,7 @@ class FastPath:
         values_hold: bytes = b"",
         budget: int = UNLIMITED,
         record_cost_max: int = UNLIMITED,
+        until: int = UNLIMITED,
     ) -> FastPathResult | None:
         """Apply as many records of the scanned batch as one call can, starting at index `at`. Returns None if it
         applied none.
@@ -92,9 +93,10 @@ class FastPath:
           values_hold: the result of each value comparison in the first record.
           budget: stop after the record that brings the total cost to this value.
           record_cost_max: stop before a record that costs more.
+          until: stop before the record at this index.
         """
         scanner, done, ends = self.scanner, self._done, self._ends
-        numbers, count, held = scanner.out, scanner.count, len(values_hold)
+        numbers, count, held = scanner.out, min(scanner.count, until), len(values_hold)
         _apply(
             self._cache,
             batch,

@@ -5,8 +5,8 @@
                            sweep ──────────┘  cleans up after range tombstones, frees compacted revisions
 
 The keyspace is the only owner of the engine. It keeps no keys in memory, only a cache of their metadata, the leases,
-the alarms and a few counters, which are loaded at startup and updated by each commit. A read sees exactly the state of
-the last commit, and reports its revision.
+the client sessions, the alarms and a few counters, which are loaded at startup and updated by each commit. A read sees
+exactly the state of the last commit, and reports its revision.
 
 An acknowledged write survives a crash: a transaction writes its data and the applied index in one atomic batch, the
 engine loses only its newest batches, and the Raft log keeps every entry after the durable applied index. After a crash
@@ -38,6 +38,7 @@ from storage.mvcc.range_tombstones import RangeTombstones
 from storage.mvcc.reads import LatestState, Meter, Page, PageCounts, Steps, page_steps
 from storage.state import auth, cleaning, hashes, membership, methods, requests
 from storage.state.alarms import Alarms
+from storage.state.client_sessions import ClientSessions
 from storage.state.commit import Commit
 from storage.state.leases import LEASE_BYTES, Leases
 from storage.state.membership import NOBODY, Membership
@@ -116,11 +117,12 @@ class Keyspace:
         self._cleaning = b""  # the cursor of storage.state.cleaning
         self.alarms = Alarms(engine)
         self.auth = auth.stored(engine)
+        self.sessions = ClientSessions(engine)
         self.permissions = Permissions()
         self._cache = KeyCache()
         self._encoder = RowEncoder()
         self._fast = FastPath(self._cache)
-        self._committed = True  # the last transaction was committed, so the key cache is valid
+        self._committed = True  # the last transaction was committed, so the key cache and the sessions are valid
         row = engine.get(membership.ROW)
         self.membership = first_members if row is None else membership.unpack(row)
         """The cluster's membership. It is `first_members` until a configuration entry is applied."""
@@ -172,6 +174,7 @@ class Keyspace:
         """
         if not self._committed:
             self._cache.clear()  # it holds the effects of a discarded transaction
+            self.sessions = ClientSessions(self.engine)
         self._committed = False
         return WriteTxn(
             self.engine,
@@ -184,6 +187,7 @@ class Keyspace:
             self.alarms,
             self.tombstones,
             self.auth,
+            self.sessions,
             self.permissions,
             prev,
         )

@@ -11,6 +11,7 @@ One ordered map holds everything. The first byte of a key selects the table:
     l | ...                               -> leases and their keys (storage.state.leases)
     a | s, r or u | key in etcd's bucket  -> users, roles and permissions in etcd's encoding (storage.state.auth)
     m | name                              -> the state machine's metadata (storage.store_state)
+    t | ...                               -> client sessions and their results (storage.state.client_sessions)
     i, n                                  -> padding, which separates large values from small rows (PADDING_KEYS)
     FF | name                             -> data that can differ between members and is not hashed (KEY_COUNTS)
 
@@ -35,6 +36,8 @@ from storage.protobuf import DELETE_TYPE, field, varint
 LATEST, LATEST_END = b"k", b"l"
 REVISIONS = b"r"
 HISTORY, HISTORY_END = b"h", b"i"
+SESSIONS: Final = b"t"
+SESSIONS_END = b"u"
 VISITS_END = b"d"
 VISITS_MAX: Final = 250
 """The maximum number of changes in a `c` row. One row per change would cost as much as the `h` rows do."""

@@ -45,8 +45,8 @@ def test_the_apply_process_handles_it(method: Method) -> None:
 
 @calls
 def test_json_has_a_path_for_it(method: Method) -> None:
-    """cluster/http/json_gateway.py. RangeStream has no path in etcd either, and Hello exists only in kvorum."""
-    if method not in (Method.HELLO, Method.RANGE_STREAM):
+    """cluster/http/json_gateway.py. RangeStream has no path in etcd either, and the others are only native."""
+    if method not in (Method.HELLO, Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.RANGE_STREAM):
         assert wire.METHODS[method].path in PATHS.values()
 
 
@@ -113,7 +113,9 @@ def applied(method: int, payload: bytes, alarm: int = pb.NONE) -> tuple[list[Res
     return outcome.results, store.keyspace.size_bytes - before
 
 
-@pytest.mark.parametrize("method", sorted(set(STORE_METHODS) - {Method.ACT_FOR}), ids=lambda method: method.name)
+@pytest.mark.parametrize(
+    "method", sorted(set(STORE_METHODS) - {Method.ACT_FOR, Method.IN_SESSION}), ids=lambda method: method.name
+)
 def test_the_store_applies_it(method: Method) -> None:
     results, _ = applied(method, EXAMPLES[method].SerializeToString() if method in EXAMPLES else b"")
     assert len(results) == 1
@@ -121,7 +123,7 @@ def test_the_store_applies_it(method: Method) -> None:
 
 def test_alarms_refuse_every_change_of_keys_and_leases() -> None:
     for method, row in STORE_METHODS.items():
-        if row.write is None or row.access is Access.MEMBER or method == Method.ALARM:
+        if row.write is None or row.access is Access.MEMBER or method in (Method.ALARM, Method.SESSION_CLOSE):
             continue
         if wire.METHODS[Method(method)].path.startswith("/etcdserverpb.Auth/"):
             continue

@@ -12,6 +12,9 @@ writes in the log. If a client's token comes from an entry that this member has 
 client are deferred until then. They are also deferred if a signed token arrives after this turn has reached its limit
 of signature checks.
 
+A client's session record becomes an InSession record in the log. Its effect must not reach the next client's writes,
+which can be in the same entry.
+
 A refusal can depend on this member's state (its quota, its backlog), because a refused request is not proposed and has
 no effect. The outcome of a proposed request is decided only when its entry is applied.
 """
@@ -27,6 +30,7 @@ from cluster.apply.auth.logins import TOKEN_BYTES_MAX
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
+from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import AfterSweep, Caller, Principal
@@ -38,13 +42,20 @@ from kvorum.wire import Kind, Method
 from native import offsets, scanner
 from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
+from storage.state import session_writes
+from storage.state.client_sessions import NAME_BYTES
 from storage.state.methods import Access, admit, cost
 from storage.state.requests import Limits, Path
+from storage.state.session_writes import NO_SESSION, in_session
 
 ENTRY_BYTES: Final = 1 << 20
 """The approximate size at which the writes of a turn are split into several entries."""
 _PUT: Final = int(Method.PUT)
 _TXN: Final = int(Method.TXN)
+_SESSION_HEAD: Final = wire.encode(0, Kind.SESSION, 0, 0, bytes(NAME_BYTES))[:8]
+"""How a valid session record begins. Its ID and the name follow."""
+_NAME_START: Final = wire.HEADER.size
+_NAME_END: Final = _NAME_START + NAME_BYTES
 
 
 DEFER_SECONDS = 5.0
@@ -60,6 +71,26 @@ def act_for(principal: Principal) -> bytes:
     return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, request.SerializeToString())
 
 
+def _in_session(caller: Caller) -> bool:
+    return caller.resendable and caller.method in session_writes.METHODS
+
+
+def _batch(callers: list[Caller], payloads: list[bytes], sessions: list[wire.Record | None]) -> bytes:
+    """The records of these writes, each preceded by its user and its session if they differ from the last."""
+    batch: list[bytes] = []
+    last_user: Principal | None = None
+    last_session: wire.Record | None = None
+    for caller, payload, session in zip(callers, payloads, sessions, strict=True):
+        if session is not last_session:
+            last_session = session
+            batch.append(NO_SESSION if session is None else in_session(session.payload, session.id))
+        if caller.principal is not None and caller.principal != last_user:
+            last_user = caller.principal
+            batch.append(act_for(last_user))
+        batch.append(wire.encode(caller.method, Kind.CALL, 0, caller.id, payload))
+    return b"".join(batch)
+
+
 class _Deferred(NamedTuple):
     """A client's frames that wait for entry `index`, which creates their token. If `index` is 0, the token only waits
     for its signature check in the next turn."""
@@ -73,12 +104,21 @@ class Admission:
     """`audited` is true if there is an audit log, which needs the origin and payload of every request."""
 
     def __init__(
-        self, session: Session, calls: Calls, auth: Auth, reads: Reads, quota: Quota, limits: Limits, audited: bool
+        self,
+        session: Session,
+        calls: Calls,
+        auth: Auth,
+        reads: Reads,
+        quota: Quota,
+        client_sessions: ClientSessions,
+        limits: Limits,
+        audited: bool,
     ) -> None:
         self._metrics, self._raft, self._clock = session.metrics, session.raft, session.clock
         self._routes, self._replies, self._origins = calls.routes, calls.replies, calls.origins
         self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
         self._quota, self._limits, self._audited = quota, limits, audited
+        self._client_sessions = client_sessions
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
@@ -123,6 +163,8 @@ class Admission:
             if size and size + len(batch) > ENTRY_BYTES:
                 yield batches, callers
                 batches, callers, size = [], [], 0
+            if callers and _in_session(callers[-1]) and not _in_session(batch_callers[0]):
+                batches.append(NO_SESSION)
             batches.append(batch)
             callers += batch_callers
             size += len(batch)
@@ -134,7 +176,7 @@ class Admission:
         try:
             if self._logins.on and caller.principal is None and self._routes[caller.method].access is not Access.ANYONE:
                 raise errors.UserEmpty  # auth was enabled after the request arrived
-            if self._may_propose(caller, payload):
+            if self._may_propose(caller, payload, None):
                 record = wire.encode(method or caller.method, Kind.CALL, 0, caller.id, payload)
                 self.writes.append(
                     (record if caller.principal is None else act_for(caller.principal) + record, [caller])
@@ -145,20 +187,27 @@ class Admission:
     def _admit_plain_writes(self, client: ClientFrame) -> bool:
         """Admit a frame that has only plain writes (native/scanner.py), if all of them are within the limits. Returns
         False if the records must be checked one by one."""
-        identity, frame = client.identity, client.frame
+        identity, frame, context = client.identity, client.frame, b""
+        resendable = frame.startswith(_SESSION_HEAD)
+        if resendable:
+            name = frame[_NAME_START:_NAME_END]
+            if len(frame) > self._batch_bytes_max or not self._client_sessions.accepts(name):
+                return False
+            context, frame = in_session(name, int.from_bytes(frame[8:_NAME_START], "little")), frame[_NAME_END:]
         scanned = self._scanner.scan(frame)
         if scanned is None or scanned[1] or len(frame) > self._batch_bytes_max:
             return False
         numbers, at, end = scanned[0], 0, len(scanned[0])
         callers: list[Caller] = []
         while at < end:
+            id = numbers[at + offsets.RECORD_ID]
             if numbers[at] == scanner.PUT:
-                callers.append(Caller(identity, numbers[at + offsets.RECORD_ID], _PUT, arrived=self.now))
+                callers.append(Caller(identity, id, _PUT, arrived=self.now, resendable=resendable))
                 at += scanner.PUT_NUMBERS
             else:
-                callers.append(Caller(identity, numbers[at + offsets.RECORD_ID], _TXN, arrived=self.now))
+                callers.append(Caller(identity, id, _TXN, arrived=self.now, resendable=resendable))
                 at = numbers[at + offsets.TXN_NEXT]
-        if len(callers) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
+        if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
         if self._quota.headroom() < len(frame) + 256 * scanner.LIST_MAX * len(callers):
             return False
@@ -169,8 +218,8 @@ class Admission:
             principal = None if status is None else self._logins.try_authenticate(identity, status)
             if principal is None:  # several users, or authentication failed
                 return False
-            frame = act_for(principal) + frame
-        self.writes.append((frame, callers))
+            context += act_for(principal)
+        self.writes.append((context + frame if context else frame, callers))
         return True
 
     def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
@@ -183,6 +232,8 @@ class Admission:
             return
         callers: list[Caller] = []
         payloads: list[bytes] = []
+        sessions: list[wire.Record | None] = []  # the session record that covers each write
+        session: wire.Record | None = None
         auth_enabled = self._logins.on
         unchanged = not auth_enabled
         users: dict[int, Principal] = {}  # by slot
@@ -190,14 +241,15 @@ class Admission:
             if record.kind == Kind.TOKEN:
                 unchanged = False
                 if may_wait and self._start_deferring(identity, record):
-                    for at in range(number, len(records), DEFERRED_RECORDS):
-                        rest = [wire.encode(*each) for each in records[at : at + DEFERRED_RECORDS]]
-                        self._defer(ClientFrame(identity, b"".join(rest)))
+                    self._defer_records(identity, records[number:], session)
                     break
                 invalid = may_wait and self._logins.exhausted  # too many bytes are deferred, so reject it unchecked
                 self._logins.bind(identity, record.id, b"" if invalid else record.payload)
                 users.pop(record.id, None)
                 may_wait = True
+                continue
+            if record.kind == Kind.SESSION:
+                unchanged, session = False, record if record.payload else None
                 continue
             if record.kind == Kind.CLIENT and self._origins.record_client(identity, record.id, record.payload):
                 unchanged = False
@@ -209,7 +261,7 @@ class Admission:
                 route = self._routes.get(record.method)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
-                proposed = self._dispatch(caller, route, record.kind, record.payload)
+                proposed = self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
                 self._replies.fail(caller, error)
                 continue
@@ -221,18 +273,24 @@ class Admission:
                     caller.arrived = self.now
                 callers.append(caller)
                 payloads.append(proposed)
+                sessions.append(session if caller.resendable else None)
                 unchanged &= proposed is record.payload
         if unchanged and len(callers) == len(records) and callers:
             self.writes.append((frame, callers))
         elif callers:
-            batch: list[bytes] = []
-            last: Principal | None = None
-            for caller, payload in zip(callers, payloads, strict=True):
-                if caller.principal is not None and caller.principal != last:
-                    last = caller.principal
-                    batch.append(act_for(last))
-                batch.append(wire.encode(caller.method, Kind.CALL, 0, caller.id, payload))
-            self.writes.append((b"".join(batch), callers))
+            self.writes.append((_batch(callers, payloads, sessions), callers))
+
+    def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
+        """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""
+        for at in range(0, len(records), DEFERRED_RECORDS):
+            part = records[at : at + DEFERRED_RECORDS]
+            frame = [wire.encode(*each) for each in part]
+            if session is not None:  # a longer name is as invalid as its beginning
+                frame.insert(0, wire.encode(0, Kind.SESSION, 0, session.id, session.payload[: NAME_BYTES + 1]))
+            self._defer(ClientFrame(identity, b"".join(frame)))
+            for record in part:
+                if record.kind == Kind.SESSION:
+                    session = record if record.payload else None
 
     def _start_deferring(self, identity: bytes, record: wire.Record) -> bool:
         """Start deferring the client if its token needs a later entry or a later turn. Returns whether it does."""
@@ -255,7 +313,9 @@ class Admission:
             if route is not None:
                 self._guard.check_call(principal, route, record.payload)
 
-    def _dispatch(self, caller: Caller, route: Route | None, kind: int, payload: bytes) -> bytes | None:
+    def _dispatch(
+        self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
+    ) -> bytes | None:
         """Pass a request to its handler. For a write, return the payload to propose. Raises the caller's error."""
         if route is not None and (stream := route.stream) is not None:
             if len(payload) > self._limits.max_request_bytes:
@@ -268,19 +328,25 @@ class Admission:
             raise errors.Unimplemented(f"unknown method {caller.method}")
         call = route.call
         if call is None:
-            return self._dispatch_to_store(caller, route, payload)
+            return self._dispatch_to_store(caller, route, payload, session)
         if route.needs_current_store:
             self._recovery.require_current_store()
         caller.arrived = self.now
         call(caller, payload)
         return None
 
-    def _dispatch_to_store(self, caller: Caller, route: Route, payload: bytes) -> bytes | None:
+    def _dispatch_to_store(
+        self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None
+    ) -> bytes | None:
         """Validate a request of STORE_METHODS. Return the payload of a write, or pass a read to the reader."""
         path = admit(caller.method, payload, self._limits)
         caller.arrived = self.now
         if path is Path.WRITE:
-            if not self._may_propose(caller, payload):
+            name = None
+            if session is not None and caller.method in session_writes.METHODS:
+                name, caller.resendable = session.payload, True
+                self._client_sessions.check(name)
+            if not self._may_propose(caller, payload, name):
                 return None
             prepare = route.prepare
             return payload if prepare is None else prepare(payload)
@@ -292,13 +358,15 @@ class Admission:
         self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
         return None
 
-    def _may_propose(self, caller: Caller, payload: bytes) -> bool:
+    def _may_propose(self, caller: Caller, payload: bytes, session: bytes | None) -> bool:
         """Whether a write can be proposed. If this returns False, the quota responds to the caller."""
         if self._raft.overloaded:
             self._metrics.refused.add()
             raise errors.TooManyRequests
         copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes
         if self._quota.headroom() >= len(payload) + 256 * self._limits.max_txn_ops + copied:
+            return True
+        if session is not None and self._client_sessions.has_applied(session, caller.id):
             return True
         growth = cost(caller.method, payload, self._quota.stored_size)  # exact, because little space is left
         return not growth or self._quota.admits(caller, growth)

@@ -8,8 +8,9 @@ HashKV at a revision depends only on the log and the compaction revision (storag
 same compaction revision must have the same hash. If more than half of the voters agree on a hash, every member with
 another hash is corrupt. Without such a majority the correct hash is unknown, and the alarm names member 0, as in etcd.
 
-HashKV covers the history. A report also has checksums of the current keys, the leases and the lease index, which are
-compared in the same way, and a flag that is set if the member's current keys contradict its own history or counts.
+HashKV covers the history. A report also has checksums of the current keys, the leases, the lease index and the client
+sessions, which are compared in the same way, and a flag that is set if the member's current keys contradict its own
+history or counts.
 These describe the store exactly as of the requesting entry, because apply ends its batch there. Members of older
 releases report only HashKV. Their hash is temporarily wrong while they sweep the revocation of a very large lease, so
 it is ignored around such a sweep.
@@ -63,7 +64,7 @@ def corrupt_state(reports: Mapping[int, pb.HashCheck], voters: int, learners: Co
     if wrong and len(wrong) == len(reports):
         return [0]
     others = {member: report for member, report in reports.items() if member not in wrong}
-    for part in ("keys_hash", "leases_hash", "lease_index_hash"):
+    for part in ("keys_hash", "leases_hash", "lease_index_hash", "sessions_hash"):
         given = {member: getattr(report, part) for member, report in others.items() if getattr(report, part)}
         wrong.update(_outvoted(given, voters, learners))
     return sorted(wrong)
@@ -157,6 +158,7 @@ class CorruptionCheck:
             leases_hash=state.leases,
             lease_index_hash=state.lease_index,
             inconsistent=state.inconsistent,
+            sessions_hash=state.sessions,
         )
         self._raft.propose(Method.HASH_CHECK, check)
 

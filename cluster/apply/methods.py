@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from cluster.apply.auth.builder import Auth
 from cluster.apply.calls.routes import Route, Routes
+from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
@@ -33,6 +34,7 @@ def method_table(
     maintenance: Maintenance,
     membership: MembershipChanges,
     snapshots: Snapshots,
+    sessions: ClientSessions,
 ) -> Routes:
     """The route of every method that a client may call."""
     guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
@@ -72,7 +74,9 @@ def method_table(
         Method.LEASE_LEASES: Route(
             Access.KEYS, call=lessor.list_leases, read=lessor.read_leases, check_read=guard.check_all_leases
         ),
+        Method.SESSION_OPEN: Route(Access.USER, call=sessions.open),
         # Methods of the store to which the member adds a step.
+        Method.SESSION_CLOSE: store[Method.SESSION_CLOSE]._replace(call=sessions.close),
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),
         Method.HASH: store[Method.HASH]._replace(call=reader.hash, read=reader.read_hash),
         Method.HASH_KV: store[Method.HASH_KV]._replace(call=reader.hash, read=reader.read_hash),

@@ -66,4 +66,5 @@ class Node:
             name=self.name,
             members=[each.endpoint for each in published] or [self.endpoint],
             request_bytes_max=request_bytes_max,
+            sessions=True,
         )

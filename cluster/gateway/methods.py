@@ -46,7 +46,7 @@ def methods() -> list[edge.Method]:
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES | edge.REPEATABLE))
         elif method in (Method.PUT, Method.DELETE_RANGE, Method.TXN):
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
-        elif method not in (Method.HELLO, Method.SNAPSHOT):
+        elif method not in (Method.HELLO, Method.SNAPSHOT, Method.SESSION_OPEN, Method.SESSION_CLOSE):
             table.append(edge.Method(shape.path, method, edge.PIPE))
     table += [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
     return [one._replace(shape=one.shape | _write_flags(one.path)) for one in table]

@@ -116,8 +116,9 @@ def json_paths(grpc_paths: Iterable[str]) -> dict[str, str]:
     return paths
 
 
-PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method != Method.RANGE_STREAM)
-"""The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either."""
+_WITHOUT_PATH = (Method.RANGE_STREAM, Method.SESSION_OPEN, Method.SESSION_CLOSE)
+PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method not in _WITHOUT_PATH)
+"""The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either, and sessions are only native."""
 
 _STREAMS = {Method.WATCH, Method.LEASE_KEEP_ALIVE}
 _NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}

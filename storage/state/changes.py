@@ -16,6 +16,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native import offsets
 from native.key_cache import KeyCache
@@ -30,7 +31,8 @@ from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import KEY_COST, Entries, Meter, ResponseBody, State, Steps
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
-from storage.state.auth import Auth
+from storage.state.auth import NODE, Auth
+from storage.state.client_sessions import ClientSession, ClientSessions
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
 from storage.state.operations import Operations, RequestCounts
@@ -71,6 +73,7 @@ class Changes:
         alarms: Alarms,
         stored: RangeTombstones,
         auth: Auth,
+        sessions: ClientSessions,
         with_prev: bool,
     ) -> None:
         self._engine, self._stored = engine, stored
@@ -92,7 +95,9 @@ class Changes:
         self.deleted: list[bytes] = []
         """Input for storage.mvcc.key_counts. Excludes the keys that range tombstones delete."""
         self.tombstones: list[RangeTombstone] = []
-        self.auth = auth
+        self.auth, self.sessions = auth, sessions
+        self.principal: pb.ActFor | None = None
+        """The user of the entry's next records."""
         self.tokens: list[Token] = []
         self.checks: list[Check] = []
         self.members: dict[int, pb.MemberPublish] = {}
@@ -113,6 +118,28 @@ class Changes:
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
         self._first: dict[bytes, bytes] = {}  # each changed key's KeyValue before the record, b"" if it was absent
         self._cleared: int | None = None  # ranges cleared before this record; set once it clears one itself
+
+    # ---- users
+
+    def user(self) -> str:
+        """The name of the current user, or "" while auth is disabled. Raises the errors that ask for a new login."""
+        if not self.auth.on:
+            return ""
+        principal = self.principal
+        if principal is None:
+            raise errors.UserEmpty
+        if principal.node:
+            return NODE
+        if principal.auth_revision < self.auth.revision:
+            raise errors.AuthOldRevision
+        return principal.user
+
+    def own_session(self, name: bytes) -> ClientSession:
+        """A client session of the current user. Raises like `user`, or SessionNotFound."""
+        user, session = self.user(), self.sessions.by_name.get(name)
+        if session is None or session.owner != user:
+            raise errors.SessionNotFound
+        return session
 
     # ---- reading
 
@@ -156,6 +183,11 @@ class Changes:
                 event = change.event
                 then.set(protobuf.event_key(event), None if protobuf.is_deletion(event) else protobuf.event_kv(event))
         return then
+
+    def recount(self, request: pb.DeleteRangeRequest, revision: int) -> Steps[bytes]:
+        """The response of a deletion without prev_kv that was applied at `revision`, after the compaction revision."""
+        end = row_keys.exclusive_end(request.key, request.range_end)
+        return _counted(self.past(revision - 1).entries(request.key, end))
 
     # ---- writing
 

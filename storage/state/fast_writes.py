@@ -39,19 +39,19 @@ def prefetch(txn: Changes, keys: list[bytes]) -> None:
                 cache.set(key, old.version, old.create_revision, old.mod_revision, old.lease != 0, len(kv))
 
 
-def apply(txn: Changes, fast: FastPath, batch: bytes, at: int, budget: int, results: list[Result]) -> int:
-    """Apply as many consecutive records as one call of C can, and stop once their cost reaches `budget`.
+def apply(txn: Changes, fast: FastPath, batch: bytes, at: int, until: int, budget: int, results: list[Result]) -> int:
+    """Apply as many consecutive records as one call of C can, up to index `until` or a cost of `budget`.
 
     Appends their results if the entry needs them. Returns the index of the next record, which is `at` if C could not
     apply any.
     """
     main = txn.revision + 1
     cost_max = limits.RETURNED_BYTES_MAX  # no limit rejects a fast-path record that costs less
-    done = fast.apply(batch, at, main, b"", budget, cost_max)
+    done = fast.apply(batch, at, main, b"", budget, cost_max, until)
     if done is None:
         comparisons = _compare_values(txn, fast.scanner.numbers(), batch, at)
         if comparisons:
-            done = fast.apply(batch, at, main, comparisons, budget, cost_max)
+            done = fast.apply(batch, at, main, comparisons, budget, cost_max, until)
     if done is None:
         return at
     puts = done.outcomes.count(fast_path.PUT)

@@ -87,6 +87,7 @@ class StateHashes(NamedTuple):
     """0 if the index has entries that storage.state.cleaning will delete, and so cannot be compared."""
     inconsistent: bool
     """The newest state contradicts this store's own history or its counts of keys."""
+    sessions: int
 
 
 def state_hashes(
@@ -100,6 +101,7 @@ def state_hashes(
         key_counts.totals(),
         engine.scan(RECORDS, RECORDS_END),
         None if tombstones.unclean else engine.scan(INDEX, INDEX_END),
+        engine.scan(row_keys.SESSIONS, row_keys.SESSIONS_END),
         meter,
     )
 
@@ -110,6 +112,7 @@ def _state_hashes(
     totals: list[tuple[bytes | None, int]],
     leases: Iterator[tuple[bytes, bytes]],
     index: Iterator[tuple[bytes, bytes]] | None,
+    sessions: Iterator[tuple[bytes, bytes]],
     meter: Meter,
 ) -> Steps[StateHashes]:
     keys, names, counted = yield from _of_newest(newest, totals, meter)
@@ -126,7 +129,9 @@ def _state_hashes(
     if index is not None:
         of_index = yield from _of_pairs(index, 0, meter)
         of_index |= _PRESENT
-    return StateHashes(_PRESENT | keys, _PRESENT | of_leases, of_index, names != names_in_history or not counted)
+    of_sessions = yield from _of_pairs(sessions, 0, meter)
+    inconsistent = names != names_in_history or not counted
+    return StateHashes(_PRESENT | keys, _PRESENT | of_leases, of_index, inconsistent, _PRESENT | of_sessions)
 
 
 def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: Meter) -> Steps[tuple[int, int, bool]]:

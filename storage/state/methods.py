@@ -139,6 +139,8 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
         modifies_data=True,
     ),
     Method.LEASE_REVOKE: StoreMethod(pb.LeaseRevokeRequest, Access.KEYS, write=writes.revoke_lease, modifies_data=True),
+    # Client sessions. Alarms do not reject them, because deletions need a session too.
+    Method.SESSION_CLOSE: StoreMethod(pb.SessionCloseRequest, Access.USER, write=writes.close_session),
     # Maintenance
     Method.ALARM: StoreMethod(
         pb.AlarmRequest, Access.KEYS, write=writes.change_alarm, read=queries.list_alarms, route=requests.route_alarm
@@ -174,6 +176,9 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
     Method.LOGIN: StoreMethod(pb.Login, Access.MEMBER, write=writes.login),
     Method.CLUSTER_SECRET: StoreMethod(pb.ClusterSecret, Access.MEMBER, write=writes.set_cluster_secret),
     Method.ACT_FOR: StoreMethod(pb.ActFor, Access.MEMBER),  # names the user of the next records; WriteTxn consumes it
+    Method.IN_SESSION: StoreMethod(pb.InSession, Access.MEMBER),  # likewise, their client session
+    Method.SESSION_CREATE: StoreMethod(pb.SessionCreate, Access.MEMBER, write=writes.create_session),
+    Method.SESSION_TICK: StoreMethod(pb.SessionTick, Access.MEMBER, write=writes.tick_sessions),
 }
 
 BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {

@@ -47,6 +47,9 @@ class Ranges:
             elif last is not None and (end is None or end > last):
                 self._ends[-1] = end
 
+    def includes(self, other: Ranges) -> bool:
+        return all(self.cover(start, end) for start, end in other.pairs)
+
     @property
     def pairs(self) -> list[Range]:
         """The ranges: sorted, disjoint and not adjacent."""
@@ -113,6 +116,17 @@ def _rights(auth: Auth, name: str) -> Rights:
     read = [each for each in granted if each.permType in (pb.Permission.READ, pb.Permission.READWRITE)]
     write = [each for each in granted if each.permType in (pb.Permission.WRITE, pb.Permission.READWRITE)]
     return Rights(name, list(user.roles), ROOT in user.roles, *(Ranges(map(_range, some)) for some in (read, write)))
+
+
+def reads_less(before: Auth, after: Auth, name: str) -> bool:
+    """Whether a change of users or roles has taken any read permission from this user."""
+    user = before.users.get(name)
+    if user is None:
+        return False
+    if user is after.users.get(name) and all(before.roles.get(role) is after.roles.get(role) for role in user.roles):
+        return False
+    old, new = _rights(before, name), _rights(after, name)
+    return not new.root and (old.root or not new.read.includes(old.read))
 
 
 def _range(permission: pb.Permission) -> Range:

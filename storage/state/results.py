@@ -35,6 +35,12 @@ class Result:
         self.parts = parts
 
 
+class RecordedError(Result):
+    """An error that is the final result of a write in a client session: no retry can be applied."""
+
+    __slots__ = ()
+
+
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Outcome:
     """The result of applying one entry.

@@ -15,6 +15,8 @@ the same origin, and every member skips all of it. So a batch is applied at most
 arrive. An origin with several batches in flight must resend them in order: an overtaken batch is lost (and its callers
 get an error), never repeated.
 
+A client that resends a write creates another batch. storage.state.session_writes detects those duplicates.
+
 An entry can end early if its records have cost too much (storage.mvcc.limits). Every member stops at the same record,
 and the proposer sends the rest again as a new batch.
 
@@ -48,11 +50,13 @@ from storage.state import fast_writes, methods, requests
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth
 from storage.state.changes import Changes
+from storage.state.client_sessions import ClientSessions
 from storage.state.leases import Leases
 from storage.state.methods import Access, StoreMethod
 from storage.state.permissions import Permissions, Rights, check
 from storage.state.requests import Path
 from storage.state.results import Outcome, Result, error_result
+from storage.state.session_writes import SessionWrites, in_session
 
 _METHOD_BEFORE_PAYLOAD: Final = 12
 """The distance in bytes from a record's method field to its payload (kvorum.wire.HEADER)."""
@@ -76,15 +80,17 @@ class WriteTxn(Changes):
         alarms: Alarms,
         tombstones: RangeTombstones,
         auth: Auth,
+        sessions: ClientSessions,
         permissions: Permissions,
         with_prev: bool,
     ) -> None:
-        super().__init__(engine, applied, cache, encoder, leases, alarms, tombstones, auth, with_prev)
+        super().__init__(engine, applied, cache, encoder, leases, alarms, tombstones, auth, sessions, with_prev)
         self._fast, self._permissions = fast, permissions
         self.memberships: list[tuple[int, bytes]] = []
         self.origins: dict[int, tuple[int, int]] = {}
         self._origins_before = origins
-        self._principal: pb.ActFor | None = None  # the user of the entry's next records
+        self._session_writes = SessionWrites()
+        self._is_own = True  # callers on this member wait for the current entry's results
         self._checked_until, self._permitted = 0, False  # the last permission check of fast-path records
         self._needs_padding = False  # an entry was large, so there can be large values
         self._entry_end = 0  # the value of `spent` at which the current entry ends
@@ -116,9 +122,9 @@ class WriteTxn(Changes):
             return Outcome(True, [])
         self.origins[proposal.origin] = number
         self.proposer = (proposal.origin, proposal.epoch)
-        self._principal = None
+        self.principal = None
         self._needs_padding |= len(data) >= row_keys.PADDED_ENTRY_BYTES
-        self.needs_results = needs_results
+        self.needs_results = self._is_own = needs_results
         batch = proposal.batch
         self._limited = batch.startswith(limits.MARK)
         self._one_by_one = batch.startswith(ONE_BY_ONE)
@@ -129,6 +135,8 @@ class WriteTxn(Changes):
         self._entry_end = self.spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
         self.returned = 0
         outcome = self._apply_scanned(batch) if self._fast.scanner.load(batch) else self._apply_unscanned(batch)
+        if self._session_writes.current is not None:
+            self._session_writes.enter(self, None)
         if self.visits:
             self._write_visits()
         return outcome
@@ -151,6 +159,7 @@ class WriteTxn(Changes):
                 self.batch.put(row, row_keys.PADDING)
         for member, (epoch, number) in self.origins.items():
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
+        self.sessions.write(self.batch)
         state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size)
         self.batch.put(row_keys.STATE, store_state.pack_state(state))
         return state
@@ -171,7 +180,7 @@ class WriteTxn(Changes):
 
     def _apply_scanned(self, batch: bytes) -> Outcome:
         """Apply the batch that the scanner has loaded: runs of fast-path records in C, the others one at a time."""
-        fast = self._fast
+        fast, session_writes = self._fast, self._session_writes
         others = self._prefetch(batch)
         self._checked_until = 0
         results: list[Result] = []
@@ -180,15 +189,17 @@ class WriteTxn(Changes):
             if self.spent >= self._entry_end:
                 return Outcome(False, results, self._rest(batch, fast.scanner.payload(at)[0] - _HEADER_BYTES))
             request = others.get(at)
-            if request is not None and type(request) is pb.ActFor:
-                self._principal = request
+            if request is not None and self._set_context(request):
                 at += scanner.HEAD_NUMBERS
                 continue
             # C checks neither alarms nor the size of responses.
             eligible = request is None and not self.alarms.restricts and self._may_return
             if eligible and (not self.auth.on or self._fast_path_permitted(batch, at)):
                 budget = min(self._entry_end - self.spent, limits.ENTRY_BYTES)
-                following = fast_writes.apply(self, fast, batch, at, budget, results)
+                if session_writes.current is None:
+                    following = fast_writes.apply(self, fast, batch, at, end, budget, results)
+                else:
+                    following = self._apply_fast_in_session(batch, at, budget, results)
                 if following != at:
                     at = following
                     continue
@@ -196,9 +207,18 @@ class WriteTxn(Changes):
             if request is None:
                 start, stop = numbers[at + offsets.RECORD_PAYLOAD], numbers[at + offsets.RECORD_PAYLOAD_END]
                 request = _parse_at(batch, start, stop)
-            results.append(self._apply_request(request))
+            results.append(self._apply_record(numbers[at + offsets.RECORD_ID], request))
             at = _next_record(numbers, at)
         return Outcome(False, results)
+
+    def _apply_fast_in_session(self, batch: bytes, at: int, budget: int, results: list[Result]) -> int:
+        """Like fast_writes.apply, for the writes that are certainly new in their session."""
+        numbers, before = self._fast.scanner.numbers(), len(results)
+        until = self._session_writes.new_until(self, numbers, at)
+        following = at if until == at else fast_writes.apply(self, self._fast, batch, at, until, budget, results)
+        if following != at:
+            self._session_writes.collect(numbers, at, following, results[before:])
+        return following
 
     def _apply_unscanned(self, batch: bytes) -> Outcome:
         """Apply a batch that is malformed or too large for the scanner."""
@@ -213,11 +233,21 @@ class WriteTxn(Changes):
                 return Outcome(False, results, self._rest(batch, start))
             start += _HEADER_BYTES + len(record.payload)
             request = _parse(record.method, record.payload)
-            if type(request) is pb.ActFor:
-                self._principal = request
-            else:
-                results.append(self._apply_request(request))
+            if not self._set_context(request):
+                results.append(self._apply_record(record.id, request))
         return Outcome(False, results)
+
+    def _set_context(self, request: Any) -> bool:
+        """Consume a record that names the user or the session of the next ones. Returns False for any other."""
+        if type(request) is pb.ActFor:
+            self._session_writes.flush(self)
+            self.principal = request
+        elif type(request) is pb.InSession:
+            self._session_writes.enter(self, request)
+            self.needs_results = self._is_own or self._session_writes.current is not None
+        else:
+            return False
+        return True
 
     def _prefetch(self, batch: bytes) -> dict[int, Any]:
         """Load the keys that the batch needs in bulk. Returns the parsed general-path requests, by record index."""
@@ -231,10 +261,13 @@ class WriteTxn(Changes):
         return others
 
     def _rest(self, batch: bytes, start: int) -> bytes:
-        """The records from byte `start` on, as a batch that runs as the same users."""
-        if self._principal is None:
-            return batch[start:]
-        return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, self._principal.SerializeToString()) + batch[start:]
+        """The records from byte `start` on, as a batch that runs as the same users and in the same sessions."""
+        context, current = b"", self._session_writes.current
+        if self.principal is not None:
+            context += wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, self.principal.SerializeToString())
+        if current is not None:
+            context += in_session(current.session, current.acknowledged)
+        return context + batch[start:]
 
     @property
     def _may_return(self) -> bool:
@@ -242,6 +275,11 @@ class WriteTxn(Changes):
         return self._limited or self.returned < limits.ENTRY_BYTES
 
     # ---- one request on the general path
+
+    def _apply_record(self, id: int, request: object) -> Result:
+        if self._session_writes.current is None:
+            return self._apply_request(request)
+        return self._session_writes.apply(self, id, request, self._apply_request)
 
     def _apply_request(self, request: object) -> Result:
         cost = self.cost = Cost(self._limited, self._may_return)
@@ -311,14 +349,8 @@ class WriteTxn(Changes):
 
     def _rights(self) -> Rights | None:
         """The current user's rights, or None for a member, which is unrestricted. Raises the client's error."""
-        principal = self._principal
-        if principal is None:
-            raise errors.UserEmpty
-        if principal.node:
-            return None
-        if principal.auth_revision < self.auth.revision:
-            raise errors.AuthOldRevision
-        return self._permissions.of(self.auth, principal.user)
+        user = self.user()
+        return None if self.principal is not None and self.principal.node else self._permissions.of(self.auth, user)
 
     def _keys_to_check(self, checked: set[int], lease: int) -> Iterator[bytes]:
         """Yield a lease's keys for a permission check, the same on every member. Skips leases already in `checked`."""

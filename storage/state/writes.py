@@ -13,9 +13,10 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys, tags
 from storage.mvcc.reads import ResponseBody
-from storage.state import auth
+from storage.state import auth, permissions
 from storage.state import txn as transactions
 from storage.state.changes import Changes
+from storage.state.client_sessions import NAME_BYTES
 from storage.state.costs import Estimate
 from storage.state.leases import LessorId
 from storage.state.requests import Txn
@@ -96,6 +97,45 @@ def _from_current_lessor(txn: Changes, term: int) -> bool:
     return LessorId(term, *txn.proposer) == txn.leases.lessor
 
 
+# ---- client sessions
+
+
+def create_session(txn: Changes, request: pb.SessionCreate) -> bytes:
+    owner = txn.user()
+    if len(request.session) != NAME_BYTES or request.session in txn.sessions.by_name:
+        raise errors.Malformed  # the proposer chooses a random name
+    txn.sessions.open(request.session, owner, txn.index)
+    response: bytes = pb.SessionOpenResponse(session=request.session).SerializeToString()
+    return response
+
+
+def close_session(txn: Changes, request: pb.SessionCloseRequest) -> bytes:
+    txn.sessions.close(txn.own_session(request.session))
+    return b""
+
+
+def tick_sessions(txn: Changes, request: pb.SessionTick) -> bytes:
+    txn.sessions.end_period(request.period)
+    return b""
+
+
+def _set_auth(txn: Changes, after: auth.Auth) -> None:
+    """Change the auth store. No session outlives its user, or keeps data that its user may no longer read."""
+    before, txn.auth, sessions = txn.auth, after, txn.sessions
+    if before.on != after.on:
+        sessions.close_if(lambda session: True)
+    elif after.on and after is not before:
+        owners = {session.owner for session in sessions.by_name.values()}
+        deleted = {owner for owner in owners if owner in before.users and owner not in after.users}
+        restricted = {owner for owner in owners if permissions.reads_less(before, after, owner)}
+        if deleted:
+            sessions.close_if(lambda session: session.owner in deleted)
+        if restricted:
+            for session in sessions.by_name.values():
+                if session.owner in restricted:
+                    sessions.drop_data(session)
+
+
 # ---- members
 
 
@@ -118,12 +158,12 @@ def record_hash_check(txn: Changes, request: pb.HashCheck) -> bytes:
 
 
 def enable_auth(txn: Changes, request: pb.AuthEnableRequest) -> bytes:
-    txn.auth = auth.enabled(txn.auth, txn.batch)
+    _set_auth(txn, auth.enabled(txn.auth, txn.batch))
     return b""
 
 
 def disable_auth(txn: Changes, request: pb.AuthDisableRequest) -> bytes:
-    txn.auth = auth.disabled(txn.auth, txn.batch)
+    _set_auth(txn, auth.disabled(txn.auth, txn.batch))
     return b""
 
 
@@ -133,7 +173,7 @@ def edit_auth(edit: auth.Edit) -> Callable[[Changes, Any], bytes]:
     def handler(txn: Changes, request: Any) -> bytes:
         edits = edit(txn.auth, request)
         if edits is not None:
-            txn.auth = auth.edited(txn.auth, edits, txn.batch)
+            _set_auth(txn, auth.edited(txn.auth, edits, txn.batch))
         return b""
 
     return handler

@@ -19,6 +19,7 @@ from kvorum import errors, wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from storage.keyspace import Result
+from storage.state.results import RecordedError
 
 CLUSTER_ERRORS = {Code.RESOURCE_EXHAUSTED, Code.UNAVAILABLE, Code.DATA_LOSS}
 """The codes of errors that the state of the cluster causes, not the request."""
@@ -66,7 +67,8 @@ class Replies:
             self._log_failure(caller.method, result.status, result.body.decode())
             # etcd counts a request that went through the log as successful, whatever its result.
             self._metrics.completed(caller, not (caller.read_only or caller.method == Method.RANGE))
-            self._put(caller, result.status, result.body)
+            kind = Kind.RECORDED_ERROR if isinstance(result, RecordedError) else Kind.REPLY
+            self._put(caller, result.status, result.body, kind)
         else:
             header, body = self._node.header(result.revision, self._raft.high_water.term), result.body
             if result.parts is None:
@@ -98,8 +100,8 @@ class Replies:
         self._metrics.completed(caller, status == 0, payload)
         self._put(caller, status, payload)
 
-    def _put(self, caller: Caller, status: int, payload: bytes) -> None:
-        record = _pack_head(len(payload), caller.method, 1, status, caller.id) + payload
+    def _put(self, caller: Caller, status: int, payload: bytes, kind: int = 1) -> None:
+        record = _pack_head(len(payload), caller.method, kind, status, caller.id) + payload
         self._outbox.put(caller.identity, record)
         if self._audit is not None:
             self._write_audit(self._audit, caller, status, payload)

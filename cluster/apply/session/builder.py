@@ -24,7 +24,7 @@ class SessionOptions(NamedTuple):
     clock: Callable[[], float]
     """Monotonic seconds."""
     rng: random.Random
-    """Generates the IDs of leases and members."""
+    """Generates the IDs of leases and members, and the secret names of client sessions."""
 
 
 class Session(NamedTuple):

@@ -23,7 +23,8 @@ class Caller:
 
     `principal` is None if permissions are not checked. `origin` is set for logins. With an audit log it is set for all
     clients, and `payload` is the request. For the metrics, `arrived` is the monotonic time at which a client request
-    was admitted, and `read_only` marks a read-only Txn.
+    was admitted, and `read_only` marks a read-only Txn. `resendable` marks a write that the client can safely send
+    to another member (cluster/apply/client_sessions.py).
     """
 
     identity: bytes
@@ -34,6 +35,7 @@ class Caller:
     payload: bytes
     arrived: float
     read_only: bool
+    resendable: bool
 
     def __init__(
         self,
@@ -45,10 +47,11 @@ class Caller:
         payload: bytes = b"",
         arrived: float = -1.0,
         read_only: bool = False,
+        resendable: bool = False,
     ) -> None:
         self.identity, self.id, self.method, self.principal = identity, id, method, principal
         self.origin, self.payload = origin, payload
-        self.arrived, self.read_only = arrived, read_only
+        self.arrived, self.read_only, self.resendable = arrived, read_only, resendable
 
 
 class AfterSweep(Caller):

@@ -11,28 +11,45 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.version import FEATURE_LEVEL
 from kvorum import etcd_pb2 as pb
 from storage.keyspace import Keyspace
 
 LIMITS: Final = 1
 """The level from which members apply storage/mvcc/limits.py."""
+SESSIONS: Final = 2
+"""The level from which members apply storage/state/client_sessions.py."""
 
 
 class Features:
     def __init__(self, keyspace: Keyspace, member_id: int) -> None:
         self._keyspace, self._member_id = keyspace, member_id
         self._members: list[pb.MemberPublish] = []
-        self._level = 0
+        self._level, self._others_level = 0, FEATURE_LEVEL
 
     def level(self) -> int:
         """The lowest level of all members. It is 0 until the store has this member's own publication, because a member
         that is still catching up does not know the others."""
+        self._update()
+        return self._level
+
+    def others_level(self) -> int:
+        """The lowest level that another member has published, and at most that of this release."""
+        self._update()
+        return self._others_level
+
+    def all_published(self) -> bool:
+        published = {each.member.ID for each in self._keyspace.members}
+        return all(member.ID in published for member in self._keyspace.membership.roster.members)
+
+    def _update(self) -> None:
         members = self._keyspace.members
         if members is not self._members:
             self._members = members
             known = any(self._member_id == each.member.ID for each in members)
             self._level = min([each.feature_level for each in members]) if known else 0
-        return self._level
+            others = [each.feature_level for each in members if self._member_id != each.member.ID]
+            self._others_level = min([FEATURE_LEVEL, *others])
 
     def limits(self) -> bool:
         return self.level() >= LIMITS

@@ -138,6 +138,23 @@ class Proposals:
             self._remove(pending)
             yield pending
 
+    def release_resendable(self) -> list[tuple[Caller, bool]]:
+        """Remove the callers that can resend their writes. Returns each, and whether its write may still be applied. A
+        batch stays pending if it has other callers."""
+        released: list[tuple[Caller, bool]] = []
+        for pending in list(self._pending.values()):
+            callers = pending.callers
+            resendable = [caller for caller in callers if caller.resendable]
+            if not resendable:
+                continue
+            stays = len(resendable) < len(callers)
+            if stays:
+                pending.callers = [Caller(b"", 0, each.method) if each.resendable else each for each in callers]
+            else:
+                self._remove(pending)
+            released += [(caller, stays or pending.attempts > 0) for caller in resendable]
+        return released
+
     def _send(self, pending: Pending, now: int) -> None:
         if self._propose(pending.number, pending.data):
             pending.attempts += 1
