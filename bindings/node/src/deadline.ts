@@ -56,6 +56,11 @@ export function sleep(delay: number, signal: AbortSignal): Promise<void> {
   });
 }
 
+/** Stops waiting for the promise when the signal aborts. The work behind it goes on. */
+export function abortable<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  return new Promise((resolve, reject) => void promise.then(resolve, reject).finally(onAbort(signal, reject)));
+}
+
 /** Milliseconds to wait after so many failures in a row: exponential with jitter, up to a second. */
 export function backoff(failures: number): number {
   return Math.min(1000, 10 * 2 ** failures) * (0.5 + Math.random() / 2);

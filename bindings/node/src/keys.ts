@@ -23,6 +23,7 @@ export function prefix(start: Bytes): KeyRange {
 /** The keys from `start` up to, but not including, `end`. Without `end`, all keys from `start` on. */
 export function between(start: Bytes, end: Bytes = "\0"): KeyRange {
   const key = bytes("start", start);
+  if (!bytes("end", end).length) throw invalid("end", "nonempty", end);
   return { key: key.length ? key : Buffer.of(0), end };
 }
 

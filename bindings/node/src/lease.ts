@@ -1,12 +1,11 @@
 /** Leases: the single calls, and a lease that renews itself. */
 import { checkOptions, integer, leaseId, type LeaseRef } from "./arguments";
-import { CALL_OPTIONS, type CallOptions, ignore, linkedController, sleep } from "./deadline";
+import { backoff, CALL_OPTIONS, type CallOptions, ignore, linkedController, sleep } from "./deadline";
 import { hasText, LostError, messageOf, Text } from "./errors";
 import type { Channel } from "./transport/channel";
 import { methods } from "./transport/methods";
 
 const RENEWAL_TIMEOUT_MILLISECONDS = 3000;
-const RETRY_MILLISECONDS = 50;
 
 export interface LeaseInfo {
   /** The remaining seconds. */
@@ -114,7 +113,7 @@ export class Lease {
     const { signal } = this;
     const period = (this.ttl * 1000) / 3;
     let failure: unknown = "the process was paused";
-    for (let due = renewedAt + period; ;) {
+    for (let due = renewedAt + period, failures = 0; ;) {
       await sleep(due - performance.now(), signal);
       const now = performance.now();
       const left = renewedAt + 3 * period - now;
@@ -127,10 +126,11 @@ export class Lease {
         });
       } catch (error) {
         failure = error;
-        due = Math.min(now + RETRY_MILLISECONDS, now + left);
+        due = now + Math.min(backoff(++failures), left);
         continue;
       }
       if (ttl <= 0) throw this.#lost("has ended");
+      failures = 0;
       renewedAt = now;
       due = now + period;
     }

@@ -4,8 +4,8 @@
  */
 import { type Bytes, bytes, invalid, milliseconds } from "./arguments";
 import type { Client } from "./client";
-import { backoff, ignore, linkedController, MAX_TIMER, onAbort, sleep } from "./deadline";
-import { CompactedError, isOutage, LostError, AmbiguousError } from "./errors";
+import { abortable, backoff, ignore, linkedController, MAX_TIMER, onAbort, sleep } from "./deadline";
+import { AmbiguousError, CompactedError, hasText, isOutage, LostError, Text } from "./errors";
 import { prefix } from "./keys";
 import { Lease } from "./lease";
 import type { KeyValue } from "./results";
@@ -23,6 +23,7 @@ export interface QueueOptions {
 export const QUEUE_OPTIONS = ["ttl", "lease", "signal"] as const;
 
 const DEFAULT_TTL = 60;
+const CLEANUP_MILLISECONDS = 1000;
 const TIME_UP = Symbol("time is up");
 
 /** The keys that each lease has in queues. Two contenders with the same key would both be first. */
@@ -50,6 +51,7 @@ export class QueueEntry {
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
   readonly #ended: AbortController;
+  #joined?: Promise<void>;
   #left?: Promise<boolean>;
 
   private constructor(
@@ -91,8 +93,7 @@ export class QueueEntry {
         signal,
         onAbort(entry.signal, (reason) => waiting.abort(reason)),
       );
-      // With the caller's lease, an interrupted join could create the key after the cleanup, and block the queue.
-      await entry.#join(content, options.lease ? lease.signal : signal);
+      await abortable((entry.#joined = entry.#join(content)), signal);
       void entry.#guard();
       for (let ahead; (ahead = await entry.#predecessor(signal));) {
         const left = until - performance.now();
@@ -102,8 +103,8 @@ export class QueueEntry {
       signal.throwIfAborted();
       return entry;
     } catch (error) {
-      // The first error is the one to report. If leaving fails too, the key ends with its lease.
-      await entry?.leave().catch(ignore);
+      // During an outage, leaving continues in the background. If it fails, the key ends with its lease.
+      if (entry) await abortable(entry.leave(), AbortSignal.timeout(CLEANUP_MILLISECONDS)).catch(ignore);
       if (error === TIME_UP) return undefined;
       throw error;
     } finally {
@@ -137,10 +138,12 @@ export class QueueEntry {
     const lost = this.signal.aborted;
     this.#ended.abort(new LostError(`the key ${this.key.toString()} was released`));
     const { signal } = this.lease;
-    const remove = this.client.txn().do(op.delete(this.key));
-    if (this.revision) remove.if(this.exists);
     try {
+      // A join that is still in flight would create the key after its deletion.
+      if (!this.ownsLease) await this.#joined?.catch(ignore);
       if (signal.aborted) return false;
+      const remove = this.client.txn().do(op.delete(this.key));
+      if (this.revision) remove.if(this.exists);
       if (!this.ownsLease) return (await persist(signal, () => remove.commit({ signal }))).succeeded && !lost;
       return this.revision > 0 && (await remove.commit()).succeeded && !lost;
     } catch (error) {
@@ -152,10 +155,15 @@ export class QueueEntry {
     }
   }
 
-  async #join(value: Buffer, signal: AbortSignal): Promise<void> {
+  async #join(value: Buffer): Promise<void> {
+    const { signal } = this.lease;
     const join = this.client.txn().do(op.put(this.key, value, { lease: this.lease }), op.range(this.key));
-    const [, found] = (await persist(signal, () => join.commit({ signal }))).results;
-    if (found.type === "range") this.revision = found.kvs[0].createRevision;
+    try {
+      const [, found] = (await persist(signal, () => join.commit({ signal }))).results;
+      if (found.type === "range") this.revision = found.kvs[0].createRevision;
+    } catch (error) {
+      throw hasText(error, Text.leaseNotFound) ? this.lose() : error;
+    }
   }
 
   /** The entry before this one. The same transaction checks that this one still exists. */

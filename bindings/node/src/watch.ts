@@ -179,6 +179,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     try {
       await deadline.promise<void>((resolve, reject) => {
         const fragments: Batch = { events: [], size: 0 };
+        let created = false;
         const exchange: Exchange = {
           method: WATCH,
           kind: Kind.StreamOpen,
@@ -189,8 +190,10 @@ export class Watch implements AsyncIterable<WatchEvent> {
           receive: (payload) => {
             const response = pb.WatchResponse.decode(payload);
             this.#channel.cluster.checkId(response.header);
+            // Progress from before the creation is that of an empty stream, and would skip the history.
+            created ||= response.created;
             if (response.canceled) reject(cancellation(response));
-            else this.#accept(response, payload.length, fragments);
+            else if (created) this.#accept(response, payload.length, fragments);
             if (response.canceled || this.#buffered > BUFFER_BYTES) resolve(connection.cancel(exchange));
           },
           finish: () => reject(new UnavailableError(Code.Unavailable, "the node closed the watch stream")),
@@ -230,7 +233,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
       this.#buffered += fragments.size;
       Object.assign(fragments, { events: [], size: 0 });
       this.#wakeConsumer?.();
-    } else if (this.#next && !fragments.events.length) {
+    } else if (!fragments.events.length) {
       this.#next = Math.max(this.#next, revisionOf(response) + 1);
     }
   }

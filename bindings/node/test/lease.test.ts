@@ -6,6 +6,11 @@ import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { type FakeNode, setUp } from "./fake-node";
 
+const JOINED = {
+  succeeded: true,
+  responses: [{ responsePut: {} }, { responseRange: { kvs: [{ createRevision: 5 }] } }],
+};
+
 /** Makes the node grant the lease -1, and revoke it. */
 function grantLeases(node: FakeNode, TTL: number): void {
   node.automatic.set(methods.leaseGrant.number, (request) => request.reply(pb.LeaseGrantResponse, { ID: -1n, TTL }));
@@ -33,9 +38,21 @@ test("a waiter whose key is gone does not get the lock", async (t) => {
     `name/${"f".repeat(16)}`,
   );
   a.automatic.set(methods.txn.number, (request) => request.reply(pb.TxnResponse, { succeeded: false }));
-  join.reply(pb.TxnResponse, {
-    succeeded: true,
-    responses: [{ responsePut: {} }, { responseRange: { kvs: [{ createRevision: 5 }] } }],
-  });
+  join.reply(pb.TxnResponse, JOINED);
   await assert.rejects(lock, LostError);
+});
+
+test("a waiter that is aborted while it joins deletes its key afterwards", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const controller = new AbortController();
+  const lock = client.lock("name", { lease: await client.lease(600), signal: controller.signal });
+  const join = await a.next(methods.txn);
+  controller.abort(new RangeError());
+  await assert.rejects(lock, RangeError);
+  assert.deepEqual(a.inbox, []);
+  join.reply(pb.TxnResponse, JOINED);
+  const { compare, success } = pb.TxnRequest.decode((await a.next(methods.txn)).record.payload);
+  assert.equal(compare[0].createRevision, 5n);
+  assert.deepEqual(success[0].requestDeleteRange?.key, compare[0].key);
 });

@@ -6,7 +6,7 @@ import * as pb from "../src/generated/etcd";
 import { Kind } from "../src/transport/wire";
 import { type FakeNode, setUp } from "./fake-node";
 
-/** Accepts the next watch at revision 10. */
+/** Accepts the next watch at revision 10, after a progress notification that is not the watch's. */
 async function accept(node: FakeNode) {
   const open = await node.next(undefined, Kind.StreamOpen);
   assert.deepEqual(pb.WatchStreamOptions.decode(open.record.payload), { requireLeader: true, chunks: true });
@@ -15,6 +15,7 @@ async function accept(node: FakeNode) {
     request = pb.WatchRequest.decode((await node.next(undefined, Kind.StreamMessage)).record.payload).createRequest;
   const send = (response: pb.DeepPartial<pb.WatchResponse>) =>
     open.reply(pb.WatchResponse, response, Kind.StreamMessage);
+  send({ watchId: -1, header: { revision: 99 } });
   send({ created: true, header: { revision: 10 } });
   const noLeader = () => open.fail(14, Text.noLeader, Kind.StreamClose);
   return { start: Number(request.startRevision), token: open.token, send, noLeader };
