@@ -36,7 +36,7 @@ class Watcher:
         login: Login | None,
         discover: bool,
         curve: Curve | None,
-        on_leaderless: Callable[[int], None] = lambda member: None,
+        on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
         self._client = client
         self._login = login

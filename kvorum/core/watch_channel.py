@@ -106,7 +106,7 @@ class WatchChannel:
         *,
         dial_seconds: float = DIAL_SECONDS,
         has_user: bool = False,
-        on_leaderless: Callable[[int], None] = lambda member: None,
+        on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
         self.endpoints = Endpoints([], rng)
         self.needs_endpoints = True
@@ -452,7 +452,8 @@ class WatchChannel:
         is_first = not any(self._is_leaderless(one, now) for one in self._leaderless)
         self.needs_endpoints |= not (is_first and self._knows_all)
         self._leaderless[endpoint] = now + LEADERLESS_SECONDS
-        self._on_leaderless(self._member_ids.get(endpoint, 0))
+        if self._on_leaderless is not None:
+            self._on_leaderless(self._member_ids.get(endpoint, 0))
 
     def _wait_for_token(self, watch: Watch, error: KvorumError) -> bool:
         """If the node ended the watch because of its token, make it wait for a new token and return True."""

@@ -58,7 +58,7 @@ class WatchThread:
         discover: bool,
         has_user: bool,
         curve: Curve | None,
-        on_leaderless: Callable[[int], None] = lambda member: None,
+        on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
         self._hello = hello
         self._discover = discover
