@@ -276,19 +276,19 @@ def test_without_a_majority_only_serializable_reads_succeed(cluster: Cluster) ->
 
 
 def test_a_windowed_benchmark_loses_no_call_over_a_kill(cluster: Cluster, client: kvorum.Client) -> None:
-    """submit() and drive(): every call ends exactly once, also when a process dies."""
+    """submit() and drive(): every put is applied exactly once, also when a process dies."""
     request = api.put("bench", "x" * 256).payload
-    counts = {"ok": 0, "ambiguous": 0, "submitted": 0}
+    counts = {"ok": 0, "submitted": 0}
     stop = time.monotonic() + 3
 
     def done(call: Call) -> None:
-        counts["ok" if call.error is None else "ambiguous"] += 1
+        counts["ok"] += call.error is None
         if time.monotonic() < stop:
             submit()
 
     def submit() -> None:
         counts["submitted"] += 1
-        client.submit(Method.PUT, request, done)
+        client.submit(Method.PUT, request, done, timeout=60)
 
     killer = threading.Timer(1, cluster.kill, (cluster.leader(), "apply"))
     killer.start()
@@ -297,7 +297,7 @@ def test_a_windowed_benchmark_loses_no_call_over_a_kill(cluster: Cluster, client
     while client.inflight:
         client.drive(1.0)
     killer.join()
-    assert counts["ok"] + counts["ambiguous"] == counts["submitted"]
+    assert counts["ok"] == counts["submitted"] == client.get("bench")[1].version  # type: ignore[union-attr]
     assert counts["ok"] > 100
     cluster.await_ready()
 
