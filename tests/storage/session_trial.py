@@ -219,7 +219,8 @@ class Trial:
 
     def attempts(self) -> list[Write]:
         """One client's batch: new writes, of which some are delayed, and retries."""
-        dice, session, found = self.random, self.pick(), []
+        dice, session = self.random, self.pick()
+        found: list[Write] = []
         user = session.owner if dice.random() < 0.9 else dice.choice(USERS)
         ids = list(session.requests)
         acknowledged = dice.choice(ids[:-4]) if len(ids) > 4 and dice.random() < 0.3 else 0
