@@ -108,7 +108,9 @@ final class Connection {
         if (closed) {
             return;
         }
-        if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL && heardAt == 0) {
+        if (event == zmq.ZMQ.ZMQ_EVENT_CONNECTED) {
+            unstall(4 * Loop.MILLISECOND);
+        } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL && heardAt == 0) {
             greeted = true;
             patience.cancel();
             patience = loop.after(FIRST_RESPONSE_NANOS, () -> end("no response"));
@@ -126,6 +128,25 @@ final class Connection {
         }
     }
 
+    /**
+     * Works around a race in JeroMQ 0.6.0. Its poller can cancel the selection key of a new connection together with
+     * that of the finished connect, and registers it again only when its set of channels next changes. The handshake
+     * stalls until then, so a listener that is closed at once provides such a change.
+     */
+    private void unstall(long delay) {
+        loop.after(delay, () -> {
+            if (closed || heardAt > 0) {
+                return;
+            }
+            try (ZMQ.Socket listener = loop.context.socket(SocketType.PUSH)) {
+                listener.bind("tcp://127.0.0.1:*");
+            } catch (ZMQException | IllegalStateException e) {
+                Loop.LOG.log(Level.DEBUG, "cannot wake JeroMQ's poller; a stalled handshake will time out", e);
+            }
+            unstall(2 * delay);
+        });
+    }
+
     /** Registers the token if it is new here, and returns the slot that records select it with. */
     int slotOf(String current) {
         if (!current.equals(token)) {
@@ -133,6 +154,11 @@ final class Connection {
             send(0, WireRecord.TOKEN, 0, TOKEN_SLOT, current.getBytes(StandardCharsets.UTF_8));
         }
         return current.isEmpty() ? 0 : TOKEN_SLOT;
+    }
+
+    /** Sends a further record of an open stream. */
+    void sendOnStream(int method, int kind, long id, byte[] payload) {
+        send(method, kind, slotOf(token), id, payload);
     }
 
     void send(int method, int kind, int slot, long id, byte[] payload) {

@@ -63,7 +63,7 @@ final class RangeStream extends Call<RangeStreamResponse> {
 
     private void grant(int credit) {
         if (link != null) {
-            link.connection.send(method.number, WireRecord.STREAM_RESUME, 0, id,
+            link.connection.sendOnStream(method.number, WireRecord.STREAM_RESUME, id,
                     ByteBuffer.allocate(Integer.BYTES).order(ByteOrder.LITTLE_ENDIAN).putInt(credit).array());
         }
     }
@@ -94,7 +94,7 @@ final class RangeStream extends Call<RangeStreamResponse> {
 
     private void abandon(RuntimeException reason) {
         if (link != null) {
-            link.connection.send(method.number, WireRecord.STREAM_CLOSE, 0, id, new byte[0]);
+            link.connection.sendOnStream(method.number, WireRecord.STREAM_CLOSE, id, new byte[0]);
         }
         completeExceptionally(reason);
     }

@@ -104,7 +104,7 @@ final class Watches implements Connection.Handler {
 
     /** Advances the position of quiet watches, so that they can resume after a compaction. */
     void requestProgress() {
-        streams.keySet().forEach(id -> connection.send(METHOD, WireRecord.STREAM_MESSAGE, 0, id, PROGRESS));
+        streams.keySet().forEach(id -> connection.sendOnStream(METHOD, WireRecord.STREAM_MESSAGE, id, PROGRESS));
     }
 
     @Override
@@ -169,7 +169,7 @@ final class Watches implements Connection.Handler {
 
     private void closeStream(Watcher watcher) {
         if (streams.remove(watcher.stream) != null) {
-            connection.send(METHOD, WireRecord.STREAM_CLOSE, 0, watcher.stream, new byte[0]);
+            connection.sendOnStream(METHOD, WireRecord.STREAM_CLOSE, watcher.stream, new byte[0]);
         }
         watcher.stream = 0;
     }

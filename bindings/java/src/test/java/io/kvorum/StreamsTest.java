@@ -1,0 +1,96 @@
+package io.kvorum;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.google.protobuf.ByteString;
+import io.kvorum.proto.Event;
+import io.kvorum.proto.KeyValue;
+import io.kvorum.proto.RangeRequest;
+import io.kvorum.proto.RangeResponse;
+import io.kvorum.proto.RangeStreamResponse;
+import io.kvorum.proto.WatchRequest;
+import io.kvorum.proto.WatchResponse;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+
+/** Watches and streamed ranges that are interrupted at chosen points. */
+class StreamsTest extends WithFakeNode {
+    private final BlockingQueue<List<Event>> delivered = new LinkedBlockingQueue<>();
+
+    private static WatchResponse.Builder events(long revision, int valueBytes) {
+        return WatchResponse.newBuilder().addEvents(Event.newBuilder().setKv(
+                KeyValue.newBuilder().setModRevision(revision).setValue(ByteString.copyFrom(new byte[valueBytes]))));
+    }
+
+    private FakeNode.Request create(long expectedStart, long revision) {
+        FakeNode.Request request = node.expect(Method.WATCH, WireRecord.STREAM_MESSAGE);
+        WatchRequest message = request.record().parse(WatchRequest.parser());
+        if (message.hasProgressRequest()) {
+            return create(expectedStart, revision);
+        }
+        assertEquals(expectedStart, message.getCreateRequest().getStartRevision());
+        node.reply(request, WatchResponse.newBuilder().setCreated(true).setHeader(header(revision)).build());
+        return request;
+    }
+
+    @Test
+    void watchResumesAfterTheLastWholeRevision() throws InterruptedException {
+        client.watch(Keys.of("k"), delivered::add);
+        node.fail(create(0, 10), 14, Errors.NO_LEADER);
+        FakeNode.Request stream = create(11, 50);
+        node.reply(stream, WatchResponse.newBuilder().setHeader(header(20)).build());
+        node.reply(stream, events(30, 1).setFragment(true).build());
+        node.fail(stream, 14, Errors.NO_LEADER);
+        stream = create(21, 50);
+        node.reply(stream, events(30, 1).setFragment(true).build());
+        node.reply(stream, events(30, 2).build());
+        assertEquals(2, delivered.take().size());
+        node.fail(stream, 14, Errors.NO_LEADER);
+        create(31, 50);
+    }
+
+    @Test
+    void blockedListenerSuspendsItsWatchAndThrowingOneDoesNot() throws InterruptedException {
+        CompletableFuture<Void> unblock = new CompletableFuture<>();
+        client.watch(Keys.of("k"), events -> {
+            unblock.join();
+            delivered.add(events);
+            if (delivered.size() == 1) {
+                throw new IllegalStateException("thrown by the test");
+            }
+        });
+        FakeNode.Request stream = create(0, 1);
+        node.reply(stream, events(2, 1).build());
+        node.reply(stream, events(3, 9 << 20).build());
+        node.reply(stream, events(4, 1).build());
+        node.expect(Method.WATCH, WireRecord.STREAM_CLOSE);
+        unblock.complete(null);
+        node.reply(create(4, 4), events(4, 1).build());
+        for (long revision = 2; revision <= 4; revision++) {
+            assertEquals(revision, delivered.take().get(0).getKv().getModRevision());
+        }
+    }
+
+    @Test
+    void rangeContinuesBehindItsLastKey() {
+        Stream<KeyValue> pairs = client.stream(Keys.range("a", "z"), 5);
+        FakeNode.Request first = node.expect(Method.RANGE_STREAM, WireRecord.STREAM_OPEN);
+        node.reply(first, part("b").build());
+        node.fail(first, 14, "etcdserver: server stopped");
+        FakeNode.Request second = node.expect(Method.RANGE_STREAM, WireRecord.STREAM_OPEN);
+        assertEquals(Keys.range("b\0", "z").rangeRequest().setRevision(5).build(),
+                second.record().parse(RangeRequest.parser()));
+        node.reply(second, part("c").build());
+        node.respond(second, WireRecord.STREAM_CLOSE, 0, FakeNode.NOTHING);
+        assertEquals(List.of("b", "c"), pairs.map(pair -> pair.getKey().toStringUtf8()).toList());
+    }
+
+    private static RangeStreamResponse.Builder part(String key) {
+        return RangeStreamResponse.newBuilder().setRangeResponse(
+                RangeResponse.newBuilder().addKvs(KeyValue.newBuilder().setKey(ByteString.copyFromUtf8(key))));
+    }
+}
