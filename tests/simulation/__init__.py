@@ -9,11 +9,13 @@
     node.py                 the raft, apply and watch processes of a member, running the shipped turn()
     clients.py              clients that read and write         lease_clients.py         clients that hold leases
     stream_watchers.py      clients that watch by streams       broadcast_watchers.py    clients that use broadcasts
+    session_clients.py      clients that resend their writes    session_checks.py        checks their results
     operators.py            raises alarms and disarms them
     admin.py                adds and removes members            growth.py                grows a cluster from one member
     faults.py               the injected faults                 pace.py                  slows down background work
     safety.py               checks after every turn             lease_model.py           checks of leases and alarms
     store_checks.py         checks all that readers see         headers.py               checks response headers
+    session_model.py        which writes of a session count
     mutants.py, wrong_*.py  versions with a known bug, to prove that the checks find it
 
 `python -m tests.simulation --seed N` repeats a run exactly, `--trace` prints what happens, `--seeds A:B` runs many.

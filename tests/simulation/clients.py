@@ -64,6 +64,12 @@ class Habits:
     """How many keys the lease clients use, at most 9."""
     compaction_lag: int = 30
     """A compaction is at one of so many revisions, up to the newest one that the client has seen."""
+    deadline: int = 1 << 62
+    """For how long a session client resends a write."""
+    gives_up: float = 0.0
+    """The probability that a session client reports a write as unavailable where it could also resend it."""
+    naps: float = 0.0
+    """The probability that a session client pauses for seconds after it has broken its connection."""
     weights: dict[str, int] = field(
         default_factory=lambda: {
             "put": 6,

@@ -3,7 +3,8 @@
 When a member has sent a revision or a term in any header, each request that arrives afterwards gets at least that
 revision and that term. A slow response to an earlier request may have older ones. Some responses have no revision, as
 in etcd (MemberList, a watch that is canceled by a compaction), so a revision of 0 is not compared. Clients may miss a
-short moment, so the revision of a store that serves reads is also checked after every turn.
+short moment, so the revision of a store that serves reads is also checked after every turn. A write that is resent in a
+session gets the revision of its first result.
 
 Two losses excuse a member (cluster/apply/reads/recovery.py). Without its disk it knows nothing. After a power loss it
 does not know a term that was never synced, and it may show an older revision if it has waited in vain for a leader.
@@ -46,6 +47,7 @@ class Headers:
     def __init__(self, world: World, check: Callable[[bool, str], None]) -> None:
         self._seen, self._check = world.seen, check
         self._members: dict[int, _Member] = defaultdict(_Member)
+        self._session_calls: set[int] = set()
 
     def request(self, id: int, connection: bytes, frame: bytes) -> None:
         """A frame arrives at a member. If the id of a record is used again, its first request counts."""
@@ -53,9 +55,16 @@ class Headers:
             records = wire.decode(frame)
         except wire.MalformedBatch:
             return  # clients send such frames on purpose, and get an error without a header
-        member = self._members[id]
+        member, in_session = self._members[id], False
         for record in records:
-            member.floors.setdefault((connection, record.id), member.sent)
+            if record.kind == Kind.SESSION:
+                in_session = True
+            elif in_session and record.id in self._session_calls:
+                member.floors[connection, record.id] = Position()
+            else:
+                member.floors.setdefault((connection, record.id), member.sent)
+                if in_session:
+                    self._session_calls.add(record.id)
 
     def response(self, node: Node, connection: bytes, frame: bytes) -> None:
         """A member sends a frame."""

@@ -41,6 +41,7 @@ from storage.keyspace import Keyspace
 from storage.proposal_format import unpack_proposal
 from tests.checkers.history import Operation
 from tests.checkers.model import inside
+from tests.simulation.session_model import SessionModel
 from tests.simulation.world import SECOND, World
 
 KEYS = b"t"
@@ -126,6 +127,7 @@ class LeaseModel:
         """When the last CORRUPT alarm ended. Leases do not end during this alarm."""
         self._alarms: list[tuple[int, frozenset[tuple[int, int]]]] = [(0, frozenset())]
         self._lessor = (0, 0, 0)
+        self._sessions = SessionModel(world)
         self._remaining: dict[int, int] = {}
         self._origins: dict[int, tuple[int, int]] = {}
         self._states: list[tuple[int, dict[int, int], dict[int, int], tuple[int, int, int]]] = [(0, {}, {}, (0, 0, 0))]
@@ -147,7 +149,7 @@ class LeaseModel:
             records = wire.decode(batch)
         except wire.MalformedBatch:
             return
-        for record in records:
+        for record in self._sessions.effective(records):
             if FIRST_ID <= record.id < LAST_ID:
                 self._client_request(record)
             elif record.method in (Method.LEASE_LEAD, Method.LEASE_EXPIRE, Method.LEASE_CHECKPOINT):

@@ -1,9 +1,9 @@
 """Mutants: cores, process loops, stores and clients with a known bug, and the number of seeds that must find each bug.
 
 Each mutant breaks one rule by overriding the code that keeps it: wrong_cores.py, wrong_shells.py, wrong_stores.py,
-wrong_leases.py, wrong_watches.py, wrong_broadcasts.py. They prove that the simulator can find bugs. test_mutants.py
-runs each mutant until a seed fails. If none fails any more, the simulator has lost a check, or other code
-keeps the rule now.
+wrong_leases.py, wrong_sessions.py, wrong_watches.py, wrong_broadcasts.py. They prove that the simulator can find bugs.
+test_mutants.py runs each mutant until a seed fails. If none fails any more, the simulator has lost a check, or other
+code keeps the rule now.
 """
 
 from __future__ import annotations
@@ -20,11 +20,19 @@ from cluster.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
 from storage.keyspace import Keyspace
 from tests.raft import wrong_memberships
-from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_shells, wrong_stores, wrong_watches
+from tests.simulation import (
+    wrong_broadcasts,
+    wrong_cores,
+    wrong_leases,
+    wrong_sessions,
+    wrong_shells,
+    wrong_stores,
+    wrong_watches,
+)
 from tests.simulation.disk import SimWal
 from tests.simulation.faults import FaultPlan
 from tests.simulation.node import Shells
-from tests.simulation.plan import Plan
+from tests.simulation.plan import Plan, SessionEnds
 from tests.simulation.world import MILLISECOND, SECOND
 
 
@@ -247,6 +255,36 @@ def _late_replies(plan: Plan) -> None:
     plan.fault_plan = FaultPlan(700 * MILLISECOND, {"late_replies": 1}, at_election=0.0)
 
 
+def _resent_writes(plan: Plan, ends: SessionEnds = SessionEnds.NOTHING) -> None:
+    """Clients resend each write in a session until it has a result."""
+    plan.focus_on_sessions(random.Random(plan.wake_max + plan.habits.think_max), ends)
+
+
+def _expiring_sessions(plan: Plan) -> None:
+    """The same, but sessions expire. No lease client has one, so the checks do without the model of sessions."""
+    _resent_writes(plan, SessionEnds.TIME)
+    plan.session_lease_clients = 0
+
+
+def _evicted_sessions(plan: Plan) -> None:
+    """The same, and sessions and results are evicted."""
+    _resent_writes(plan, SessionEnds.SPACE)
+
+
+def _cut_off_proposers(plan: Plan) -> None:
+    """Members lose touch with the leader while their proposals are on the way, and clients wait for their verdict."""
+    _expiring_sessions(plan)
+    plan.session_habits.patience_max, plan.session_habits.gives_up, plan.session_habits.naps = 20 * SECOND, 1.0, 0.0
+    plan.usual_conditions.delay_max, plan.sizes.timeout_ticks = 150 * MILLISECOND, 70
+    plan.fault_plan = FaultPlan(SECOND, {"isolate": 2, "depose": 1, "split": 1}, at_election=0.0)
+
+
+def _shared_entries(plan: Plan) -> None:
+    """Writes with and without a session often arrive in the same turn."""
+    _resent_writes(plan)
+    plan.members, plan.wake_max, plan.habits.clients, plan.knobs.entry_bytes = 1, 50 * MILLISECOND, 4, 1 << 20
+
+
 @dataclass(frozen=True, slots=True)
 class Mutant:
     """`seeds`: one of this many seeds must find the bug. `plan` changes a run so that the bug shows sooner. Without it,
@@ -342,6 +380,17 @@ MUTANTS = [
     _of(wrong_leases.PutsOnTheDead),
     _of(wrong_leases.GrantsOverTheLiving, _reused_lease_ids),
     _of(wrong_leases.ForgetsItsLeases, _busy_leases),
+    _of(wrong_sessions.DoesNotDeduplicate, _resent_writes, seeds=5),
+    _of(wrong_sessions.AppliesAcknowledgedIds, _resent_writes, seeds=5),
+    _of(wrong_sessions.RepeatsWithTheCurrentRevision, _resent_writes, seeds=5),
+    _of(wrong_sessions.RecreatesEndedSessions, _expiring_sessions, seeds=10),
+    _of(wrong_sessions.DoesNotRecordErrors, _resent_writes, seeds=10),
+    _of(wrong_sessions.ForgetsOneTooMany, _resent_writes, seeds=5),
+    _of(wrong_sessions.EvictsWithoutATrace, _evicted_sessions, seeds=10),
+    _of(wrong_sessions.KeepsResultsInMemory, _resent_writes, seeds=10),
+    _of(wrong_sessions.LosesResultsInASnapshot, _resent_writes, seeds=20),
+    _of(wrong_sessions.LeaksASessionToTheNextClient, _shared_entries, seeds=10),
+    _of(wrong_sessions.DeniesWhatItProposed, _cut_off_proposers, seeds=20),
     _of(wrong_broadcasts.NamesAFirstThatIsTooLow, _remembered_subscribers),
     _of(wrong_broadcasts.DoesNotRestartItsGroups, _restarting_stores),
     _of(wrong_broadcasts.ConnectsTooFar, _lossy_broadcasts),

@@ -10,11 +10,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
 
 import cluster.apply.admission
+import cluster.apply.client_sessions
 import cluster.apply.leases.lease_timer
 import cluster.apply.leases.lessor
 import cluster.apply.session.raft_client
@@ -35,6 +36,8 @@ import storage.mvcc.range_tombstones
 import storage.mvcc.reads
 import storage.state.changes
 import storage.state.cleaning
+import storage.state.client_sessions
+import storage.state.result_blocks
 from storage.mvcc.key_counts import KeyCounts
 from tests.simulation.clients import Habits
 from tests.simulation.faults import FaultPlan, Faults
@@ -54,10 +57,38 @@ class Focus(Enum):
     """A cluster that begins with one member (growth.py)."""
     LEASES = "leases"
     """Leases that expire and have checkpoints while the lessor changes."""
+    SESSIONS = "sessions"
+    """Clients that resend their writes in sessions (session_clients.py)."""
 
     @staticmethod
     def of(seed: int) -> Focus:
+        if seed % 10 == 6:
+            return Focus.SESSIONS
         return (Focus.GENERAL, Focus.GENERAL, Focus.STORE, Focus.GROWTH, Focus.LEASES)[seed % 5]
+
+
+class SessionEnds(Enum):
+    """What can leave a write of a session without a result."""
+
+    NOTHING = "nothing"
+    TIME = "time"
+    """Deadlines and expiry."""
+    SPACE = "space"
+    """Also eviction of sessions and results."""
+
+
+@dataclass(slots=True)
+class SessionLimits:
+    """The limits of client sessions in this run."""
+
+    period_seconds: float = cluster.apply.client_sessions.PERIOD_SECONDS
+    idle_periods: int = storage.state.client_sessions.IDLE_PERIODS
+    sessions: int = storage.state.client_sessions.SESSIONS_MAX
+    result_bytes: int = storage.state.client_sessions.RESULT_BYTES_MAX
+    session_bytes: int = storage.state.client_sessions.SESSION_BYTES_MAX
+    total_bytes: int = storage.state.client_sessions.TOTAL_BYTES_MAX
+    inline_bytes: int = storage.state.client_sessions.INLINE_BYTES_MAX
+    block_results: int = storage.state.result_blocks.RESULTS_MAX
 
 
 @dataclass(slots=True)
@@ -93,6 +124,7 @@ class Knobs:
     count_step_keys: int = 2_000
     pause_changes: int = 250
     """So many applied changes end a pause of the sweep."""
+    sessions: SessionLimits = field(default_factory=SessionLimits)
 
     @classmethod
     def draw(cls, rng: random.Random) -> Knobs:
@@ -155,6 +187,14 @@ class Knobs:
             (storage.keyspace, "KeyCounts", key_counts),
             (cluster.apply.space.sweeper, "CHANGES_MAX", self.pause_changes),
             (storage.mvcc.reads, "SLICE_BYTES", self.read_slice_bytes),
+            (cluster.apply.client_sessions, "PERIOD_SECONDS", self.sessions.period_seconds),
+            (storage.state.client_sessions, "IDLE_PERIODS", self.sessions.idle_periods),
+            (storage.state.client_sessions, "SESSIONS_MAX", self.sessions.sessions),
+            (storage.state.client_sessions, "RESULT_BYTES_MAX", self.sessions.result_bytes),
+            (storage.state.client_sessions, "SESSION_BYTES_MAX", self.sessions.session_bytes),
+            (storage.state.client_sessions, "TOTAL_BYTES_MAX", self.sessions.total_bytes),
+            (storage.state.client_sessions, "INLINE_BYTES_MAX", self.sessions.inline_bytes),
+            (storage.state.result_blocks, "RESULTS_MAX", self.sessions.block_results),
         ]
         before = [(module, name, getattr(module, name)) for module, name, _ in wanted]
         try:
@@ -198,6 +238,10 @@ class Plan:
     """The spares are added as in growth.py."""
     sweep_pauses: tuple[int, ...] = (0,)
     """The longest pause between two steps of background work. The members take these values in turn."""
+    session_clients: int = 0
+    session_lease_clients: int = 0
+    session_habits: Habits = field(default_factory=Habits)
+    session_ends: SessionEnds = SessionEnds.NOTHING
 
     @classmethod
     def draw(cls, rng: random.Random, seconds: int) -> Plan:
@@ -263,6 +307,8 @@ class Plan:
             self.focus_on_growth(rng)
         elif focus is Focus.LEASES:
             self.focus_on_leases(rng)
+        elif focus is Focus.SESSIONS:
+            self.focus_on_sessions(rng, rng.choice(list(SessionEnds)))
 
     def _vary_operations(self, rng: random.Random) -> None:
         habits, leases = self.habits, self.lease_habits
@@ -325,3 +371,30 @@ class Plan:
         self.spares, self.sizes.timeout_ticks = 0, 70
         self.fault_plan.pause_mean, self.fault_plan.at_election = 2 * SECOND, 0.0
         self.fault_plan.kinds = dict.fromkeys(self.fault_plan.kinds, 1) | {"transfer": 6, "depose": 12, "slow_disk": 3}
+
+    def focus_on_sessions(self, rng: random.Random, ends: SessionEnds) -> None:
+        """Writes are resent to members that restart, are cut off, or have received a snapshot."""
+        habits, knobs, limits = self.habits, self.knobs, self.knobs.sessions
+        self.members, self.stream_watchers, self.broadcast_watchers, self.lease_clients = 3, 0, 0, 0
+        self.fault_plan.pause_mean, self.fault_plan.at_election = 1500 * MILLISECOND, 0.0
+        self.fault_plan.kinds = dict.fromkeys(self.fault_plan.kinds, 1) | {"kill": 8, "isolate": 8, "depose": 3}
+        self.sizes.catch_up_entries, self.log_entries, knobs.flush_ticks, knobs.floor_ticks = 0, 5, 3, 2
+        self.usual_conditions.delay_max = min(self.usual_conditions.delay_max, 30 * MILLISECOND)
+        habits.clients, habits.batch_max, habits.think_max = 1, 2, SECOND
+        self.session_ends, self.session_clients = ends, 3
+        self.session_lease_clients = 0 if ends is SessionEnds.SPACE else 2
+        writes = {"increment": 8, "put": 2, "delete": 2, "swap": 2, "create": 1, "both": 1, "fail": 1, "get": 1}
+        self.session_habits = replace(habits, weights=writes, batch_max=3, patience_max=2 * SECOND, roam=0.8)
+        self.lease_habits = replace(self.session_habits, batch_max=2, shared=0.7, lease_ids=2)
+        self.lease_habits.weights = {"grant": 4, "revoke": 3, "put": 3, "lock": 1, "keep": 1}
+        limits.inline_bytes, limits.block_results = rng.choice((0, 40, limits.inline_bytes)), rng.choice((2, 256))
+        if ends is SessionEnds.NOTHING:  # no write may be refused either
+            self.alarms = False
+            self.fault_plan.kinds.pop("full_disk", None)
+        else:
+            limits.period_seconds, limits.idle_periods = 1.0, 2
+            for each in (self.session_habits, self.lease_habits):
+                each.deadline, each.gives_up, each.naps = rng.choice((4, 10)) * SECOND, 0.5, 0.15
+        if ends is SessionEnds.SPACE:
+            limits.sessions, limits.result_bytes = rng.choice((3, 4)), rng.choice((40, limits.result_bytes))
+            limits.session_bytes, limits.total_bytes = rng.choice(((600, 5_000), (5_000, 1_200)))

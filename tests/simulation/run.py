@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import cycle
+from itertools import count, cycle
 
 import kvorum.core.watch_channel
 from cluster.config.node import NodeConfig, resolve
@@ -37,8 +37,10 @@ from tests.simulation.network import Network
 from tests.simulation.node import ELECTION_TICKS, Node, Shells
 from tests.simulation.operators import Operator
 from tests.simulation.pipes import TICK, Actor
-from tests.simulation.plan import Focus, Plan
+from tests.simulation.plan import Focus, Plan, SessionEnds
 from tests.simulation.safety import Safety
+from tests.simulation.session_checks import check_counter
+from tests.simulation.session_clients import HOLD_MAX, NAP_MAX, SessionClient, SessionLeaseClient
 from tests.simulation.store_checks import unfinished
 from tests.simulation.stream_watchers import StreamWatcher
 from tests.simulation.world import MILLISECOND, SECOND, World
@@ -161,6 +163,7 @@ class Run:
             LeaseClient(self.world, self.hub, self.plan.lease_habits, id, list(self.nodes), self.lease_history)
             for id in range(1, self.plan.lease_clients + 1)
         ]
+        self.session_clients = self._session_clients()
         self.stream_watchers = [
             StreamWatcher(
                 self.world,
@@ -188,6 +191,13 @@ class Run:
         for node in self.nodes.values():
             node.publisher.loss, node.publisher.breaks = self.plan.broadcast_loss, self.plan.broadcast_breaks
 
+    def _session_clients(self) -> list[SessionClient]:
+        """Their numbers follow those of the other clients, because a number makes a client's values unique."""
+        plan, members, ids = self.plan, list(self.nodes), count(len(self.clients) + len(self.lease_clients) + 1)
+        wanted = [(SessionClient, plan.session_habits, self.history)] * plan.session_clients
+        wanted += [(SessionLeaseClient, plan.lease_habits, self.lease_history)] * plan.session_lease_clients
+        return [kind(self.world, self.hub, habits, next(ids), members, history) for kind, habits, history in wanted]
+
     def go(self) -> Report:
         """Run everything. Raises Violation, or the exception that a process must not raise."""
         with self.begun():
@@ -204,6 +214,8 @@ class Run:
                     node.start(actor)
             for client in [*self.clients, *self.lease_clients, *self.stream_watchers, *self.broadcast_watchers]:
                 client.start()
+            for writer in self.session_clients:
+                writer.start()
             self.operator.start()
             self.admin.start()
             yield
@@ -211,8 +223,9 @@ class Run:
             self.healing = True
             self.faults.heal()
             self._recover()
-            for client in [*self.clients, *self.lease_clients]:
+            for client in [*self.clients, *self.lease_clients, *self.session_clients]:
                 client.stopped = True
+            self._finish_writes()
             self._expire_leases()
             self._converge()
         self.report = self._check_history()
@@ -255,6 +268,7 @@ class Run:
     def _reply(self, member: int, name: bytes, frame: bytes) -> None:
         if name:  # else the member has called for itself
             self.safety.headers.response(self.nodes[member], name, frame)
+        self.safety.results.response(self.nodes[member], name, frame)
         self.hub.to_client(member, name, frame)
 
     def _publish(self, member: int, name: bytes, frame: bytes) -> bool | None:
@@ -290,6 +304,8 @@ class Run:
 
     def _revive(self) -> None:
         self.operator.healed = self.admin.healed = True
+        for writer in self.session_clients:
+            writer.healed = True
         for watcher in self.stream_watchers:
             watcher.healed = True
         for watcher in self.broadcast_watchers:
@@ -313,6 +329,13 @@ class Run:
             self.let(ELECTION // 2)
             waiting = {id: one for id, one in waiting.items() if not one.answered and self._belongs(self.nodes[id])}
         self.safety.check(not waiting, f"members {list(waiting)} answer no write {RECOVERY / SECOND:g} s after healing")
+
+    def _finish_writes(self) -> None:
+        """Every write of a session must get an outcome."""
+        deadline = self.world.now + HOLD_MAX + NAP_MAX + 2 * RECOVERY
+        while not all(client.finished for client in self.session_clients):
+            self.safety.check(self.world.now < deadline, "writes of a session are resent for ever")
+            self.let(ELECTION // 2)
 
     def _expire_leases(self) -> None:
         """There are no renewals any more. The short leases must end in time (L2 in docs/guarantees.md)."""
@@ -394,6 +417,10 @@ class Run:
                 seen[type(op.error).__name__] += 1
         verdict = check_replay(self.history, events, others=set(revisions_of(events)))
         report.wrong = self.safety.lease_model.check_answers(self.lease_history, events) + verdict.wrong
+        if self.session_clients:
+            exact = self.plan.session_ends is SessionEnds.NOTHING
+            seen["exact count"] += exact
+            report.wrong += check_counter(self.history, events, exact=exact)
         try:
             report.wrong += check_linearizable(self.history, happened=verdict.happened, budget=200_000)
         except Undecided:
@@ -433,19 +460,19 @@ class Probe:
         """Nothing to do: it asks again anyway."""
 
 
-def _configs(count: int, spares: int) -> list[NodeConfig]:
-    """Members 1 to `count`, and spare nodes after them."""
+def _configs(founders: int, spares: int) -> list[NodeConfig]:
+    """Members 1 to `founders`, and spare nodes after them."""
     base = resolve({})
     member = base.members[0]
     members = tuple(
-        member._replace(id=id, name=f"m{id}", address=f"tcp://m{id}:1") for id in range(1, count + spares + 1)
+        member._replace(id=id, name=f"m{id}", address=f"tcp://m{id}:1") for id in range(1, founders + spares + 1)
     )
     return [
         base._replace(
             name=each.name,
             member_id=each.id,
-            members=members[:count] if each.id <= count else (*members[:count], each),
-            joined=each.id > count,
+            members=members[:founders] if each.id <= founders else (*members[:founders], each),
+            joined=each.id > founders,
             cluster_id=77,
             advertise_client_urls=(f"http://{each.name}:2",),
             advertise_native=f"tcp://{each.name}:3",

@@ -9,6 +9,7 @@
     leases               every store holds the leases that the log says (lease_model.py)
     readers              every state of a store shows exactly the committed events (store_checks.py)
     headers              the revision and the term in a member's responses never fall (headers.py)
+    sessions             every attempt of a write gets its first result (session_checks.py)
     acknowledgement      votes and append replies never claim more than what is on the sender's disk
 
 The checks can read all disks at once, which no member can. They remember earlier states, so that a member that forgets
@@ -35,6 +36,7 @@ from tests.simulation.disk import Platter
 from tests.simulation.headers import Headers
 from tests.simulation.lease_model import LeaseModel
 from tests.simulation.node import Node, Observer
+from tests.simulation.session_checks import Results
 from tests.simulation.store_checks import StoreChecks, unfinished
 from tests.simulation.world import World
 
@@ -42,6 +44,7 @@ _COMPARED = (
     (row_keys.LATEST, row_keys.LATEST_END),
     (b"l", row_keys.STATE),  # leases, and what there is beside the data; sizes depend on the sweep
     (row_keys.SWEEP + b"\0", b"n"),
+    (row_keys.SESSIONS, row_keys.SESSIONS_END),
 )
 
 
@@ -56,6 +59,7 @@ class Safety(Observer):
         self.lease_model = LeaseModel(world, self.check)
         self.stores = StoreChecks(world, self.check, self.events_of)
         self.headers = Headers(world, self.check)
+        self.results = Results(world, self.check)
         self.leaders: dict[int, int] = {}
         self._votes: dict[tuple[int, int], int] = {}
         self._known: dict[tuple[int, int], tuple[int, int]] = {}  # (index, term) -> (term before, content)
@@ -327,6 +331,7 @@ class Safety(Observer):
         self._reported[node.id] = node.applyd.keyspace.revision
         self._applied.pop(node.id, None)
         self.stores.opened(node.id, node.applyd.keyspace)
+        self.results.opened(node)
         self.on_open(node)
 
     @property

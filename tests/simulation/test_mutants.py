@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests.raft import wrong_memberships
-from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_shells, wrong_stores
+from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_sessions, wrong_shells, wrong_stores
 from tests.simulation.__main__ import attempt
 from tests.simulation.mutants import MUTANTS, Mutant
 
@@ -49,6 +49,11 @@ FIXED = (
     "EndsTooEarly",
     "DoesNotDetach",
     "GrantsOverTheLiving",
+    "DoesNotDeduplicate",
+    "AppliesAcknowledgedIds",
+    "RecreatesEndedSessions",
+    "DoesNotRecordErrors",
+    "KeepsResultsInMemory",
     "TearsRevisions",
     "ResumesTooLate",
 )
@@ -74,7 +79,8 @@ def test_the_lists_name_only_mutants_that_exist() -> None:
 
 
 @pytest.mark.parametrize(
-    "module", [wrong_broadcasts, wrong_cores, wrong_leases, wrong_memberships, wrong_shells, wrong_stores]
+    "module",
+    [wrong_broadcasts, wrong_cores, wrong_leases, wrong_memberships, wrong_sessions, wrong_shells, wrong_stores],
 )
 def test_every_method_of_a_mutant_overrides_one_or_is_called(module) -> None:
     """A rename in the product would otherwise turn a mutant of `make soak` into correct code unnoticed."""

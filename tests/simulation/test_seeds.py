@@ -20,7 +20,7 @@ from tests.simulation.plan import Focus
 from tests.simulation.run import Report
 from tests.soak_time import new_seeds
 
-FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4}
+FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4, Focus.SESSIONS: 6}
 """How many seeds of each focus `make test` runs: the first ones of SEEDS. `make soak` runs the others."""
 SEEDS = range(100, 400)
 GENERAL_STATES = (
@@ -91,11 +91,35 @@ LEASE_STATES = (
     "entry of an old lessor",
     "checkpoint taken back",
 )
+SESSION_STATES = (
+    "write in doubt got its result",
+    "resent after an ambiguous error",
+    "result repeated: PUT",
+    "result repeated: DELETE_RANGE",
+    "result repeated: TXN",
+    "result repeated: LEASE_GRANT",
+    "result repeated: LEASE_REVOKE",
+    "error repeated",
+    "result repeated by another member",
+    "result from a reopened store",
+    "result from a snapshot",
+    "write overtaken by a later one",
+    "attempt after its acknowledgement",
+    "attempt after the end of its session",
+    "session expired",
+    "session evicted",
+    "result evicted",
+    "session lost with a write in doubt",
+    "write moved to a new session",
+    "write reported as unavailable",
+    "exact count",
+)
 RARE = {
     Focus.GENERAL: GENERAL_STATES,
     Focus.STORE: STORE_STATES,
     Focus.GROWTH: GROWTH_STATES,
     Focus.LEASES: LEASE_STATES,
+    Focus.SESSIONS: SESSION_STATES,
 }
 """The states that the fixed seeds of each focus must reach (World.seen)."""
 
