@@ -1,13 +1,8 @@
-"""Joins the chunk records in which a node sends a large batch (docs/protocol.md, "Chunks"). Pure.
-
-Private (docs/python.md).
-"""
+"""Joins the chunk records in which a node sends a large batch (docs/protocol.md, "Chunks"). Pure."""
 
 from __future__ import annotations
 
 from kvorum.wire import HEADER, Kind
-
-__all__: list[str] = []
 
 _KIND_AT = 5
 _CHUNK = int(Kind.CHUNK)
