@@ -152,7 +152,9 @@ class Disk:
         if self.wal is not None:
             self.wal.closed = True
         self.wal = None
-        if power or self.world.happens(0.5):
+        if len(pending) > 1 and self.world.happens(0.6):  # few crashes find several records
+            keep = rng.randint(1, len(pending) - 1)
+        elif power or self.world.happens(0.5):
             keep = rng.choice((0, len(pending), *(rng.randint(0, len(pending)) for _ in range(3))))
         else:
             keep = len(pending)

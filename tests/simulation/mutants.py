@@ -271,6 +271,12 @@ def _evicted_sessions(plan: Plan) -> None:
     _resent_writes(plan, SessionEnds.SPACE)
 
 
+def _split_entries(plan: Plan) -> None:
+    """Each entry ends after its first write."""
+    _evicted_sessions(plan)
+    plan.knobs.entry_cost = 1
+
+
 def _cut_off_proposers(plan: Plan) -> None:
     """Members lose touch with the leader while their proposals are on the way, and clients wait for their verdict."""
     _expiring_sessions(plan)
@@ -385,6 +391,8 @@ MUTANTS = [
     _of(wrong_sessions.RepeatsWithTheCurrentRevision, _resent_writes, seeds=5),
     _of(wrong_sessions.RecreatesEndedSessions, _expiring_sessions, seeds=10),
     _of(wrong_sessions.DoesNotRecordErrors, _resent_writes, seeds=10),
+    _of(wrong_sessions.DoesNotRecordTheFastPath, _resent_writes, seeds=5),
+    _of(wrong_sessions.ProposesTheRestWithoutItsSession, _split_entries, seeds=5),
     _of(wrong_sessions.ForgetsOneTooMany, _resent_writes, seeds=5),
     _of(wrong_sessions.EvictsWithoutATrace, _evicted_sessions, seeds=10),
     _of(wrong_sessions.KeepsResultsInMemory, _resent_writes, seeds=10),

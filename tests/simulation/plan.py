@@ -124,6 +124,8 @@ class Knobs:
     count_step_keys: int = 2_000
     pause_changes: int = 250
     """So many applied changes end a pause of the sweep."""
+    entry_cost: int = storage.mvcc.limits.ENTRY_BYTES
+    """An entry ends at this cost, and its rest is proposed again. lease_model.py cannot follow that."""
     sessions: SessionLimits = field(default_factory=SessionLimits)
 
     @classmethod
@@ -187,6 +189,7 @@ class Knobs:
             (storage.keyspace, "KeyCounts", key_counts),
             (cluster.apply.space.sweeper, "CHANGES_MAX", self.pause_changes),
             (storage.mvcc.reads, "SLICE_BYTES", self.read_slice_bytes),
+            (storage.mvcc.limits, "ENTRY_BYTES", self.entry_cost),
             (cluster.apply.client_sessions, "PERIOD_SECONDS", self.sessions.period_seconds),
             (storage.state.client_sessions, "IDLE_PERIODS", self.sessions.idle_periods),
             (storage.state.client_sessions, "SESSIONS_MAX", self.sessions.sessions),
@@ -396,5 +399,6 @@ class Plan:
             for each in (self.session_habits, self.lease_habits):
                 each.deadline, each.gives_up, each.naps = rng.choice((4, 10)) * SECOND, 0.5, 0.15
         if ends is SessionEnds.SPACE:
+            self.alarms, knobs.entry_cost = False, rng.choice((1, knobs.entry_cost))
             limits.sessions, limits.result_bytes = rng.choice((3, 4)), rng.choice((40, limits.result_bytes))
             limits.session_bytes, limits.total_bytes = rng.choice(((600, 5_000), (5_000, 1_200)))

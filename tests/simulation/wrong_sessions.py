@@ -97,6 +97,31 @@ class DoesNotRecordErrors(_WithSessions):
     table = _SuccessesOnly
 
 
+class _Unrecorded(SessionWrites):
+    def collect(self, numbers: list[int], at: int, end: int, results: list[Result]) -> None:
+        """Keep nothing."""
+
+
+class DoesNotRecordTheFastPath(_WithSessions):
+    """Only the writes of the general path are deduplicated."""
+
+    writes = _Unrecorded
+
+
+class _Detached(WriteTxn):
+    def _rest(self, batch: bytes, start: int) -> bytes:
+        return batch[start:]
+
+
+class ProposesTheRestWithoutItsSession(Keyspace):
+    """The writes that did not fit into an entry are applied outside their session."""
+
+    def begin(self, *, prev: bool = True) -> WriteTxn:
+        txn = super().begin(prev=prev)
+        txn.__class__ = _Detached
+        return txn
+
+
 class _Hasty(ClientSessions):
     def use(self, session: ClientSession, acknowledged: int, index: int) -> None:
         super().use(session, acknowledged + 1, index)
