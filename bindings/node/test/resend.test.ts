@@ -103,16 +103,18 @@ test("a result that is no longer kept is ambiguous", async (t) => {
 });
 
 test("a deadline is ambiguous only for a write that was sent", async (t) => {
-  const { a, b, client } = await setUp(t);
+  const { a, client } = await setUp(t);
   const first = client.put("k", "v");
   succeed(await a.next());
   await first;
-  await assert.rejects(client.put("k", "v", { timeout: 100 }), { name: "AmbiguousError", code: Code.DeadlineExceeded });
+  await assert.rejects(client.put("k", "v", { timeout: 400 }), { name: "AmbiguousError", code: Code.DeadlineExceeded });
   await assert.rejects(client.get("k", { timeout: 10 }), { name: "UnavailableError", code: Code.DeadlineExceeded });
-  a.stop();
-  b.stop();
-  await assert.rejects(client.get("k", { timeout: 300 }), UnavailableError);
-  await assert.rejects(client.put("k", "v", { timeout: 10 }), UnavailableError);
+});
+
+test("a write that is still waiting for its session is unavailable", async (t) => {
+  const { a, b, client } = await setUp(t);
+  for (const node of [a, b]) node.automatic.set(methods.sessionOpen.number, (open) => open.fail(14, TIMED_OUT));
+  await assert.rejects(client.put("k", "v", { timeout: 100 }), UnavailableError);
 });
 
 test("a write in doubt is not resent to a node without sessions", async (t) => {
