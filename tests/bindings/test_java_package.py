@@ -1,0 +1,93 @@
+"""The Java client as a user gets it: its jar, its examples, and the programs of docs/java.md."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from tests.bindings.programs import JAVA, ROOT, run
+from tests.system.harness.cluster import Cluster
+
+PAGE = (ROOT / "docs" / "java.md").read_text()
+JAR = JAVA / "target" / "kvorum.jar"
+QUICK_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+
+OUTPUTS = {
+    "Worker": r"written: true\nreports/today = ready\n",
+    "Stock": r"1 of 2\nstock/apples\nstock/pears\n",
+    "Candidate": r"leader: ada, ready\n",
+    "Reader": r"\[reader\]\n",
+    "PutAndGet": r"changed: true\nhello again\n",
+    "LockAndFollow": r"holding the lock with token \d+\nsaw example/jobs/0\nsaw example/jobs/1\n",
+}
+
+PROJECT = """<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>example</groupId><artifactId>example</artifactId><version>1</version>
+  <properties><maven.compiler.release>17</maven.compiler.release></properties>
+  <dependencies>{dependency}</dependencies>
+</project>"""
+
+SETTINGS = """<settings><profiles><profile>
+  <id>cache</id><activation><activeByDefault>true</activeByDefault></activation>
+  <repositories><repository><id>cache</id><url>{url}</url></repository></repositories>
+  <pluginRepositories><pluginRepository><id>cache</id><url>{url}</url></pluginRepository></pluginRepositories>
+</profile></profiles></settings>"""
+
+
+def write_programs(folder: Path) -> list[str]:
+    """Write the manual's programs and the examples into the folder, and return their paths."""
+    shutil.copytree(JAVA / "examples", folder)
+    for program in re.findall(r"```java\n(.*?)```", PAGE, re.DOTALL):
+        (name,) = re.findall(r"public class (\w+)", program)
+        (folder / f"{name}.java").write_text(program)
+    assert {path.stem for path in folder.iterdir()} == set(OUTPUTS)
+    return [str(path) for path in folder.iterdir()]
+
+
+def run_programs(classpath: list[Path], folder: Path) -> None:
+    """Run each program once. They leave users behind, so they get a cluster of their own."""
+    java = ["java", *QUICK_JVM, "-cp", os.pathsep.join(map(str, classpath))]
+    with Cluster(folder, nodes=1, shared=True) as cluster:
+        for name, expected in OUTPUTS.items():
+            output = run([*java, name, cluster.endpoint(0), "2"], folder)
+            assert re.fullmatch(expected, output), f"{name} printed:\n{output}"
+
+
+def test_the_artifact_has_the_version_of_the_release() -> None:
+    coordinates = rf"<artifactId>kvorum</artifactId>\s*<version>{re.escape(kvorum.__version__)}</version>"
+    assert re.search(coordinates, (JAVA / "pom.xml").read_text())
+    assert re.search(coordinates, PAGE)
+
+
+def test_the_programs_run_with_the_jar(tmp_path: Path) -> None:
+    libraries = JAVA / "target" / "lib"
+    jars = [JAR, *(jar for name in ("jeromq", "jnacl", "protobuf-java") for jar in libraries.glob(f"{name}-*.jar"))]
+    javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", os.pathsep.join(map(str, jars)), "-d", "classes"]
+    run([*javac, *write_programs(tmp_path / "sources")], tmp_path)
+    run_programs([tmp_path / "classes", *jars], tmp_path)
+
+
+@pytest.mark.soak
+def test_the_artifact_installs_into_an_empty_maven_project(tmp_path: Path) -> None:
+    """The test has its own local repository. It reads the user's as a cache, and adds nothing to it."""
+    (dependency,) = re.findall(r"```xml\n(.*?)```", PAGE, re.DOTALL)
+    (tmp_path / "pom.xml").write_text(PROJECT.format(dependency=dependency))
+    (tmp_path / "settings.xml").write_text(SETTINGS.format(url=(Path.home() / ".m2" / "repository").as_uri()))
+    write_programs(tmp_path / "src" / "main" / "java")
+    installing = tmp_path / "installing"
+    installing.mkdir()
+
+    def maven(folder: Path, *arguments: str) -> None:
+        options = ["-B", "-q", "-gs", str(tmp_path / "settings.xml"), f"-Dmaven.repo.local={tmp_path / 'repository'}"]
+        run(["mvn", *options, *arguments], folder, seconds=600, MAVEN_OPTS=" ".join(QUICK_JVM))
+
+    plugins = "org.apache.maven.plugins:maven"
+    maven(installing, f"{plugins}-install-plugin:3.1.3:install-file", f"-Dfile={JAR}", f"-DpomFile={JAVA / 'pom.xml'}")
+    maven(tmp_path, f"{plugins}-compiler-plugin:3.13.0:compile", f"{plugins}-dependency-plugin:3.8.1:copy-dependencies")
+    run_programs([tmp_path / "target" / "classes", tmp_path / "target" / "dependency" / "*"], tmp_path)
