@@ -6,6 +6,7 @@ Each fault makes sure that it hits writes in flight, and returns how many for ea
 from __future__ import annotations
 
 import contextlib
+import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -22,13 +23,15 @@ from tests.bindings.test_recipes import await_queue
 from tests.bindings.workload import Worker, Workload
 from tests.releases import trees
 from tests.soak_time import new_seeds
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.operations.test_upgrade import EARLIER
 
 Fault = Callable[[Cluster, Workload, int], Counter[str]]
 ATTEMPTS = 3
 """On a stalled machine, a client can leave a member before the fault."""
+REQUEST_SECONDS = 5 + 2 * ELECTION_MS / 1000
+"""After this time, a member that is cut off fails a request."""
 
 
 @pytest.fixture(scope="package")
@@ -57,7 +60,6 @@ def isolated(cluster: Cluster, member: int) -> Iterator[None]:
         yield
     finally:
         network.heal()
-    cluster.await_ready()
 
 
 def unanswered(workers: list[Worker]) -> Counter[str]:
@@ -76,7 +78,7 @@ def kill(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]:
     try:
         workload.await_progress()
     finally:
-        cluster.start(victim)
+        cluster.start(victim, wait=False)
     return hit
 
 
@@ -98,7 +100,7 @@ def kill_after_commit(cluster: Cluster, workload: Workload, victim: int) -> Coun
     try:
         workload.await_progress()
     finally:
-        cluster.start(victim)
+        cluster.start(victim, wait=False)
     return hit
 
 
@@ -114,6 +116,8 @@ def partition(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]
 
 
 def member(cluster: Cluster, role: str) -> int:
+    """A leader or a follower, once the cluster has recovered from the last fault."""
+    cluster.await_ready()
     return (cluster.leader() + (role == "follower")) % 3
 
 
@@ -133,8 +137,9 @@ def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int
 def test_calls_watches_and_locks_survive(
     faulty: Cluster, connect: Connect, prefix: bytes, fault: Fault, role: str, request: pytest.FixtureRequest
 ) -> None:
+    bystander = (member(faulty, role) + 1) % 3
     with Workload(faulty, connect, prefix, seed=1) as workload:
-        workload.join((member(faulty, role) + 1) % 3)
+        workload.join(bystander)
         hit = strike(faulty, workload, fault, role)
     workload.check()
     request.node.user_properties.append(("writes hit in flight", hit))
@@ -161,11 +166,12 @@ def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
         revisions = [other("put", key=prefix, value=b"")["revision"] for _ in range(3)]
         for holder in holders:
             holder.end()
-        for watch in watches:
-            assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
+        released = time.monotonic()
         for holder, waiter in zip(holders, waiters, strict=True):
             assert waiter["token"] > holder["token"]
-            waiter.end()
+            assert time.monotonic() - released < REQUEST_SECONDS - 0.5, f"{waiter.client.language} read at the victim"
+        for watch in watches:
+            assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
 
 
 def test_without_exactly_once_a_write_in_doubt_is_ambiguous(faulty: Cluster, connect: Connect, prefix: bytes) -> None:

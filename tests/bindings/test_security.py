@@ -39,7 +39,10 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="package")
 def encrypted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CurveCluster]:
-    with CurveCluster(tmp_path_factory.mktemp("curve")) as cluster:
+    """The key `client` is allowed from the start, because a node takes a moment to notice a new one."""
+    cluster = CurveCluster(tmp_path_factory.mktemp("curve"))
+    cluster.key("client")
+    with cluster:
         yield cluster
 
 
@@ -109,7 +112,7 @@ def curve_options(cluster: CurveCluster, client_key: Path) -> dict[str, str]:
 
 def test_curve_hides_calls_and_watches(connect: Connect, encrypted: CurveCluster, language: str) -> None:
     endpoints = [encrypted.address("native").removeprefix("tcp://")]
-    client = connect(language, endpoints, **curve_options(encrypted, encrypted.key(language)))
+    client = connect(language, endpoints, **curve_options(encrypted, encrypted.keys / "client.key"))
     before = {name: len(encrypted.relays[name].seen) for name in ("native", "watch")}
     key, value = f"visible/{language}".encode(), b"visible" * 20_000
     watch = client.create("watch", key=key)

@@ -178,7 +178,8 @@ class Workload:
             eventually(has_progressed, what=f"an event and a lock in {worker.client.language}")
 
     def check(self) -> None:
-        """Call it after the `with` block, with all members running."""
+        """Call it after the `with` block, with all members started."""
+        self._cluster.await_ready()
         for worker in self.workers:
             self._check_counter(worker)
         self._locked.check(self.workers[0].client)
