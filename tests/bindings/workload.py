@@ -23,12 +23,12 @@ from tests.checkers.linearizability import check_linearizable
 from tests.checkers.model import pair
 from tests.checkers.replay import check_replay
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.load import _Habits
+from tests.system.harness.load import Habits
 from tests.system.harness.verdict import History, contents_of, head, history_of
 from tests.system.harness.watchers import WatchLog
 
 KEYS = (b"g", b"h")
-"""The range of the keys that _Habits uses."""
+"""The range of the keys that Habits uses."""
 PAUSE_SECONDS = 0.05
 _ERRORS = {"unavailable": errors.Unavailable, "ambiguous": errors.Ambiguous}
 
@@ -123,7 +123,7 @@ class Workload:
         number = len(self.workers)
         worker = Worker(client, self._prefix + b"counter/%d" % number, self._first)
         self.workers.append(worker)
-        habits = _Habits(Random(f"{self._seed}/{number}"), f"{self._prefix.decode()}{number}")
+        habits = Habits(Random(f"{self._seed}/{number}"), f"{self._prefix.decode()}{number}")
 
         def call() -> None:
             op = Operation(next(self._ids), number, member, time.monotonic(), habits.request())

@@ -133,7 +133,7 @@ class Load:
         rng = random.Random(f"{self._seed}/{number}")
         tied = number < len(self.endpoints)
         member = number % len(self.endpoints)
-        habits = _Habits(rng, f"{self._name}.{number}")
+        habits = Habits(rng, f"{self._name}.{number}")
         where = [self.endpoints[member]] if tied else self.endpoints[member:] + self.endpoints[:member]
         sessions = (number + self._seed) % 3 != 0
         with kvorum.client(
@@ -155,7 +155,7 @@ class Load:
                     habits.saw(answer)
 
 
-class _Habits:
+class Habits:
     """Makes a client's requests, also from the answers that it has seen."""
 
     def __init__(self, rng: random.Random, name: str) -> None:
