@@ -2,7 +2,7 @@ import { type Bytes, bytes, checkOptions, integer, invalid, milliseconds, text }
 import { Auth, checkPassword } from "./auth";
 import { CALL_OPTIONS, type CallOptions } from "./deadline";
 import { Election } from "./election";
-import { ClosedError } from "./errors";
+import { ClosedError, hasText, Text } from "./errors";
 import { EMPTY, type Keys } from "./keys";
 import { Lease, Leases } from "./lease";
 import { Lock } from "./lock";
@@ -85,6 +85,9 @@ export class Client {
     this.#watchConnections = new Failover(cluster, async (address, deadline) => ({
       connection: await cluster.connectForWatches(address, deadline),
     }));
+    this.#watchConnections.onFailure = (name, error) => {
+      if (hasText(error, Text.noLeader)) this.#channel.avoid(name, error);
+    };
     this.auth = new Auth(this.#channel);
     this.leases = new Leases(this.#channel);
   }

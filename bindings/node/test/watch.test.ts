@@ -3,6 +3,7 @@ import { test, type TestContext } from "node:test";
 import type { ClientOptions, WatchOptions } from "../src";
 import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
+import { methods } from "../src/transport/methods";
 import { Kind } from "../src/transport/wire";
 import { type FakeNode, setUp } from "./fake-node";
 
@@ -95,4 +96,14 @@ test("close() ends a waiting loop quietly, and a signal with its reason", async 
   const aborted = (await startWatch(t, { signal: controller.signal })).revisions();
   controller.abort(new RangeError());
   await assert.rejects(aborted, RangeError);
+});
+
+test("calls leave a member that a watch has found without a leader", async (t) => {
+  const { a, b, client } = await setUp(t);
+  const [, stream] = await Promise.all([client.watch("k"), accept(a)]);
+  const get = client.get("k");
+  await a.next(methods.range);
+  stream.noLeader();
+  (await b.next(methods.range)).send({});
+  assert.equal(await get, undefined);
 });

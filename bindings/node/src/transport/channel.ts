@@ -103,6 +103,11 @@ export class Channel {
     }
   }
 
+  /** Moves the calls away from a member, where they would wait for its request timeout. */
+  avoid(name: string, error: KvorumError): void {
+    this.#links.avoid(name, error);
+  }
+
   /** Frees the session if that is quick. Otherwise it expires. */
   async closeSession(): Promise<void> {
     const session = this.#sessions.current;

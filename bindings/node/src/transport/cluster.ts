@@ -36,6 +36,15 @@ export class Cluster {
     return new Map([...this.seeds, ...this.#discovered].map((address) => [formatAddress(address), address]));
   }
 
+  /** All names of the member with this name. A configured address can differ from the advertised one. */
+  aliases(name: string): string[] {
+    const identity = (each: string) => {
+      const watch = this.#watchAddresses.get(each);
+      return watch ? formatAddress(watch) : each;
+    };
+    return [...this.addresses.keys()].filter((each) => identity(each) === identity(name));
+  }
+
   nextId(): number {
     return ++this.#lastRequestId;
   }

@@ -1,6 +1,6 @@
 /** Keeps one connection to some member, and chooses the next member when it fails. */
 import { backoff, Deadline, shared, sleep } from "../deadline";
-import { RefusedError } from "../errors";
+import { type KvorumError, RefusedError } from "../errors";
 import type { Address } from "./addresses";
 import type { Cluster } from "./cluster";
 import type { Connection } from "./connection";
@@ -16,7 +16,10 @@ interface Failure {
 }
 
 export class Failover<T extends { connection: Connection }> {
+  /** Called with the name of a member whose connection has failed. */
+  onFailure?: (name: string, error: KvorumError) => void;
   #current?: T;
+  #currentName = "";
   #lastError: unknown;
   readonly #failures = new Map<string, Failure>();
 
@@ -38,6 +41,14 @@ export class Failover<T extends { connection: Connection }> {
     return this.current;
   }
 
+  /** Leaves a member that has failed on another connection, and tries it last. */
+  avoid(name: string, error: KvorumError): void {
+    for (const alias of this.cluster.aliases(name)) {
+      if (alias === this.#currentName && this.current) this.current.connection.abandon(error);
+      else this.#fail(alias, error);
+    }
+  }
+
   readonly #tryNext = shared(async () => {
     const failedAt = (name: string) => this.#failures.get(name)?.at ?? 0;
     const [name, address] = [...this.cluster.addresses].reduce((a, b) => (failedAt(b[0]) < failedAt(a[0]) ? b : a));
@@ -50,9 +61,11 @@ export class Failover<T extends { connection: Connection }> {
       opened.connection.onFailure = (error) => {
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
         this.#fail(name, error);
+        this.onFailure?.(name, error);
       };
       if (!opened.connection.usable) this.#fail(name, this.#lastError);
       this.#current = opened;
+      this.#currentName = name;
     } catch (error) {
       this.#fail(name, error);
       const names = [...this.cluster.addresses.keys()];
