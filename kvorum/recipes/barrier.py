@@ -86,18 +86,33 @@ class BaseDoubleBarrier:
                 yield None
                 begun = True
             else:
-                begun = yield from wait_event(self._ready, entered.header.revision, timeout, "nodelete")
+                begun = yield from self._wait_ready(entered.header.revision, timeout)
         finally:
             if entered is not None and not begun:
                 yield api.delete(self._mine)
         return begun
 
-    def _leave(self, timeout: float | None) -> Steps[bool]:
+    def _wait_ready(self, entered: int, timeout: float | None) -> Steps[bool]:
+        """Wait until the last participant has written the ready key, after the revision `entered`."""
         until = None if timeout is None else monotonic() + timeout
-        yield api.transaction([], [txn.delete(self._mine), txn.delete(self._ready)])
+        revision = entered
+        while True:
+            left = None if until is None else max(0.0, until - monotonic())
+            with contextlib.suppress(Compacted):
+                return (yield from wait_event(self._ready, revision, left, "nodelete"))
+            found = yield api.get_response(self._ready)
+            if found.kvs and found.kvs[0].mod_revision > entered:
+                return True
+            revision = found.header.revision + 1
+
+    def _leave(self, timeout: float | None) -> Steps[bool]:
+        """The ready key stays until all have left, because a participant whose watch was compacted must read it."""
+        until = None if timeout is None else monotonic() + timeout
+        yield api.delete(self._mine)
         while True:
             others = yield api.get_prefix_response(self._waiting, limit=1)
             if not others.kvs:
+                yield api.transaction([txn.mod(self._ready) < others.header.revision + 1], [txn.delete(self._ready)])
                 return True
             left = None if until is None else max(0.0, until - monotonic())
             with contextlib.suppress(Compacted):

@@ -20,7 +20,7 @@ from time import monotonic
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
-from kvorum.errors import Compacted
+from kvorum.errors import Code, Compacted, KvorumError
 from kvorum.recipes.steps import KeptLease, Steps, WatchOnce
 from kvorum.txn import Key, to_bytes
 
@@ -43,16 +43,27 @@ class QueueEntry:
     def wait(self, timeout: float | None) -> Steps[bool]:
         """Wait until the entry is the first. False after `timeout` seconds.
 
-        Raises EntryLost.
+        The wait outlasts an outage of the cluster as long as the lease does. Raises EntryLost.
         """
         until = None if timeout is None else monotonic() + timeout
         while True:
-            ahead: pb.RangeResponse = yield api.get_prefix_response(
-                self._prefix, limit=1, sort_order="descend", sort_target="create", max_create_revision=self.revision - 1
-            )
-            if not ahead.kvs:
-                yield from self.confirm()
-                return True
+            try:
+                ahead: pb.RangeResponse = yield api.get_prefix_response(
+                    self._prefix,
+                    limit=1,
+                    sort_order="descend",
+                    sort_target="create",
+                    max_create_revision=self.revision - 1,
+                )
+                if not ahead.kvs:
+                    yield from self.confirm()
+                    return True
+            except KvorumError as error:
+                if not _is_outage(error) or (until is not None and monotonic() >= until):
+                    raise
+                if self.lease.lost:
+                    raise EntryLost(f"the lease of {self.key!r} ended while waiting") from error
+                continue
             if self.lease.lost:
                 raise EntryLost(f"the lease of {self.key!r} ended while waiting")
             left = None if until is None else until - monotonic()
@@ -78,6 +89,11 @@ class QueueEntry:
     def is_mine(self) -> pb.Compare:
         """A comparison for transactions that holds while the entry exists."""
         return txn.create(self.key) == self.revision
+
+
+def _is_outage(error: KvorumError) -> bool:
+    """Whether the client has retried a read until its timeout. Other errors come at once, and would come again."""
+    return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
 def join(prefix: bytes, lease: KeptLease, value: Key = b"") -> Steps[QueueEntry]:

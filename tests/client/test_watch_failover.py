@@ -14,8 +14,8 @@ from kvorum.core.api import Request
 from kvorum.core.endpoints import BACKOFF_MAX
 from kvorum.core.watch import State, Watch
 from kvorum.core.watch_channel import LEADERLESS_SECONDS
-from kvorum.recipes.barrier import BaseBarrier
-from kvorum.recipes.queue import QueueEntry
+from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
+from kvorum.recipes.queue import EntryLost, QueueEntry
 from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.wire import Kind
 from tests.client.watch_harness import Harness, events, header, revisions
@@ -122,3 +122,41 @@ def test_a_barrier_that_opened_in_the_compacted_history_lets_its_waiter_pass(now
     with pytest.raises(StopIteration) as done:
         steps.send(now)
     assert done.value.value is True
+
+
+@pytest.mark.parametrize(("written", "passes"), [([], False), ([4], False), ([20], True)])
+def test_a_double_barrier_reads_the_ready_key_after_a_compaction(written: list[int], passes: bool) -> None:
+    lease: Any = SimpleNamespace(id=1)
+    steps = BaseDoubleBarrier(b"b", 2, lease)._wait_ready(10, None)
+    assert isinstance(next(steps), WatchOnce)
+    assert isinstance(steps.throw(errors.Compacted()), Request)
+    now = pb.RangeResponse(header=header(50), kvs=[pb.KeyValue(mod_revision=at) for at in written])
+    if passes:
+        with pytest.raises(StopIteration, match="True"):
+            steps.send(now)
+    else:
+        assert steps.send(now) == WatchOnce(b"b/ready", None, {"start_revision": 51, "filters": ["nodelete"]})
+
+
+def test_a_waiter_outlasts_an_outage_while_its_lease_lives() -> None:
+    lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
+    steps = QueueEntry(b"q/", lease, 5, b"").wait(None)
+    read = next(steps)
+    for error in errors.NoLeader(), errors.DeadlineExceeded(), errors.Unreachable():
+        assert steps.throw(error) == read
+    steps.send(found(10))
+    assert steps.throw(errors.NoLeader()) == read
+    lease.lost = True
+    with pytest.raises(EntryLost):
+        steps.throw(errors.NoLeader())
+
+
+@pytest.mark.parametrize(
+    ("error", "timeout"), [(errors.NoLeader, 0), (errors.PermissionDenied, None), (errors.TooManyRequests, None)]
+)
+def test_other_errors_and_the_timeout_end_the_wait(error: type[errors.KvorumError], timeout: float | None) -> None:
+    lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
+    steps = QueueEntry(b"q/", lease, 5, b"").wait(timeout)
+    next(steps)
+    with pytest.raises(error):
+        steps.throw(error())
