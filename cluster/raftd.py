@@ -188,6 +188,7 @@ class Raftd:
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
         self._contact = LeaderContact(core)
+        self._has_old_members = False
         self._retention = LogRetention(core.config.id, catch_up_entries)
         self._released = 0
         self._newest_segment = 0
@@ -282,8 +283,11 @@ class Raftd:
             case ReadIndex(session, context):
                 if self._check_session(session):
                     self.core.read_index(self._ids.id_of(context))
-            case Applied(session, index, durable):
+            case Applied(session, index, durable, has_old_members, has_sessions):
                 if self._check_session(session):
+                    self._has_old_members = bool(has_old_members)
+                    if has_sessions:
+                        self.link.require_sessions()
                     self._applied(index, durable)
             case Tick():
                 self._tick()
@@ -472,7 +476,8 @@ class Raftd:
         self._changes.tick(self._ticks)
         self._update_eligibility()
         self.core.tick()
-        if silence := self._contact.tick():
+        silence = self._contact.tick()
+        if silence and not self._has_old_members:  # they would count the message as a failure
             self.link.send_quorum_silence(silence)
         if self._participation.campaigns:
             self._participation.campaigns = False

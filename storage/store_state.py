@@ -20,7 +20,7 @@ class State:
 
     `compacted` is -1 until the first compaction, as in etcd. `size` is the sum over all stored changes of the
     KeyValue's size plus CHANGE_BYTES. As in etcd, a value therefore counts once for each revision that is still
-    readable.
+    readable. `has_sessions`: a client session has been opened, now or earlier.
     """
 
     applied: int
@@ -28,10 +28,19 @@ class State:
     revision: int
     compacted: int
     size: int
+    has_sessions: bool
 
-    def __init__(self, applied: int = 0, term: int = 0, revision: int = 1, compacted: int = -1, size: int = 0) -> None:
+    def __init__(
+        self,
+        applied: int = 0,
+        term: int = 0,
+        revision: int = 1,
+        compacted: int = -1,
+        size: int = 0,
+        has_sessions: bool = False,
+    ) -> None:
         self.applied, self.term, self.revision, self.compacted = applied, term, revision, compacted
-        self.size = size
+        self.size, self.has_sessions = size, has_sessions
 
 
 _STATE: Final = struct.Struct("<BQQQqQ")
@@ -42,16 +51,18 @@ class UnknownFormat(Exception):
 
 
 def pack_state(state: State) -> bytes:
-    return _STATE.pack(FORMAT, state.applied, state.term, state.revision, state.compacted, state.size)
+    format = formats.STORE_WITH_SESSIONS if state.has_sessions else FORMAT
+    return _STATE.pack(format, state.applied, state.term, state.revision, state.compacted, state.size)
 
 
 def unpack_state(data: bytes) -> State:
     found = data[0] if data else 0
-    if found != FORMAT:
+    if found not in (FORMAT, formats.STORE_WITH_SESSIONS):
         raise UnknownFormat(formats.mismatch("the store", found, FORMAT))
     if len(data) != _STATE.size:
         raise UnknownFormat("the store's state is damaged")
-    return State(*_STATE.unpack(data)[1:])
+    _, applied, term, revision, compacted, size = _STATE.unpack(data)
+    return State(applied, term, revision, compacted, size, found == formats.STORE_WITH_SESSIONS)
 
 
 class Sweep(NamedTuple):

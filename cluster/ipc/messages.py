@@ -102,7 +102,7 @@ Message = (
 
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (ReadIndex, struct.Struct("<QQ")),
-    4: (Applied, struct.Struct("<QQQ")),
+    4: (Applied, struct.Struct("<QQQBB")),
     5: (MoveLeader, struct.Struct("<QQB")),
     27: (Replay, struct.Struct("<QQQ")),
     10: (Attached, struct.Struct("<Q")),

@@ -35,6 +35,9 @@ FETCH: Final = 14
 VERIFY_TICKET: Final = 15
 TICKET_VERIFIED: Final = 16
 QUORUM_SILENCE: Final = 17
+RAFT_WITH_SESSIONS: Final = 18
+"""Replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice, drops this
+type, so it gets neither entries nor votes."""
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

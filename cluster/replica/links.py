@@ -65,6 +65,10 @@ class Link(Protocol):
 
     def send_quorum_silence(self, ticks: int) -> None: ...
 
+    def require_sessions(self) -> None:
+        """From now on, send the core's messages in a form that only releases with client sessions accept."""
+        ...
+
     def send_request(self, to: int, number: int, body: bytes) -> None:
         """Send a request of this node's apply process to that of member `to`. It may get lost, and so may the
         response."""

@@ -90,7 +90,7 @@ def encode_refusal(number: int, refusal: int) -> Encoded:
 
 def decode(kind: int, sender: int, to: int, head: bytes, body: bytes) -> FromPeer | peer.Message | LinkMessage | None:
     """Decode a message whose header has `kind`, `sender` and `to`. Returns None if it is malformed."""
-    if kind != protocol.RAFT:
+    if kind != protocol.RAFT and kind != protocol.RAFT_WITH_SESSIONS:
         return _decode_control(kind, sender, head, body)
     try:
         message = peer.decode(head, body)

@@ -25,6 +25,7 @@ class PeerVersions:
         self._clock = clock
         self._responsive: set[int] = set()
         self._silent_since: dict[int, float] = {}
+        self._without_sessions_since: dict[int, float] = {}
         self._warned: dict[int, float] = {}
 
     def other_version(self, version: int, sender: int, address: str, *, is_peer: bool) -> None:
@@ -52,6 +53,21 @@ class PeerVersions:
                 f"member {peer:x} at {address} accepts connections but has sent no valid message. Either it cannot "
                 "reach this member or does not know it, or it runs the older version kvorum 0.1.0 of commit 03e358d, "
                 f"{UPGRADE_ALL}"
+            )
+
+    def with_sessions(self, peer: int) -> None:
+        """The peer has sent a RAFT_WITH_SESSIONS message."""
+        if self._without_sessions_since:
+            self._without_sessions_since.pop(peer, None)
+
+    def without_sessions(self, peer: int, address: str) -> None:
+        """The peer has sent a RAFT message, although sessions are in use. A peer of this release stops that as soon as
+        it gets a response."""
+        now = self._clock()
+        if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
+            log.warn(
+                f"member {peer:x} at {address} seems to run a release without exactly-once writes, which this cluster "
+                "uses. It gets no entries and no votes until it is upgraded"
             )
 
     def _may_warn(self, key: int) -> bool:

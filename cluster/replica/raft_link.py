@@ -21,7 +21,7 @@ from cluster.ipc.messages import (
     Removed,
     Tick,
 )
-from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, VERSION
+from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
@@ -102,6 +102,7 @@ class RaftLink:
         self._refusals = sockets.Refusals()
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
         self._ping_at = 0.0
+        self._raft_type = RAFT  # the type with which the core's messages are sent
         self.connect({member.id: ",".join(member.peer_urls) for member in node.peers}, {})
 
     def connect(self, urls: Mapping[int, str], removed: Mapping[int, str]) -> None:
@@ -113,8 +114,16 @@ class RaftLink:
         for id, text in urls.items():
             if id not in self._peers:
                 route = PeerRoute(text)
-                self._peers[id] = _Peer(route, self._add_peer(route.address), self._head(RAFT, id), PeerFailures(id))
+                self._peers[id] = _Peer(
+                    route, self._add_peer(route.address), self._head(self._raft_type, id), PeerFailures(id)
+                )
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
+
+    def require_sessions(self) -> None:
+        if self._raft_type == RAFT:
+            self._raft_type = RAFT_WITH_SESSIONS
+            for id, other in self._peers.items():
+                other.head = self._head(RAFT_WITH_SESSIONS, id)
 
     def _switch_addresses(self) -> None:
         """Try the next URL of each member whose current one keeps failing."""
@@ -211,7 +220,7 @@ class RaftLink:
         version, kind, history, sender, _ = _unpack_head(frames[1])
         if version != VERSION or sender in self._peers or sender == self._id:
             return 0
-        has_begun = kind in (RAFT, protocol.DURABLE_INDEX, protocol.MEMBERS)
+        has_begun = kind in (RAFT, RAFT_WITH_SESSIONS, protocol.DURABLE_INDEX, protocol.MEMBERS)
         return sender if history == self._history or (has_begun and not self._node.snapshot_id) else 0
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
@@ -299,6 +308,11 @@ class RaftLink:
         item = codec.decode(kind, sender, to, frames[1][_HEAD_BYTES:], body)
         if item is None:
             self._metrics.peer_receive_failures[sender].add()
+        elif kind == RAFT_WITH_SESSIONS:
+            self.require_sessions()  # this member's store may be behind
+            self._versions.with_sessions(sender)
+        elif kind == RAFT and self._raft_type != RAFT:
+            self._versions.without_sessions(sender, self._peers[sender].address)
         return item
 
     def send(self, messages: Sequence[peer.Message]) -> None:

@@ -160,7 +160,9 @@ class WriteTxn(Changes):
         for member, (epoch, number) in self.origins.items():
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
-        state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size)
+        state = store_state.State(
+            self.index, self.term, self.revision, self.compacted, self.size, self.sessions.period > 0
+        )
         self.batch.put(row_keys.STATE, store_state.pack_state(state))
         return state
 

@@ -9,11 +9,12 @@ import pytest
 
 from cluster.apply import admission, client_sessions
 from cluster.apply.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
-from cluster.ipc.messages import Propose, Status
+from cluster.ipc.messages import Applied, Propose, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method, Record
+from storage import formats, row_keys
 from storage.mvcc import limits
 from storage.proposal_format import pack_proposal
 from storage.state.client_sessions import IDLE_PERIODS, NAME_BYTES
@@ -92,6 +93,21 @@ def test_a_retry_returns_the_first_result(write: bytes) -> None:
     assert [again] == member.send(within(session), write) == [first]
     assert (member.keyspace.revision, member.keyspace.leases.granted) == state
     assert state[0] + len(state[1]) == 3
+
+
+def test_raft_and_the_store_are_marked_so_that_earlier_releases_stay_out() -> None:
+    def marks(member: Member) -> tuple[int, int, int]:
+        member.send(put(2))
+        member.turn(Tick())
+        last = [each for each in member.raft if isinstance(each, Applied)][-1]
+        return last.has_old_members, last.has_sessions, (member.keyspace.engine.get(row_keys.STATE) or b"")[0]
+
+    member = Member(2, 2, 0)
+    assert marks(member) == (1, 0, formats.STORE)
+    member.publish(3, 2)
+    assert marks(member) == (0, 0, formats.STORE)
+    member.send(call(8, Method.SESSION_CLOSE, pb.SessionCloseRequest(session=member.open())))
+    assert marks(member) == (0, 1, formats.STORE_WITH_SESSIONS)
 
 
 def test_errors_of_the_store_are_recorded_and_others_are_not() -> None:

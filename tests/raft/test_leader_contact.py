@@ -83,3 +83,15 @@ def test_a_follower_that_applies_nothing_is_out_of_touch(news: object) -> None:
     harness.turn(append(1, Entry(1, 1, 0, b"x"), commit=1))
     harness.sync()
     assert tick(harness, HEARTBEAT, Applied(session, 1, 0), count=ELECTION) == 1
+
+
+def test_members_of_an_earlier_release_get_no_report_of_silence() -> None:
+    harness = RaftdHarness()
+    session = harness.make_leader()
+    tick(harness, Applied(session, 0, 0, has_old_members=1), count=SILENCE_TICKS + 2)
+    assert harness.quorum_silences == []
+    tick(harness, Applied(session, 0, 0))
+    assert harness.quorum_silences
+    assert not harness.requires_sessions
+    tick(harness, Applied(session, 0, 0, has_sessions=1))
+    assert harness.requires_sessions

@@ -80,6 +80,9 @@ class RaftLink:
     def send_quorum_silence(self, ticks: int) -> None:
         self._broadcast(encode_control(protocol.QUORUM_SILENCE, ticks))
 
+    def require_sessions(self) -> None:
+        """All simulated members run this release."""
+
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self._send(to, encode_control(protocol.REQUEST, number, body))
 

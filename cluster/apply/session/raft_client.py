@@ -10,7 +10,7 @@ from collections.abc import Callable
 from google.protobuf.message import Message as Protobuf
 
 from cluster.apply.session.callers import Caller
-from cluster.apply.session.features import Features
+from cluster.apply.session.features import SESSIONS, Features
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Proposals
 from cluster.ipc.messages import (
@@ -144,7 +144,8 @@ class RaftClient:
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
             self._reported, self._reported_at = now, self.ticks
-            self.send(Applied(self.session, *now))
+            has_old_members, has_sessions = self.features.others_level() < SESSIONS, self._keyspace.state.has_sessions
+            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(has_sessions)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
         """Propose a request that no client waits for. Returns the number of its batch

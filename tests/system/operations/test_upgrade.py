@@ -82,3 +82,31 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
             return {cluster.request(node, Method.HASH_KV, asked).hash for node in range(3)}  # type: ignore[attr-defined]
 
         eventually(lambda: len(hashes()) == 1, what="the same data on all members")
+
+
+@pytest.mark.soak
+def test_a_member_of_the_earlier_release_is_kept_out_once_sessions_are_in_use(tmp_path: Path) -> None:
+    if not trees.is_in_history(EARLIER):
+        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
+    earlier = trees.built(EARLIER)
+    cluster = trees.Versions(tmp_path / "cluster")
+    with cluster, kvorum.client(cluster.endpoints[:2], timeout=30, discover=False) as client:
+        assert cluster.stop(2) == 0  # before the first session, so the earlier release can open its store
+        client.put("k", "in a session")
+        cluster.source = earlier
+        cluster.start(2, wait=False)
+        eventually(lambda: any("without exactly-once writes" in cluster.log(node) for node in range(2)), 60)
+        assert "dropped a message" in cluster.log(2)
+        assert cluster.metric(2, "etcd_debugging_mvcc_current_revision") == 1
+        client.put("k", "still in a session")
+        assert cluster.stop(2) == 0
+
+        cluster.source = ROOT
+        cluster.start(2)
+        assert cluster.stop(2) == 0
+        cluster.source = earlier
+        cluster.start(2, wait=False)
+        assert cluster.wait(2) != 0
+        assert "written by a newer version" in cluster.log(2)
+        cluster.source = ROOT
+        cluster.start(2)
