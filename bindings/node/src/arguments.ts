@@ -9,8 +9,13 @@ export function invalid(name: string, expected: string, value: unknown): TypeErr
   return new TypeError(`${name} must be ${expected}, not ${shown}`);
 }
 
+const UNPAIRED_SURROGATE = /\p{Surrogate}/u;
+
 /** Returns a copy, because requests can outlive the caller's use of a buffer. */
 export function bytes(name: string, value: Bytes): Buffer {
+  // Node would encode each as U+FFFD, and so merge different keys.
+  if (typeof value === "string" && UNPAIRED_SURROGATE.test(value))
+    throw invalid(name, "text without unpaired surrogates", value);
   if (typeof value === "string" || value instanceof Uint8Array) return Buffer.from(value);
   throw invalid(name, "a string or Uint8Array", value);
 }

@@ -190,8 +190,7 @@ export class Client {
 
   /** Ends all calls, watches and renewals. Leases and locks that were not given up expire after their TTL. */
   close(): Promise<void> {
-    return (this.#closing ??= this.#channel
-      .closeSession()
-      .then(() => this.#closed.abort(new ClosedError("the client is closed"))));
+    const reason = new ClosedError("the client is closed");
+    return (this.#closing ??= this.#channel.close(reason).then(() => this.#closed.abort(reason)));
   }
 }

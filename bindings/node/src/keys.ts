@@ -29,7 +29,7 @@ export function between(start: Bytes, end: Bytes = "\0"): KeyRange {
 
 /** The fields that select `keys` in a request. */
 export function selection(keys: Keys): { key: Buffer; rangeEnd: Buffer } {
-  if (typeof keys === "string" || keys instanceof Uint8Array) return { key: Buffer.from(keys), rangeEnd: EMPTY };
+  if (typeof keys === "string" || keys instanceof Uint8Array) return { key: bytes("key", keys), rangeEnd: EMPTY };
   if (keys?.end === undefined) throw invalid("key", "a string, a Uint8Array, prefix() or between()", keys);
   return { key: bytes("key", keys.key), rangeEnd: bytes("end", keys.end) };
 }

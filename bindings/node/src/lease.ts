@@ -6,6 +6,7 @@ import type { Channel } from "./transport/channel";
 import { methods } from "./transport/methods";
 
 const RENEWAL_TIMEOUT_MILLISECONDS = 3000;
+const PAUSED = "the process was paused";
 
 export interface LeaseInfo {
   /** The remaining seconds. */
@@ -62,6 +63,9 @@ export class Leases {
 export class Lease {
   readonly #leases: Leases;
   readonly #ended: AbortController;
+  /** When the last successful grant or renewal was requested. */
+  #renewedAt: number;
+  #failure: unknown = PAUSED;
 
   private constructor(
     readonly id: bigint,
@@ -69,7 +73,9 @@ export class Lease {
     readonly ttl: number,
     leases: Leases,
     closed: AbortSignal,
+    requestedAt: number,
   ) {
+    this.#renewedAt = requestedAt;
     this.#leases = leases;
     this.#ended = linkedController(closed);
   }
@@ -83,8 +89,8 @@ export class Lease {
       requestedAt = performance.now();
       if (!(await leases.renew(granted, options))) return Lease.grant(leases, closed, ttl, options);
     }
-    const lease = new Lease(granted.id, granted.ttl, leases, closed);
-    lease.#keepAlive(requestedAt).catch((error: unknown) => lease.#ended.abort(error));
+    const lease = new Lease(granted.id, granted.ttl, leases, closed, requestedAt);
+    lease.#keepAlive().catch((error: unknown) => lease.#ended.abort(error));
     return lease;
   }
 
@@ -108,16 +114,22 @@ export class Lease {
     await this.revoke({ timeout: RENEWAL_TIMEOUT_MILLISECONDS }).catch(ignore);
   }
 
+  /** @internal Aborts the signal if the TTL has passed. After a pause, responses can be handled before timers. */
+  checkExpiry(): void {
+    if (performance.now() < this.#renewedAt + this.ttl * 1000) return;
+    this.#ended.abort(this.#lost(`was not renewed in time: ${messageOf(this.#failure)}`));
+  }
+
   /** Ends only by throwing. The TTL counts from before each request, so the lease never ends earlier than assumed. */
-  async #keepAlive(renewedAt: number): Promise<void> {
+  async #keepAlive(): Promise<void> {
     const { signal } = this;
     const period = (this.ttl * 1000) / 3;
-    let failure: unknown = "the process was paused";
-    for (let due = renewedAt + period, failures = 0; ;) {
+    for (let due = this.#renewedAt + period, failures = 0; ;) {
       await sleep(due - performance.now(), signal);
       const now = performance.now();
-      const left = renewedAt + 3 * period - now;
-      if (left <= 0) throw this.#lost(`was not renewed in time: ${messageOf(failure)}`);
+      const left = this.#renewedAt + this.ttl * 1000 - now;
+      this.checkExpiry();
+      signal.throwIfAborted();
       let ttl: number;
       try {
         ttl = await this.#leases.renew(this.id, {
@@ -125,13 +137,14 @@ export class Lease {
           timeout: Math.min(left, period, RENEWAL_TIMEOUT_MILLISECONDS),
         });
       } catch (error) {
-        failure = error;
+        this.#failure = error;
         due = now + Math.min(backoff(++failures), left);
         continue;
       }
       if (ttl <= 0) throw this.#lost("has ended");
       failures = 0;
-      renewedAt = now;
+      this.#failure = PAUSED;
+      this.#renewedAt = now;
       due = now + period;
     }
   }

@@ -30,7 +30,9 @@ const TIME_UP = Symbol("time is up");
 const keysInUse = new WeakMap<Lease, Set<string>>();
 
 export function queuePrefix(name: Bytes): Buffer {
-  return Buffer.concat([bytes("name", name), Buffer.from("/")]);
+  const start = bytes("name", name);
+  if (!start.length) throw invalid("name", "nonempty", name);
+  return Buffer.concat([start, Buffer.from("/")]);
 }
 
 /** Repeats an idempotent request through outages, until the signal aborts. */
@@ -100,6 +102,7 @@ export class QueueEntry {
         if (left <= MAX_TIMER) timer ??= setTimeout(() => waiting.abort(TIME_UP), Math.max(left, 0));
         await entry.#awaitDeletion(ahead.kv.key, ahead.revision, signal);
       }
+      lease.checkExpiry();
       signal.throwIfAborted();
       return entry;
     } catch (error) {

@@ -27,6 +27,10 @@ test("bad arguments name their cause, and nothing is sent", async (t) => {
   await assert.rejects(client.delete("k", wrong({ prefix: true })), /unknown option "prefix"/);
   await assert.rejects(client.range("k", { limit: 1.5 }), /limit must be/);
   await assert.rejects(client.watch("k", { only: wrong("puts") }), /only must be one of put, delete/);
+  await assert.rejects(client.put("\ud800", ""), /key must be text without unpaired surrogates/);
+  await assert.rejects(client.delete("a\udc00"), /key must be text without unpaired surrogates/);
+  await assert.rejects(client.put("😀", "😀".slice(1)), /value must be text without unpaired surrogates/);
+  await assert.rejects(client.lock(""), /name must be nonempty/);
   await assert.rejects(client.lock("k", { ttl: -1 }), /ttl must be/);
   await assert.rejects(client.lock("k", { lease: wrong(1n) }), /lease must be/);
   assert.throws(() => compare.value("k", wrong("=="), ""), /operator must be/);

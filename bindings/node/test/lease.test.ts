@@ -56,3 +56,15 @@ test("a waiter that is aborted while it joins deletes its key afterwards", async
   assert.equal(compare[0].createRevision, 5n);
   assert.deepEqual(success[0].requestDeleteRange?.key, compare[0].key);
 });
+
+test("a waiter that was paused for its TTL does not get the lock", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lock = client.lock("name");
+  (await a.next(methods.txn)).reply(pb.TxnResponse, JOINED);
+  const check = await a.next(methods.txn);
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + 600_000);
+  check.reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
+  await assert.rejects(lock, /LostError: .* the process was paused/);
+});

@@ -117,3 +117,12 @@ test("a range stream grants credit as it is read, and resumes behind its last ke
   await reading;
   assert.deepEqual(keys, ["p1", "p2"]);
 });
+
+test("no call starts while the client closes its session", async (t) => {
+  const { a, client } = await setUp(t);
+  a.automatic.set(methods.put.number, (request) => request.send({}));
+  await client.put("k", "");
+  const closed = client.close();
+  await assert.rejects(client.put("k", ""), { name: "ClosedError" });
+  await closed;
+});

@@ -2,6 +2,7 @@
 import { backoff, type CallOptions, Deadline, ignore, onAbort } from "../deadline";
 import {
   AmbiguousError,
+  type ClosedError,
   Code,
   hasText,
   isOutage,
@@ -43,6 +44,7 @@ interface Call {
 export class Channel {
   readonly login: Login;
   readonly #links: Failover<Link>;
+  #closing?: ClosedError;
   readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {})).session);
 
   constructor(
@@ -64,6 +66,7 @@ export class Channel {
   }
 
   deadline({ timeout = this.options.timeout, signal }: CallOptions): Deadline {
+    if (this.#closing) throw this.#closing;
     return new Deadline(timeout, this.cluster.closed, signal);
   }
 
@@ -108,13 +111,15 @@ export class Channel {
     this.#links.avoid(name, error);
   }
 
-  /** Frees the session if that is quick. Otherwise it expires. */
-  async closeSession(): Promise<void> {
+  /** Rejects new calls with `reason`, and frees the session if that is quick. Otherwise it expires. */
+  async close(reason: ClosedError): Promise<void> {
     const session = this.#sessions.current;
-    if (!session || session.pending.size || !this.#links.current) return;
-    await this.call(methods.sessionClose, { session: session.secret }, { timeout: SESSION_CLOSE_MILLISECONDS }).catch(
-      ignore,
-    );
+    const freed =
+      session && !session.pending.size && this.#links.current
+        ? this.call(methods.sessionClose, { session: session.secret }, { timeout: SESSION_CLOSE_MILLISECONDS })
+        : undefined;
+    this.#closing = reason;
+    await freed?.catch(ignore);
   }
 
   async #attempt<Response>(
@@ -205,7 +210,7 @@ export class Channel {
   /** Refreshes the list of members. After a failure the old list stays, until the next refresh. */
   async #discover(token: string): Promise<void> {
     const link = this.#links.current;
-    if (!link) return;
+    if (!link || this.#closing) return;
     const deadline = this.deadline({});
     await this.cluster.greet(link.connection, link.address, token, deadline).catch(ignore);
     deadline.clear();

@@ -2,7 +2,7 @@
 import { lookup } from "node:dns/promises";
 import { Dealer } from "zeromq";
 import { Deadline } from "../deadline";
-import { Code, messageOf, UnavailableError } from "../errors";
+import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import { type Address, formatAddress } from "./addresses";
 import type { CurveKeys } from "./curve";
 
@@ -42,7 +42,9 @@ export async function dial(address: Address, curve: CurveKeys | undefined, deadl
     });
   } catch (error) {
     dealer?.close();
-    throw new UnavailableError(Code.Unavailable, `cannot connect to ${formatAddress(address)}: ${messageOf(error)}`);
+    const message = `cannot connect to ${formatAddress(address)}: ${messageOf(error)}`;
+    if (error instanceof RefusedError) throw new RefusedError(error.code, message);
+    throw new UnavailableError(Code.Unavailable, message);
   }
 }
 
@@ -55,7 +57,7 @@ function monitor(dealer: Dealer, onHandshake: () => void): Promise<Error> {
         if (event.type === "handshake") {
           onHandshake();
         } else if (event.type === "handshake:error:auth" && event.error.status === 400) {
-          end(new Error("the node does not allow this client's CURVE key"));
+          end(new RefusedError(Code.PermissionDenied, "the node does not allow this client's CURVE key"));
         } else if (event.type.startsWith("handshake:error")) {
           end(new Error("the handshake failed; check the port and the CURVE keys"));
         } else if (event.type === "disconnect") {
