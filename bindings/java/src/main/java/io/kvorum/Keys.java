@@ -44,9 +44,16 @@ public record Keys(ByteString key, ByteString end) {
         return prefix(Arguments.utf8("prefix", prefix));
     }
 
-    /** The keys from {@code key} up to but excluding {@code end}, in byte order. */
+    /** The keys from {@code key} up to but excluding {@code end}, in byte order. An empty key is the start. */
+    public static Keys range(ByteString key, ByteString end) {
+        if (Objects.requireNonNull(end, "end").isEmpty()) {
+            throw new IllegalArgumentException("end must not be empty; one zero byte means no upper bound");
+        }
+        return new Keys(Objects.requireNonNull(key, "key").isEmpty() ? ZERO : key, end);
+    }
+
     public static Keys range(String key, String end) {
-        return new Keys(Arguments.utf8("key", key), Arguments.utf8("end", end));
+        return range(Arguments.utf8("key", key), Arguments.utf8("end", end));
     }
 
     /** A request for these keys, to which you can add options. */

@@ -29,6 +29,7 @@ final class Watcher {
     private final WatchCreateRequest request;
     private final List<Event> fragments = new ArrayList<>();
     private int fragmentBytes;
+    private boolean createdOnStream;
     /** The first revision that has not been delivered, or 0 until a node has said where the watch starts. */
     private long next;
 
@@ -40,6 +41,7 @@ final class Watcher {
 
     /** The request that starts or resumes the watch on a new stream. */
     WatchRequest restart() {
+        createdOnStream = false;
         fragments.clear();
         fragmentBytes = 0;
         return WatchRequest.newBuilder().setCreateRequest(
@@ -51,7 +53,15 @@ final class Watcher {
         if (response.getCreated()) {
             next = next == 0 ? response.getHeader().getRevision() + 1 : next;
             attempts = 0;
+            createdOnStream = true;
             created.complete(null);
+            return true;
+        }
+        if (response.getEventsCount() == 0) {
+            // Progress from before the creation is that of an empty stream, and would skip the history.
+            if (createdOnStream && fragments.isEmpty()) {
+                next = Math.max(next, response.getHeader().getRevision() + 1);
+            }
             return true;
         }
         fragments.addAll(response.getEventsList());
@@ -63,10 +73,6 @@ final class Watcher {
         int total = fragmentBytes;
         fragments.clear();
         fragmentBytes = 0;
-        if (events.isEmpty()) {
-            next = Math.max(next, response.getHeader().getRevision() + 1);
-            return true;
-        }
         next = events.get(events.size() - 1).getKv().getModRevision() + 1;
         return sink.deliver(events, total);
     }

@@ -4,6 +4,7 @@ import io.kvorum.proto.WatchProgressRequest;
 import io.kvorum.proto.WatchRequest;
 import io.kvorum.proto.WatchResponse;
 import io.kvorum.proto.WatchStreamOptions;
+import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -32,6 +33,7 @@ final class Watches implements Connection.Handler {
     private final Map<Long, Watcher> streams = new LinkedHashMap<>();
     private Connection connection;
     private Members.Member member;
+    private long requestBytesMax;
     private long lastId;
 
     Watches(Loop loop, Calls calls, CurveKeys curve) {
@@ -76,14 +78,21 @@ final class Watches implements Connection.Handler {
             return;
         }
         int slot = connection.slotOf(token);
+        List<Watcher> oversized = new ArrayList<>();
         for (Watcher watcher : waiting) {
+            byte[] request = watcher.restart().toByteArray();
+            if (request.length > requestBytesMax) {
+                oversized.add(watcher); // The node could close the connection, which all watches share.
+                continue;
+            }
             watcher.stream = ++lastId;
             watcher.token = token;
             streams.put(watcher.stream, watcher);
             connection.send(METHOD, WireRecord.STREAM_OPEN, slot, watcher.stream, OPTIONS);
-            connection.send(METHOD, WireRecord.STREAM_MESSAGE, slot, watcher.stream, watcher.restart().toByteArray());
+            connection.send(METHOD, WireRecord.STREAM_MESSAGE, slot, watcher.stream, request);
         }
         waiting.clear();
+        oversized.forEach(watcher -> fail(watcher, new RefusedException(Errors.INVALID_ARGUMENT, Errors.TOO_LARGE)));
     }
 
     private boolean connect() {
@@ -98,6 +107,7 @@ final class Watches implements Connection.Handler {
             return false;
         }
         member = link.member;
+        requestBytesMax = link.hello.getRequestBytesMax();
         connection = new Connection(loop, address.get(), member.failures, curve, this);
         return true;
     }

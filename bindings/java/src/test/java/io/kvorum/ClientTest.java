@@ -67,9 +67,15 @@ class ClientTest extends WithFakeNode {
                 "timeout", () -> client.withTimeout(Duration.ZERO),
                 "whole seconds", () -> client.lease(Duration.ofMillis(1500)),
                 "name", () -> client.lock("", Duration.ofSeconds(5)),
+                "end must not be empty", () -> Keys.range("a", ""),
                 "surrogate", () -> client.put("a\ud800", "v"));
         calls.forEach((cause, call) ->
                 assertTrue(assertThrows(IllegalArgumentException.class, call::run).getMessage().contains(cause)));
+    }
+
+    @Test
+    void rangeFromEmptyKeyStartsAtTheFirstKey() {
+        assertEquals(Keys.range("\0", "b"), Keys.range("", "b"));
     }
 
     @Test

@@ -26,13 +26,18 @@ class StreamsTest extends WithFakeNode {
                 KeyValue.newBuilder().setModRevision(revision).setValue(ByteString.copyFrom(new byte[valueBytes]))));
     }
 
-    private FakeNode.Request create(long expectedStart, long revision) {
+    private FakeNode.Request creation(long expectedStart) {
         FakeNode.Request request = node.expect(Method.WATCH, WireRecord.STREAM_MESSAGE);
         WatchRequest message = request.record().parse(WatchRequest.parser());
         if (message.hasProgressRequest()) {
-            return create(expectedStart, revision);
+            return creation(expectedStart);
         }
         assertEquals(expectedStart, message.getCreateRequest().getStartRevision());
+        return request;
+    }
+
+    private FakeNode.Request create(long expectedStart, long revision) {
+        FakeNode.Request request = creation(expectedStart);
         node.reply(request, WatchResponse.newBuilder().setCreated(true).setHeader(header(revision)).build());
         return request;
     }
@@ -51,6 +56,30 @@ class StreamsTest extends WithFakeNode {
         assertEquals(2, delivered.take().size());
         node.fail(stream, 14, Errors.NO_LEADER);
         create(31, 50);
+    }
+
+    @Test
+    void progressBeforeCreationOrBetweenFragmentsIsIgnored() {
+        WatchResponse progress = WatchResponse.newBuilder().setHeader(header(50)).build();
+        client.watch(Keys.of("k").watchRequest().setStartRevision(5).build(), delivered::add);
+        node.fail(create(5, 50), 14, Errors.NO_LEADER);
+        FakeNode.Request stream = creation(5);
+        node.reply(stream, progress);
+        node.fail(stream, 14, Errors.NO_LEADER);
+        stream = create(5, 50);
+        node.reply(stream, events(30, 1).setFragment(true).build());
+        node.reply(stream, progress);
+        node.fail(stream, 14, Errors.NO_LEADER);
+        create(5, 50);
+        assertEquals(0, delivered.size());
+    }
+
+    @Test
+    void oversizedWatchIsRefusedAndNotSent() {
+        CompletableFuture<Watch> oversized = client.watch(Keys.of("k".repeat(2 << 20)), delivered::add);
+        client.watch(Keys.of("k").watchRequest().setStartRevision(5).build(), delivered::add);
+        create(5, 50);
+        assertEquals(Errors.TOO_LARGE, failure(RefusedException.class, oversized).getMessage());
     }
 
     @Test
