@@ -7,6 +7,11 @@
   <version>0.2.0</version>
   <name>kvorum</name>
   <description>The Java client of kvorum, a replicated key-value store, on ZeroMQ</description>
+  <licenses>
+    <license>
+      <name>Apache-2.0</name>
+    </license>
+  </licenses>
 
   <properties>
     <maven.compiler.source>17</maven.compiler.source>
@@ -42,6 +47,15 @@
 
   <build>
     <finalName>kvorum</finalName>
+    <resources>
+      <resource>
+        <directory>${project.basedir}/../..</directory>
+        <includes>
+          <include>LICENSE</include>
+        </includes>
+        <targetPath>META-INF</targetPath>
+      </resource>
+    </resources>
     <extensions>
       <extension>
         <groupId>kr.motd.maven</groupId>

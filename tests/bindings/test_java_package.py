@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,11 @@ def test_the_artifact_has_the_version_of_the_release() -> None:
     coordinates = rf"<artifactId>kvorum</artifactId>\s*<version>{re.escape(kvorum.__version__)}</version>"
     assert re.search(coordinates, (JAVA / "pom.xml").read_text())
     assert re.search(coordinates, PAGE)
+
+
+def test_the_jar_has_the_license() -> None:
+    with zipfile.ZipFile(JAR) as jar:
+        assert jar.read("META-INF/LICENSE") == (ROOT / "LICENSE").read_bytes()
 
 
 def test_the_programs_run_with_the_jar(tmp_path: Path) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
 import pytest
 
+import kvorum
 from tests.bindings.programs import NODE, ROOT, run
 from tests.system.harness.cluster import Cluster
 
@@ -33,6 +35,17 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (directory / "package.json").write_text("{}")
     run(["npm", "install", "--prefer-offline", "--no-audit", "--no-fund", str(package)], directory)
     return directory
+
+
+def test_the_package_has_the_version_of_the_release() -> None:
+    package, lockfile = (json.loads((NODE / name).read_text()) for name in ("package.json", "package-lock.json"))
+    in_manual = re.findall(r"kvorum-(\S+)\.tgz", (ROOT / "docs/node.md").read_text())
+    versions = {package["version"], lockfile["version"], lockfile["packages"][""]["version"], *in_manual}
+    assert versions == {kvorum.__version__}
+
+
+def test_the_package_has_the_license(project: Path) -> None:
+    assert (project / "node_modules/kvorum/LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 
 
 def test_the_examples_run(project: Path, cluster: Cluster) -> None:
