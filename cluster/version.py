@@ -18,4 +18,4 @@ ETCD_FIRST = "3.6.0"
 
 FEATURE_LEVEL = 2
 """The highest feature level, which selects the rules for applying log entries, that this version supports
-(cluster/apply/session/features.py). The first releases have 0, and 89e0005 has 1."""
+(cluster/apply/session/features.py). The releases 03e358d and 89e0005 have 0."""

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.releases import trees
@@ -68,10 +69,20 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
         writers = [Writer(str(node), cluster.endpoints[node:] + cluster.endpoints[:node]) for node in range(3)]
         for writer in writers:
             writer.start()
+
+        def opens_session() -> bool:
+            try:
+                cluster.request(0, Method.SESSION_OPEN, pb.SessionOpenRequest())
+            except errors.KvorumError:
+                return False
+            return True
+
         for node, source in (0, ROOT), (1, ROOT), (1, earlier), (2, ROOT), (1, ROOT):
+            assert not opens_session()
             cluster.source = source
             assert cluster.stop(node) == 0
             cluster.start(node)
+        eventually(opens_session, what="a session after the upgrade")
         for writer in writers:
             writer.stop()
             assert writer.last > 10
