@@ -4,7 +4,8 @@
     python -m ops.bench.bindings [--rounds 6] [--warmup 1] [--seconds 1] [--only python]
 
 All run against a three-member kvorum cluster; etcd's clients use its gRPC ports. The two sides of a comparison run one
-after the other, in alternating order, because the speed of a shared machine drifts. Each round has a new cluster.
+after the other, in alternating order, because the speed of a shared machine drifts. Each side has a new cluster,
+or the second would pay for compacting the writes of the first.
 
 A load program takes the arguments that `rate` passes. With one client object, it keeps that many calls in flight on
 10,000 keys, and checks every result. It prints one JSON line with the `calls` that completed in the `seconds` after the
@@ -83,14 +84,13 @@ def rate(language: Language, client: str, operation: str, where: str, options: a
 def measure(options: argparse.Namespace) -> Rates:
     rates: Rates = {(name, op): [] for name in options.only or LANGUAGES for op in LANGUAGES[name].operations}
     for number in range(options.rounds):
-        with running(Kvorum(), 3, options.dir) as cluster:
-            for (name, operation), rounds in rates.items():
-                language, found = LANGUAGES[name], {}
-                for client in ("kvorum", language.baseline)[:: -1 if number % 2 else 1]:
-                    cluster.wait_quiet()
+        for (name, operation), rounds in rates.items():
+            language, found = LANGUAGES[name], {}
+            for client in ("kvorum", language.baseline)[:: -1 if number % 2 else 1]:
+                with running(Kvorum(), 3, options.dir) as cluster:
                     found[client] = rate(language, client, operation, endpoints(cluster, client, number % 3), options)
-                    print(f"round {number + 1}, {name}, {operation}, {client}: {found[client]:,.0f}/s", flush=True)
-                rounds.append((found["kvorum"], found[language.baseline]))
+                print(f"round {number + 1}, {name}, {operation}, {client}: {found[client]:,.0f}/s", flush=True)
+            rounds.append((found["kvorum"], found[language.baseline]))
     return rates
 
 
