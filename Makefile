@@ -76,6 +76,7 @@ bench: binding-tools
 	$(PYTHON) -m ops.bench.keyspace
 	$(PYTHON) -m ops.bench.kubernetes
 	$(PYTHON) -m ops.bench.bindings
+	$(PYTHON) -m ops.bench.exactly_once
 
 wheel deb:
 	@ops/package.sh $@

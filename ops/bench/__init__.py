@@ -12,8 +12,8 @@
     keyspace     one node with many keys
     conditions   few calls at a time, an equal load, large values, a load that lasts, a dead leader
     kubernetes   Kubernetes' API server over both
-    bindings     the Node and Java clients beside etcd's, and the cost of exactly-once writes
-    pythonload   the load program of `bindings` for Python; node/ and java/ have the others
+    bindings     the Node and Java clients beside etcd's; node/ and java/ have the load programs
+    exactly_once the cost of exactly-once writes
     steps        the time of a lone put in each process, also beside another version
     hops         the way of a lone put through the processes and the disk, without any work
     security     the cost of users, the audit log and encryption

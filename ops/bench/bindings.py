@@ -1,7 +1,7 @@
-"""The Node and Java clients beside etcd's usual clients, and Python with and without exactly-once writes.
+"""The Node and Java clients beside etcd's usual clients.
 
     ops/bindings.sh bench
-    python -m ops.bench.bindings [--rounds 6] [--warmup 1] [--seconds 1] [--only python]
+    python -m ops.bench.bindings [--rounds 6] [--warmup 1] [--seconds 1] [--only node]
 
 All run against a three-member kvorum cluster; etcd's clients use its gRPC ports. The two sides of a comparison run one
 after the other, in alternating order, because the speed of a shared machine drifts. Each side has a new cluster,
@@ -19,7 +19,6 @@ import json
 import os
 import statistics
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -29,32 +28,24 @@ from ops.bench.systems import REPORTS, ROOT, Cluster, Kvorum, running
 from ops.bench.workloads import IN_FLIGHT
 
 VALUE_BYTES = 256
+GOAL = 2.0
+"""The lowest acceptable ratio."""
 _CLASSPATH = ("ops/bench/java/target/classes", "ops/bench/java/target/lib/*", "bindings/java/target/classes")
 
 
 class Language(NamedTuple):
     command: list[str]
-    baseline: str
-    """The `--client` to compare with."""
-    baseline_title: str
-    operations: tuple[str, ...]
-    goal: float
-    """The lowest acceptable ratio."""
+    etcd_client: str
     warmup: float
     """Seconds, for the JIT compiler."""
 
 
 LANGUAGES = {
-    "node": Language(["node", "ops/bench/node/load.mjs"], "etcd", "npm `etcd3`", ("put", "get"), 2.0, 3.0),
-    "java": Language(
-        ["java", "-cp", os.pathsep.join(_CLASSPATH), "io.kvorum.bench.Load"], "etcd", "jetcd", ("put", "get"), 2.0, 15.0
-    ),
-    "python": Language(
-        [sys.executable, "-m", "ops.bench.pythonload"], "at-most-once", "`exactly_once=False`", ("put",), 0.9, 1.0
-    ),
+    "node": Language(["node", "ops/bench/node/load.mjs"], "npm `etcd3`", 3.0),
+    "java": Language(["java", "-cp", os.pathsep.join(_CLASSPATH), "io.kvorum.bench.Load"], "jetcd", 15.0),
 }
 Rates = dict[tuple[str, str], list[tuple[float, float]]]
-"""For a language and an operation, the calls a second of kvorum's client and of the baseline in each round."""
+"""For a language and an operation, the calls a second of kvorum's client and of etcd's in each round."""
 
 
 def endpoints(cluster: Cluster, client: str, first: int) -> str:
@@ -82,15 +73,15 @@ def rate(language: Language, client: str, operation: str, where: str, options: a
 
 
 def measure(options: argparse.Namespace) -> Rates:
-    rates: Rates = {(name, op): [] for name in options.only or LANGUAGES for op in LANGUAGES[name].operations}
+    rates: Rates = {(name, op): [] for name in options.only or LANGUAGES for op in ("put", "get")}
     for number in range(options.rounds):
         for (name, operation), rounds in rates.items():
             language, found = LANGUAGES[name], {}
-            for client in ("kvorum", language.baseline)[:: -1 if number % 2 else 1]:
+            for client in ("kvorum", "etcd")[:: -1 if number % 2 else 1]:
                 with running(Kvorum(), 3, options.dir) as cluster:
                     found[client] = rate(language, client, operation, endpoints(cluster, client, number % 3), options)
                 print(f"round {number + 1}, {name}, {operation}, {client}: {found[client]:,.0f}/s", flush=True)
-            rounds.append((found["kvorum"], found[language.baseline]))
+            rounds.append((found["kvorum"], found["etcd"]))
     return rates
 
 
@@ -112,9 +103,9 @@ def page(rates: Rates, version: str) -> str:
         ratios = [one / other for one, other in rounds]
         ratio = statistics.median(ratios)
         lines.append(
-            f"| {name.title()}, {operation} | {own:,.0f} | {language.baseline_title} | {baseline:,.0f} "
+            f"| {name.title()}, {operation} | {own:,.0f} | {language.etcd_client} | {baseline:,.0f} "
             f"| {ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f}) "
-            f"| {language.goal:g}: {'met' if ratio >= language.goal else 'missed'} |"
+            f"| {GOAL:g}: {'met' if ratio >= GOAL else 'missed'} |"
         )
     return "\n".join([*lines, ""])
 
