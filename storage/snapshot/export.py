@@ -7,7 +7,12 @@
     m  state      ──▶ bucket meta     consistent_index, term, scheduledCompactRev, finishedCompactRev,
                                       storageVersion
     m  cluster    ──▶ bucket members  id in hex  ->  JSON{id, peerURLs}; empty while the cluster has its first members
+    r  deletions  ──▶ bucket kvorum_deletions   main u64 BE _ sub u64 BE  ->  Event, as it is stored
        etcd's other buckets exist and are empty. A restore defines new members, and only checks them against `members`
+
+In the bucket `key`, a range tombstone is a deletion for each key. HashKV tells the two apart, so `kvorum_deletions` has
+the stored deletions of each revision after the compaction that has a range tombstone. The bucket is omitted if there is
+no such revision. etcd and earlier releases ignore it.
 
 The SHA-256 of the database follows the database, and the tools check it. Revisions, versions, leases and the history
 that isn't compacted are the same in the file as in the store. The store is read twice, the first time to find the size,
@@ -34,6 +39,7 @@ from storage.snapshot import bolt
 CHECKSUM_BYTES = 32
 STORAGE_VERSION = "3.7.0"
 """The version of etcd whose schema the file has. etcd 3.6 starts from it after `etcdutl migrate`; 3.5.1 ignores it."""
+DELETIONS = b"kvorum_deletions"
 
 _REVISION = struct.Struct(">QcQ")
 _U64 = struct.Struct(">Q")
@@ -57,6 +63,9 @@ def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
     buckets[b"meta"] = lambda: sorted(_meta(keyspace))
     for name, rows in row_keys.AUTH.items():
         buckets[name] = partial(_auth, keyspace.engine, *rows)
+    large = sorted({tombstone.main for tombstone in keyspace.tombstones.all if tombstone.main > keyspace.compacted})
+    if large:
+        buckets[DELETIONS] = partial(_deletions, keyspace.engine, large)
     plan = bolt.plan(buckets)
     return plan.size, _checked(bolt.pages(buckets, plan))
 
@@ -89,6 +98,13 @@ def _change(main: int, sub: int, event: bytes) -> Entry:
     if event[0] == _PUT:
         return key, protobuf.event_kv(event)
     return key + b"t", protobuf.field(tags.KEY_VALUE_KEY, protobuf.event_key(event))
+
+
+def _deletions(engine: Engine, revisions: list[int]) -> Iterator[Entry]:
+    for main in revisions:
+        for row, event in engine.scan(row_keys.revision_key(main, 0), row_keys.revision_key(main + 1, 0)):
+            if protobuf.is_deletion(event):
+                yield _REVISION.pack(main, b"_", row_keys.revision_position(row)[1]), event
 
 
 def _auth(engine: Engine, start: bytes, end: bytes) -> Iterator[Entry]:

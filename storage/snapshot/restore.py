@@ -1,14 +1,15 @@
 """Builds a new store from a snapshot of kvorum or etcd: the inverse of storage/snapshot/export.py.
 
     bucket key     main u64 BE _ sub u64 BE [t]  ->  KeyValue    ──▶ r changes, h history, c to compact, k latest
+    bucket kvorum_deletions                                      ──▶ replaces the deletions of its revisions in `key`
     bucket lease   id u64 BE  ->  Lease{ID, TTL, RemainingTTL}   ──▶ l leases, and then the keys that k attaches to them
     bucket alarm   AlarmMember  ->  nothing                      ──▶ m alarms
     bucket meta    scheduledCompactRev, finishedCompactRev       ──▶ m state and sweep
     buckets auth, authUsers, authRoles                           ──▶ a  users, roles and permissions, as they are
     the rest       the old cluster's members and its log position, which the new cluster does not need
 
-Revisions, versions, leases and the history since the compaction are the same as in the snapshot. An alarm keeps the id
-of the member that raised it, as after `etcdutl snapshot restore`, and stays active until an operator disarms it.
+Revisions, versions, leases, the history since the compaction and HashKV are the same as in the original. An alarm keeps
+the id of the member that raised it, as after `etcdutl snapshot restore`, and stays active until an operator disarms it.
 
 The applied index of the store is RESTORED, the entry that represents the snapshot in the new cluster's log. What is
 written depends only on the snapshot and the arguments, so members restored from one file begin with the same store.
@@ -20,23 +21,25 @@ The state is written last, so a crash leaves a store without one. The caller mus
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import groupby
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
+from kvorum._bbolt import Damaged, Database, Entry
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.log.entry import RESTORED
+from storage.mvcc.range_tombstones import tombstone_of
+from storage.snapshot.change_rows import ChangeRows
+from storage.snapshot.export import DELETIONS
 from storage.state import auth
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
-
-BATCH_BYTES = 1 << 20
 
 _REVISION = struct.Struct(">QcQ")
 _ID = struct.Struct(">q")
@@ -58,6 +61,7 @@ def restore(
     *,
     bump: int = 0,
     mark_compacted: bool = False,
+    with_alarms: bool = True,
     progress: Callable[[int], None] = lambda changes: None,
 ) -> Found:
     """Fill an empty engine.
@@ -65,6 +69,7 @@ def restore(
     Args:
       bump: added to the snapshot's revision.
       mark_compacted: the store counts as compacted at its revision, so nothing older can be read or watched.
+      with_alarms: the snapshot's alarms are active in the store.
       progress: called after each batch with the number of changes written.
     Raises Damaged if the snapshot holds data that neither etcd nor kvorum writes. The engine is then partly filled.
     """
@@ -73,78 +78,105 @@ def restore(
     try:
         meta = dict(snapshot.entries(b"meta"))
         scheduled, finished = (_compaction(meta.get(name)) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
-        swept = max(finished, 0)
-        newest, changes, size = _changes(snapshot, engine, swept, progress)
-        leases = _leases(snapshot, engine)
-        _alarms(snapshot, engine)
+        swept, compacted = max(finished, 0), max(scheduled, finished)
+        granted = _leases(snapshot, engine)
+        rows = ChangeRows(engine, swept)
+        newest = _changes(snapshot, rows, compacted, granted, progress)
+        rows.attach_keys(granted)
+        if with_alarms:
+            _alarms(snapshot, engine)
         _auth(snapshot, engine)
     except (DecodeError, UnicodeDecodeError, struct.error, OverflowError) as error:
         raise Damaged(f"it contains invalid data: {error}") from error
-    compacted = max(scheduled, finished)
-    revision = max(newest, compacted, 1) + bump  # a compaction may have removed the newest change
-    if revision > _REVISION_MAX:
-        raise Damaged(f"revision {revision} exceeds the range of etcd's API")
-    if mark_compacted:
-        compacted = revision
+    revision = max(newest, compacted, 1)  # a compaction may have removed the newest change
+    state = bumped(store_state.State(*RESTORED, revision, compacted, rows.size), bump, mark_compacted)
     batch = Batch()
     batch.put(row_keys.SWEEP, store_state.pack_sweep(store_state.Sweep(swept, swept)))
-    batch.put(row_keys.STATE, store_state.pack_state(store_state.State(*RESTORED, revision, compacted, size)))
+    batch.put(row_keys.STATE, store_state.pack_state(state))
     engine.write(batch)
-    return Found(revision, changes, leases)
+    return Found(state.revision, rows.count, len(granted))
 
 
-def _changes(snapshot: Database, engine: Engine, swept: int, progress: Callable[[int], None]) -> tuple[int, int, int]:
-    """Write the changes. Returns the newest revision, the number of changes, and their size (store_state.State). The
-    next compaction visits only what changed from `swept` on."""
-    batch, size, count, main, total = Batch(), 0, 0, 0, 0
-    granted = {_ID.unpack(key)[0] for key, _ in snapshot.entries(b"lease")}
-    visits: list[row_keys.Visit] = []
-    put, delete, parse, unpack = batch.put, batch.delete, pb.KeyValue.FromString, _REVISION.unpack_from
-    for leaf in snapshot.leaves(b"key"):
-        for revision_key, kv in leaf:
-            main, _, sub = unpack(revision_key)
-            size += len(kv)
-            if not kv:  # `etcdutl snapshot restore --bump-revision` leaves a revision without a key
-                continue
-            change = parse(kv)
-            key = change.key
-            if len(revision_key) == _REVISION.size:
-                # Readers expect exactly the bytes that a put writes here, because they look at offsets in them.
-                if change.mod_revision != main or change.SerializeToString() != kv:
-                    raise Damaged(f"the change at revision {main} is not one that etcd writes")
-                put(b"k" + key, kv)
-                event = protobuf.put_event(kv)
-                head, replaces = event[: len(event) - len(kv)], change.version > 1
-                head = row_keys.history_head(head, change.lease if change.lease in granted else 0)
-                total += len(kv)
-            elif revision_key[_REVISION.size :] == b"t":
-                head, event, replaces = b"", protobuf.delete_event(key, main), True
-                delete(b"k" + key)
-            else:
-                raise Damaged(f"{revision_key!r} is not a revision")
-            history = row_keys.history_key(key, main, sub)
-            put(history, head)
-            if replaces and main >= swept:
-                visits.append((history, 0))
-                if len(visits) == row_keys.VISITS_MAX:
-                    put(*row_keys.visits_row(visits))
-                    visits.clear()
-            put(row_keys.revision_key(main, sub), event)
-            count += 1
-        if size > BATCH_BYTES:
-            engine.write(batch)
-            progress(count)
-            batch, size = Batch(), 0
-            put, delete = batch.put, batch.delete
-    if visits:
-        put(*row_keys.visits_row(visits))
-    engine.write(batch)
-    return main, count, total + row_keys.CHANGE_BYTES * count
+def bumped(state: store_state.State, bump: int, mark_compacted: bool) -> store_state.State:
+    """The state with these arguments of `restore` applied. Raises Damaged if the revision is then too large."""
+    revision = state.revision + bump
+    if revision > _REVISION_MAX:
+        raise Damaged(f"revision {revision} exceeds the range of etcd's API")
+    return store_state.State(*RESTORED, revision, revision if mark_compacted else state.compacted, state.size)
 
 
-def _leases(snapshot: Database, engine: Engine) -> int:
-    """Write the leases, then attach their keys, which are known only from the latest KeyValues. Returns the number of
-    leases."""
+def _changes(
+    snapshot: Database, rows: ChangeRows, compacted: int, granted: set[int], progress: Callable[[int], None]
+) -> int:
+    """Write the changes. Returns the newest revision."""
+    ended = {pb.Event.FromString(event).kv.lease for _, event in snapshot.entries(DELETIONS)}
+    known = granted | ended  # the history names only these leases
+    stored = _stored_deletions(snapshot, compacted)
+    large, deletions = next(stored, (-1, {}))
+    main = 0
+    for main, changes in groupby(snapshot.entries(b"key"), lambda entry: int(_REVISION.unpack_from(entry[0])[0])):
+        if main == large:
+            _large_revision(rows, main, changes, deletions, known)
+            large, deletions = next(stored, (-1, {}))
+        else:
+            for revision_key, kv in changes:
+                _change(rows, main, _REVISION.unpack_from(revision_key)[2], revision_key, kv, known)
+                if rows.full:
+                    rows.write()
+                    progress(rows.count)
+    if deletions:
+        raise Damaged(f"it has a range tombstone at revision {large}, but no changes")
+    return main
+
+
+def _change(rows: ChangeRows, main: int, sub: int, revision_key: bytes, kv: bytes, leases: set[int]) -> None:
+    if not kv:  # `etcdutl snapshot restore --bump-revision` leaves a revision without a key
+        return
+    change = pb.KeyValue.FromString(kv)
+    if len(revision_key) == _REVISION.size:
+        # Readers expect exactly the bytes that a put writes here, because they look at offsets in them.
+        if change.mod_revision != main or change.SerializeToString() != kv:
+            raise Damaged(f"the change at revision {main} is not one that etcd writes")
+        rows.put(main, sub, change.key, kv, change.lease if change.lease in leases else 0, change.version)
+    elif revision_key[_REVISION.size :] == b"t":
+        rows.delete(main, sub, change.key)
+    else:
+        raise Damaged(f"{revision_key!r} is not a revision")
+
+
+def _stored_deletions(snapshot: Database, compacted: int) -> Iterator[tuple[int, dict[int, bytes]]]:
+    """Each revision with a range tombstone, and its deletions by sub-revision. etcd keeps the bucket without updating
+    it, so it can list revisions that have been compacted since."""
+    for main, entries in groupby(snapshot.entries(DELETIONS), lambda entry: int(_REVISION.unpack(entry[0])[0])):
+        if main > compacted:
+            yield main, {_REVISION.unpack(position)[2]: event for position, event in entries}
+
+
+def _large_revision(
+    rows: ChangeRows, main: int, changes: Iterator[Entry], deletions: dict[int, bytes], leases: set[int]
+) -> None:
+    """Write a revision with range tombstones: its puts take the sub-revisions that `deletions` leave free."""
+    puts = (change for change in changes if len(change[0]) == _REVISION.size)
+    sub = 0
+    while True:
+        event = deletions.pop(sub, b"")
+        if event.startswith(protobuf.RANGE_TOMBSTONE_TYPE) and tombstone_of(event, sub).main == main:
+            rows.delete_many(tombstone_of(event, sub))
+        elif event.startswith(protobuf.DELETE_TYPE):
+            rows.delete(main, sub, pb.Event.FromString(event).kv.key)
+        elif not event and (put := next(puts, None)):
+            _change(rows, main, sub, *put, leases)
+        elif event or deletions:
+            raise Damaged(f"the deletions at revision {main} are not those that kvorum writes")
+        else:
+            return
+        sub += 1
+        if rows.full:
+            rows.write()
+
+
+def _leases(snapshot: Database, engine: Engine) -> set[int]:
+    """Write the leases without their keys. Returns their ids."""
     batch = Batch()
     changes, granted = LeaseChanges(Leases(engine), batch), set[int]()
     for key, lease in snapshot.entries(b"lease"):
@@ -158,20 +190,7 @@ def _leases(snapshot: Database, engine: Engine) -> int:
             changes.checkpoint(id, remaining)
         granted.add(id)
     engine.write(batch)
-    if granted:
-        leases, batch, attached = Leases(engine), Batch(), 0
-        changes = LeaseChanges(leases, batch)
-        for key, kv in engine.scan(row_keys.LATEST, row_keys.LATEST_END):
-            id = protobuf.lease_of(kv)
-            if id in granted:
-                changes.attach(id, key[1:])
-                attached += 1
-                if attached % 10_000 == 0:
-                    engine.write(batch)
-                    batch = Batch()
-                    changes = LeaseChanges(leases, batch)
-        engine.write(batch)
-    return len(granted)
+    return granted
 
 
 def _varints(message: bytes) -> dict[int, int]:

@@ -14,6 +14,7 @@ from storage.keyspace import Keyspace
 from storage.snapshot import restore
 from storage.snapshot.export import snapshot
 from tests.storage.support import Store, delete_op, entry, put_op
+from tests.storage.test_bolt import written
 
 KEYS = 60
 
@@ -93,10 +94,15 @@ def test_a_snapshot_has_a_deletion_for_each_key(store: Store, swept: bool) -> No
     engine = MemoryEngine()
     restore.restore(Database(lambda at, size: data[at : at + size], len(data)), engine)
     restored = Store(engine)
-    assert not restored.keyspace.tombstones.all
+    buckets = {name: list(Database.from_bytes(data).entries(name)) for name in (b"key", b"lease", b"meta")}
+    as_in_etcd = MemoryEngine()
+    restore.restore(Database.from_bytes(written(buckets)), as_in_etcd)
+    assert not Keyspace(as_in_etcd).tombstones.all
+    positions = [[(one.main, one.sub) for one in each.keyspace.tombstones.all] for each in (restored, store)]
+    assert positions[0] == [position for position in positions[1] if position[0] > store.keyspace.compacted]
     for revision in range(max(store.keyspace.compacted, 1), store.keyspace.revision + 1):
         read = {"key": b"\0", "end": b"\0", "revision": revision}
-        assert restored.range(**read) == store.range(**read)
+        assert restored.range(**read) == Store(as_in_etcd).range(**read) == store.range(**read)
 
 
 def test_the_answer_takes_slices_and_is_made_only_for_its_caller(engine: Engine) -> None:

@@ -320,6 +320,7 @@ class Trial:
             self._note("export during the sweep of overwritten values", overwritten)
             copy = restored(keyspace)
             self._state_agrees(copy)
+            assert finished(copy.read(Method.HASH_KV, b"")) == finished(keyspace.read(Method.HASH_KV, b""))
             self._state_agrees(swept(copy))
 
     def _state_agrees(self, keyspace: Keyspace) -> None:

@@ -1,0 +1,95 @@
+"""Writes the rows of changes that have already happened elsewhere, for a restore. It never reads the engine.
+
+A put or a deletion gets the same `r`, `h` and `k` rows as in the original store (storage.row_keys). A range tombstone
+is written as clean, so the caller must finish with `attach_keys`, which does the cleaning and builds the lease index.
+Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from storage import protobuf, row_keys
+from storage.engine.base import Batch, Engine
+from storage.mvcc.range_tombstones import RangeTombstone, is_ended
+from storage.state.leases import key_of_lease
+
+BATCH_BYTES = 2 << 20
+
+
+class ChangeRows:
+    """Call the methods in the order of the changes. Only changes from revision `swept` on are listed for the next
+    compaction."""
+
+    def __init__(self, engine: Engine, swept: int) -> None:
+        self._engine, self._swept = engine, swept
+        self._batch = Batch()
+        self._visits: list[row_keys.Visit] = []
+        self._ending: dict[int, int] = {}
+        self.count = 0
+        self.size = 0
+        """What the changes add to store_state.State.size."""
+
+    @property
+    def full(self) -> bool:
+        """Whether it is time to `write`."""
+        return self._batch.size > BATCH_BYTES
+
+    def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:
+        event = protobuf.put_event(kv)
+        self._batch.put(b"k" + key, kv)
+        self.size += len(kv)
+        self._change(main, sub, key, row_keys.history_head(event[: len(event) - len(kv)], lease), event, version > 1)
+
+    def delete(self, main: int, sub: int, key: bytes) -> None:
+        self._batch.delete(b"k" + key)
+        self._change(main, sub, key, b"", protobuf.delete_event(key, main), True)
+
+    def delete_many(self, tombstone: RangeTombstone) -> None:
+        if tombstone.lease:
+            self._ending[tombstone.lease] = tombstone.main
+        else:
+            end = row_keys.LATEST_END if tombstone.end is None else b"k" + tombstone.end
+            self._batch.delete_range(b"k" + tombstone.start, end)
+        self._batch.put(*tombstone.row(clean=True))
+        self._event(tombstone.main, tombstone.sub, tombstone.event())
+
+    def _change(self, main: int, sub: int, key: bytes, head: bytes, event: bytes, replaces: bool) -> None:
+        history = row_keys.history_key(key, main, sub)
+        self._batch.put(history, head)
+        if replaces and main >= self._swept:
+            self._visits.append((history, 0))
+            if len(self._visits) == row_keys.VISITS_MAX:
+                self._end_visits()
+        self._event(main, sub, event)
+
+    def _event(self, main: int, sub: int, event: bytes) -> None:
+        self._batch.put(row_keys.revision_key(main, sub), event)
+        self.count += 1
+        self.size += row_keys.CHANGE_BYTES
+
+    def _end_visits(self) -> None:
+        if self._visits:
+            self._batch.put(*row_keys.visits_row(self._visits))
+            self._visits.clear()
+
+    def write(self) -> None:
+        """Write all rows so far to the engine."""
+        self._end_visits()
+        self._engine.write(self._batch)
+        self._batch = Batch()
+
+    def attach_keys(self, granted: Collection[int]) -> None:
+        """Delete the `k` rows that the range tombstones of leases have ended, and index the keys of granted leases."""
+        self.write()
+        if not granted and not self._ending:
+            return
+        for row, kv in self._engine.scan(row_keys.LATEST, row_keys.LATEST_END):
+            id = protobuf.lease_of(kv)
+            if id in self._ending and is_ended(self._ending, kv):
+                self._batch.delete(row)
+            elif id in granted:
+                self._batch.put(key_of_lease(id, row[1:]), b"")
+            if self.full:
+                self.write()
+        self.write()
