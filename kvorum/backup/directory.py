@@ -1,0 +1,208 @@
+"""An object store in a directory. An object is a file with mode 0600, and folders have mode 0700.
+
+    write .partial-XXXX in the root ──▶ fsync ──▶ link to its name ──▶ fsync the folders ──▶ unlink .partial-XXXX
+
+A name therefore refers only to complete and durable content, and a crash at any step leaves at most a partial file.
+link() fails if the name exists, which makes create-if-absent atomic, also on NFS. A writer locks its partial file, so
+clean_up() can tell it from that of a dead writer.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import tempfile
+import time
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from kvorum.backup.store import (
+    ObjectExists,
+    ObjectMissing,
+    Store,
+    StoredObject,
+    StoreError,
+    StoreUnavailable,
+    check_name,
+    is_name,
+)
+from kvorum.backup.streams import as_chunks, chunks_of
+
+PARTIAL_PREFIX = ".partial-"
+PARTIAL_IDLE_SECONDS = 60
+"""A partial file is kept for this long after its last write, even without a lock: a writer locks it after creating it,
+and locks may not reach other hosts."""
+
+_TRANSIENT = {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EMFILE, errno.ENFILE}
+_UNSUPPORTED = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOLCK, errno.EINVAL}
+"""How file systems say that they have no hard links, locks, or fsync for directories."""
+_PUBLISH_ATTEMPTS = 5
+
+
+class DirectoryStore(Store):
+    def __init__(self, location: str, *, create: bool = False) -> None:
+        self.location = location
+        self._root = Path(location).absolute()
+        with self._errors("open"):
+            if create:
+                for folder in reversed([each for each in (self._root, *self._root.parents) if not each.exists()]):
+                    folder.mkdir(mode=0o700, exist_ok=True)
+                    _sync_folder(folder.parent)
+            self._check_root()
+
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
+        check_name(name)
+        size = 0
+        with self._errors("write", name):
+            descriptor, partial = tempfile.mkstemp(prefix=PARTIAL_PREFIX, dir=self._root)
+        try:
+            with self._errors("write", name), _if_supported():
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+            for chunk in as_chunks(data):  # outside _errors(): an OSError of the source is not the store's
+                with self._errors("write", name):
+                    _write_all(descriptor, chunk)
+                size += len(chunk)
+            with self._errors("write", name):
+                os.fsync(descriptor)
+                published = self._publish(partial, name, replace)
+                # Also if the name was taken: its writer may have crashed before this step.
+                for folder in Path(name).parents:
+                    with suppress(FileNotFoundError):  # the object has been deleted already
+                        _sync_folder(self._root / folder)
+        finally:
+            with suppress(OSError):  # clean_up() removes what stays
+                os.unlink(partial)
+            with suppress(OSError):  # fsync has reported any write error
+                os.close(descriptor)
+        if not published:
+            raise ObjectExists(f"{self._describe(name)} exists already")
+        return size
+
+    def get(self, name: str) -> Generator[bytes, None, None]:
+        check_name(name)
+        with self._errors("read", name):
+            try:
+                with (self._root / name).open("rb") as file:
+                    yield from chunks_of(file)
+            except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+                self._check_root()
+                raise ObjectMissing(f"{self._describe(name)} does not exist") from None
+
+    def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
+        with self._errors("list"):
+            self._check_root()
+            yield from self._walk("", prefix, after)
+
+    def delete(self, name: str) -> None:
+        check_name(name)
+        path = self._root / name
+        with self._errors("delete", name):
+            self._check_root()
+            with suppress(FileNotFoundError, NotADirectoryError):
+                path.unlink()
+                _sync_folder(path.parent)  # so that deletions survive a crash in the order in which they were made
+        with suppress(OSError):  # at the first folder that is not empty
+            for folder in Path(name).parents[:-1]:
+                (self._root / folder).rmdir()
+
+    def clean_up(self) -> int:
+        removed = 0
+        with self._errors("clean up"):
+            for path in self._root.glob(f"{PARTIAL_PREFIX}*"):
+                # Skip a file that has gone, that is locked, or that belongs to another user.
+                with suppress(FileNotFoundError, BlockingIOError, PermissionError), path.open("r+b") as file:
+                    if time.time() - os.fstat(file.fileno()).st_mtime < PARTIAL_IDLE_SECONDS:
+                        continue
+                    with _if_supported():
+                        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    path.unlink()
+                    removed += 1
+        return removed
+
+    def close(self) -> None:
+        """A directory holds nothing open."""
+
+    def _publish(self, partial: str, name: str, replace: bool) -> bool:
+        """Give the partial file its name. False if the name is taken."""
+        for _ in range(_PUBLISH_ATTEMPTS - 1):
+            with suppress(FileNotFoundError):  # delete() in another process has removed the empty folder
+                return self._link(partial, name, replace)
+        return self._link(partial, name, replace)
+
+    def _link(self, partial: str, name: str, replace: bool) -> bool:
+        for folder in reversed(Path(name).parents[:-1]):
+            (self._root / folder).mkdir(mode=0o700, exist_ok=True)
+        path = self._root / name
+        if not replace:
+            try:
+                with _if_supported():
+                    os.link(partial, path)
+                    return True
+            except FileExistsError:
+                return False
+            if path.exists():
+                return False
+        os.replace(partial, path)
+        return True
+
+    def _walk(self, folder: str, prefix: str, after: str) -> Iterator[StoredObject]:
+        """`folder` is empty or ends with a slash. So do the sort keys of folders, which gives the order of names."""
+        try:
+            with os.scandir(self._root / folder) as entries:
+                names = sorted(folder + each.name + "/" * each.is_dir() for each in entries if is_name(each.name))
+        except FileNotFoundError:
+            self._check_root()
+            return
+        for name in names:
+            if name.endswith("/"):
+                if (name.startswith(prefix) or prefix.startswith(name)) and (name > after or after.startswith(name)):
+                    yield from self._walk(name, prefix, after)
+            elif name.startswith(prefix) and name > after:
+                try:
+                    status = (self._root / name).stat()
+                except FileNotFoundError:
+                    continue
+                yield StoredObject(name, status.st_size, status.st_mtime)
+
+    def _check_root(self) -> None:
+        """A missing root, such as that of an unmounted disk, must not pass for an empty archive."""
+        if not self._root.is_dir():
+            problem = "is not a directory" if self._root.exists() else "does not exist"
+            raise StoreError(f"the archive {self.location} {problem}")
+
+    def _describe(self, name: str) -> str:
+        return os.path.join(self.location, name) if name else self.location
+
+    @contextmanager
+    def _errors(self, action: str, name: str = "") -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            kind = StoreUnavailable if error.errno in _TRANSIENT else StoreError
+            raise kind(f"cannot {action} {self._describe(name)}: {error.strerror or error}") from error
+
+
+@contextmanager
+def _if_supported() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED:
+            raise
+
+
+def _write_all(descriptor: int, chunk: bytes) -> None:
+    rest = memoryview(chunk)
+    while rest:
+        rest = rest[os.write(descriptor, rest) :]
+
+
+def _sync_folder(folder: Path) -> None:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with _if_supported():
+            os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
