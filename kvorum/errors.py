@@ -20,6 +20,8 @@ __all__ = [
     "AuthOldRevision",
     "BadClientVersion",
     "BadLeaderTransferee",
+    "ChangesDropped",
+    "ChangesUnsupported",
     "Code",
     "Compacted",
     "ConnectionLost",
@@ -30,6 +32,7 @@ __all__ = [
     "EmptyKey",
     "ExaminesTooMuch",
     "FutureRevision",
+    "HistoryChanged",
     "InvalidAuthManagement",
     "InvalidAuthToken",
     "InvalidDowngradeTargetVersion",
@@ -450,6 +453,24 @@ class SessionsUnsupported(Refused):
     """A member runs a release without sessions. Clients then send each write once."""
 
     code, text = Code.FAILED_PRECONDITION, "kvorum: sessions need a newer release on every member"
+
+
+class ChangesDropped(Refused):
+    """The cluster no longer has the changes after this position. A backup needs a new snapshot."""
+
+    code, text = Code.OUT_OF_RANGE, "kvorum: the changes after this position have been dropped"
+
+
+class HistoryChanged(Refused):
+    """The position is from another cluster, or from before a restore or --force-new-cluster."""
+
+    code, text = Code.FAILED_PRECONDITION, "kvorum: the position belongs to another history"
+
+
+class ChangesUnsupported(Refused):
+    """A member runs a release without the change feed."""
+
+    code, text = Code.FAILED_PRECONDITION, "kvorum: the change feed needs a newer release on every member"
 
 
 class DeadlineExceeded(Ambiguous):

@@ -1077,6 +1077,114 @@ class SessionCloseResponse(_message.Message):
     header: ResponseHeader
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
+class ChangePosition(_message.Message):
+    __slots__ = ("history", "revision", "sub_revision", "index", "time_ms", "cursor")
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    SUB_REVISION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    history: bytes
+    revision: int
+    sub_revision: int
+    index: int
+    time_ms: int
+    cursor: bytes
+    def __init__(self, history: _Optional[bytes] = ..., revision: _Optional[int] = ..., sub_revision: _Optional[int] = ..., index: _Optional[int] = ..., time_ms: _Optional[int] = ..., cursor: _Optional[bytes] = ...) -> None: ...
+
+class ChangesRequest(_message.Message):
+    __slots__ = ("position", "max_bytes")
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
+    position: ChangePosition
+    max_bytes: int
+    def __init__(self, position: _Optional[_Union[ChangePosition, _Mapping]] = ..., max_bytes: _Optional[int] = ...) -> None: ...
+
+class ChangesResponse(_message.Message):
+    __slots__ = ("header", "changes", "position", "more", "complete_ms")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    COMPLETE_MS_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    changes: bytes
+    position: ChangePosition
+    more: bool
+    complete_ms: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., changes: _Optional[bytes] = ..., position: _Optional[_Union[ChangePosition, _Mapping]] = ..., more: bool = ..., complete_ms: _Optional[int] = ...) -> None: ...
+
+class ChangeList(_message.Message):
+    __slots__ = ("changes",)
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[Change]
+    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ...) -> None: ...
+
+class Change(_message.Message):
+    __slots__ = ("events", "revision", "index", "time_ms", "lease", "lease_ended", "compacted", "auth")
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ENDED_FIELD_NUMBER: _ClassVar[int]
+    COMPACTED_FIELD_NUMBER: _ClassVar[int]
+    AUTH_FIELD_NUMBER: _ClassVar[int]
+    events: _containers.RepeatedScalarFieldContainer[bytes]
+    revision: int
+    index: int
+    time_ms: int
+    lease: LeaseState
+    lease_ended: int
+    compacted: int
+    auth: AuthChange
+    def __init__(self, events: _Optional[_Iterable[bytes]] = ..., revision: _Optional[int] = ..., index: _Optional[int] = ..., time_ms: _Optional[int] = ..., lease: _Optional[_Union[LeaseState, _Mapping]] = ..., lease_ended: _Optional[int] = ..., compacted: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ...) -> None: ...
+
+class LeaseState(_message.Message):
+    __slots__ = ("ID", "TTL", "remaining_TTL")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    TTL_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_TTL_FIELD_NUMBER: _ClassVar[int]
+    ID: int
+    TTL: int
+    remaining_TTL: int
+    def __init__(self, ID: _Optional[int] = ..., TTL: _Optional[int] = ..., remaining_TTL: _Optional[int] = ...) -> None: ...
+
+class AuthChange(_message.Message):
+    __slots__ = ("enabled", "revision", "users", "roles", "deleted_users", "deleted_roles")
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    USERS_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    DELETED_USERS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_ROLES_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    revision: int
+    users: _containers.RepeatedCompositeFieldContainer[User]
+    roles: _containers.RepeatedCompositeFieldContainer[Role]
+    deleted_users: _containers.RepeatedScalarFieldContainer[str]
+    deleted_roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, enabled: bool = ..., revision: _Optional[int] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ..., deleted_users: _Optional[_Iterable[str]] = ..., deleted_roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class RevisionTimeRequest(_message.Message):
+    __slots__ = ("revisions", "time_ms")
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    revisions: _containers.RepeatedScalarFieldContainer[int]
+    time_ms: int
+    def __init__(self, revisions: _Optional[_Iterable[int]] = ..., time_ms: _Optional[int] = ...) -> None: ...
+
+class RevisionTimeResponse(_message.Message):
+    __slots__ = ("header", "times_ms", "revision")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    times_ms: _containers.RepeatedScalarFieldContainer[int]
+    revision: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., times_ms: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ...) -> None: ...
+
 class Endpoint(_message.Message):
     __slots__ = ("member_id", "name", "native", "watch")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]

@@ -121,6 +121,8 @@ class Method(IntEnum):
     ROLE_REVOKE_PERMISSION = 43
     SESSION_OPEN = 44
     SESSION_CLOSE = 45
+    CHANGES = 46
+    REVISION_TIME = 47
     MEMBER_PUBLISH = 64
     LEASE_EXPIRE = 65
     LEASE_CHECKPOINT = 66
@@ -207,6 +209,8 @@ METHODS: dict[Method, Shape] = {
     ),
     Method.SESSION_OPEN: Shape("/kvorum.Node/SessionOpen", pb.SessionOpenRequest, pb.SessionOpenResponse),
     Method.SESSION_CLOSE: Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
+    Method.CHANGES: Shape("/kvorum.Node/Changes", pb.ChangesRequest, pb.ChangesResponse),
+    Method.REVISION_TIME: Shape("/kvorum.Node/RevisionTime", pb.RevisionTimeRequest, pb.RevisionTimeResponse),
 }
 """The methods that a client may call."""
 

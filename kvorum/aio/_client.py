@@ -22,6 +22,7 @@ from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
 from kvorum.aio.watch import Events, Responses, Watcher
 from kvorum.core import api, auth
+from kvorum.core import changes as feed
 from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.channel import DIAL_SECONDS, Channel
@@ -203,6 +204,9 @@ class Client:
     disarm_alarm = _method(api.disarm_alarm)
     hash = _method(api.hash)
     hash_kv = _method(api.hash_kv)
+    changes = _method(feed.changes)
+    revision_times = _method(feed.revision_times)
+    revision_at = _method(feed.revision_at)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
     downgrade = _method(api.downgrade)

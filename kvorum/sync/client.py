@@ -32,6 +32,7 @@ from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._lookup import CallTransport
 from kvorum.core import api, auth
+from kvorum.core import changes as feed
 from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.channel import DIAL_SECONDS, Channel
@@ -220,6 +221,9 @@ class Client(WatchMethods):
     disarm_alarm = _method(api.disarm_alarm)
     hash = _method(api.hash)
     hash_kv = _method(api.hash_kv)
+    changes = _method(feed.changes)
+    revision_times = _method(feed.revision_times)
+    revision_at = _method(feed.revision_at)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
     downgrade = _method(api.downgrade)

@@ -1,0 +1,55 @@
+"""The request builders for the change feed and the times of revisions. They follow the rules of kvorum.core.api."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kvorum import etcd_pb2 as pb
+from kvorum.core.api import Request
+from kvorum.wire import Method
+
+__all__ = ["changes", "revision_at", "revision_times"]
+
+
+def changes(
+    position: pb.ChangePosition | None = None, *, max_bytes: int = 0, timeout: float | None = None
+) -> Request[pb.ChangesResponse]:
+    """The next changes after `position`, for a backup. Without a position, only the current position.
+
+    The response has about `max_bytes` of changes (0, and at most: 1 MiB), and the position for the next call.
+
+    Raises:
+      ChangesDropped: the cluster no longer has the changes.
+      HistoryChanged: the position belongs to another cluster, or this one has been restored or forced anew.
+      ChangesUnsupported, Unimplemented: a member runs an older release.
+    """
+    request = pb.ChangesRequest(position=position, max_bytes=max_bytes).SerializeToString()
+    return Request(Method.CHANGES, request, pb.ChangesResponse.FromString, True, timeout)
+
+
+def revision_times(revisions: Iterable[int], *, timeout: float | None = None) -> Request[list[float | None]]:
+    """The approximate Unix time of each of up to 10,000 revisions, in seconds, or None if it is unknown.
+
+    Raises:
+      Unimplemented: the member runs an older release.
+    """
+
+    def read(reply: bytes) -> list[float | None]:
+        return [time / 1000 if time else None for time in pb.RevisionTimeResponse.FromString(reply).times_ms]
+
+    request = pb.RevisionTimeRequest(revisions=revisions).SerializeToString()
+    return Request(Method.REVISION_TIME, request, read, True, timeout)
+
+
+def revision_at(time: float, *, timeout: float | None = None) -> Request[int | None]:
+    """The last revision that was made at or before a Unix time in seconds, or None if that is unknown.
+
+    Raises:
+      Unimplemented: the member runs an older release.
+    """
+
+    def read(reply: bytes) -> int | None:
+        return pb.RevisionTimeResponse.FromString(reply).revision or None
+
+    request = pb.RevisionTimeRequest(time_ms=int(time * 1000)).SerializeToString()
+    return Request(Method.REVISION_TIME, request, read, True, timeout)
