@@ -162,6 +162,7 @@ class Applyd:
         self._reader, self._ranges = reads.reader, reads.ranges
         self._quota, self._flushes, self._sweeper = space.quota, space.flushes, space.sweeper
         self._auto_compaction, self.defragmenter = space.auto_compaction, space.defragmenter
+        self._reclaimer = space.reclaimer
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
         self.feed = Feed(keyspace, link.to_watch, first_session=raft.epoch << 32)
@@ -172,7 +173,7 @@ class Applyd:
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._maintenance = maintenance = Maintenance(
-            session, calls, reads, space.quota, catch_up, member.limits.max_request_bytes, member.measure
+            session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure
         )
         self._membership = changes = MembershipChanges(
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
@@ -242,6 +243,8 @@ class Applyd:
         self._outbox.flush()
         if self._sweeper.turn(served=applies or bool(frames)):
             self._outbox.flush()
+        if self._reclaimer.enabled:
+            self._reclaimer.turn(recovering=self._reads.recovering)
         self._request_metrics.flush()
 
     @property
@@ -249,7 +252,7 @@ class Applyd:
         """Whether the next turn can wait until something arrives."""
         serves = self._logins.exhausted or self._reader.busy or self._outbox.busy or self._ranges.busy
         works = self._lessor.busy or self._corruption.busy or self._sweeper.busy or self._recovery.busy
-        return not (serves or works or self._backlog)
+        return not (serves or works or self._backlog or self._reclaimer.busy)
 
     @property
     def retry(self) -> bool:
@@ -453,6 +456,7 @@ class Applyd:
         self._reporter.tick()
         self._membership.tick(raft.ticks - self._timeout_ticks)
         self._auto_compaction.tick()
+        self._reclaimer.tick()
         self._corruption.tick(recovering=self._reads.recovering)
         self.defragmenter.tick()
         self._flushes.tick(raft.ticks)

@@ -708,7 +708,7 @@ class MoveLeaderResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class AlarmRequest(_message.Message):
-    __slots__ = ("action", "memberID", "alarm")
+    __slots__ = ("action", "memberID", "alarm", "excess")
     class AlarmAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         GET: _ClassVar[AlarmRequest.AlarmAction]
@@ -720,10 +720,22 @@ class AlarmRequest(_message.Message):
     ACTION_FIELD_NUMBER: _ClassVar[int]
     MEMBERID_FIELD_NUMBER: _ClassVar[int]
     ALARM_FIELD_NUMBER: _ClassVar[int]
+    EXCESS_FIELD_NUMBER: _ClassVar[int]
     action: AlarmRequest.AlarmAction
     memberID: int
     alarm: AlarmType
-    def __init__(self, action: _Optional[_Union[AlarmRequest.AlarmAction, str]] = ..., memberID: _Optional[int] = ..., alarm: _Optional[_Union[AlarmType, str]] = ...) -> None: ...
+    excess: QuotaExcess
+    def __init__(self, action: _Optional[_Union[AlarmRequest.AlarmAction, str]] = ..., memberID: _Optional[int] = ..., alarm: _Optional[_Union[AlarmType, str]] = ..., excess: _Optional[_Union[QuotaExcess, _Mapping]] = ...) -> None: ...
+
+class QuotaExcess(_message.Message):
+    __slots__ = ("quota", "refused", "agreed")
+    QUOTA_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
+    AGREED_FIELD_NUMBER: _ClassVar[int]
+    quota: int
+    refused: int
+    agreed: bool
+    def __init__(self, quota: _Optional[int] = ..., refused: _Optional[int] = ..., agreed: bool = ...) -> None: ...
 
 class AlarmMember(_message.Message):
     __slots__ = ("memberID", "alarm")

@@ -160,6 +160,7 @@ MODULES = {
         "cluster.apply.auth.passwords",
         "cluster.apply.session.proposals",
         "cluster.apply.space.quota",
+        "cluster.apply.space.reclaimer",
         "cluster.apply.session.raft_client",
         "cluster.apply.reads.range_streams",
         "cluster.apply.reads.read_index",

@@ -69,7 +69,7 @@ SETTING_GROUPS = {
     "Access control": r"auth-|bcrypt|audit|cors|host-whitelist|insecure",
     "Addresses": r"listen-|advertise-|initial-advertise|socket-",
     "Cluster": r"initial-cluster|discovery|leader-|force-new|strict-reconfig|max-learners|heartbeat|election",
-    "Storage": r"quota|auto-compaction|.*corrupt-check|snapshot-",
+    "Storage": r"quota|auto-compaction|auto-reclaim|.*corrupt-check|snapshot-",
     "Requests": r"max-|watch-|gateway|enable-grpc|grpc-",
     "Logging and tracing": r"log-|warning-|.*distributed-tracing",
 }

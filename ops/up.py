@@ -87,6 +87,7 @@ NEXT = """Try next:
 def start(base_port: int | None) -> None:
     """Start `kvorum local` in a session of its own, which outlives this terminal."""
     command = [sys.executable, "-m", "cluster.cli.main", "local", f"--nodes={NODES}", f"--data-dir={STATE / 'data'}"]
+    os.environ.setdefault("KVORUM_AUTO_RECLAIM", "true")
     if base_port is not None:
         command.append(f"--base-port={base_port}")
     with open(STATE / "log", "ab") as log:

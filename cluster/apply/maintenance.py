@@ -17,8 +17,8 @@ from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
 from cluster.apply.snapshots.catch_up import CatchUp
+from cluster.apply.space.builder import Space
 from cluster.apply.space.defragmenter import sizes
-from cluster.apply.space.quota import Quota
 from cluster.ipc.messages import MoveLeader
 from cluster.runtime import log
 from kvorum import errors, wire
@@ -44,13 +44,14 @@ class Maintenance:
         session: Session,
         calls: Calls,
         reads: Reads,
-        quota: Quota,
+        space: Space,
         catch_up: CatchUp,
         request_bytes_max: int,
         measure: Callable[[], Sequence[pb.Metric]],
     ) -> None:
         self._keyspace, self._node, self._raft = session.keyspace, session.node, session.raft
-        self._reader, self._replies, self._quota, self._catch_up = reads.reader, calls.replies, quota, catch_up
+        self._reader, self._replies, self._catch_up = reads.reader, calls.replies, catch_up
+        self._quota, self._reclaimer = space.quota, space.reclaimer
         self._request_bytes_max, self._measure, self._recovery = request_bytes_max, measure, reads.recovery
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
@@ -79,7 +80,7 @@ class Maintenance:
         keyspace, node, raft, mark = self._keyspace, self._node, self._raft.status, self._raft.high_water
         applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
         problems = [errors.NoLeader.text] if not raft.leader else []
-        problems += [*map(alarm_text, keyspace.alarms.listed()), *self._catch_up.status()]
+        problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
         reply = pb.StatusResponse(
             version=node.etcd_version,
             dbSize=size,

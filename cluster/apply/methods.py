@@ -21,6 +21,7 @@ from cluster.apply.membership import MembershipChanges
 from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.sender import Snapshots
 from cluster.apply.space.builder import Space
+from cluster.apply.space.quota import operators_alarm
 from kvorum import wire
 from kvorum.wire import Method
 from storage.state.methods import STORE_METHODS, Access
@@ -80,6 +81,7 @@ def method_table(
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),
         Method.HASH: store[Method.HASH]._replace(call=reader.hash, read=reader.read_hash),
         Method.HASH_KV: store[Method.HASH_KV]._replace(call=reader.hash, read=reader.read_hash),
+        Method.ALARM: store[Method.ALARM]._replace(prepare=operators_alarm),
         Method.LEASE_GRANT: store[Method.LEASE_GRANT]._replace(prepare=lessor.complete_grant),
         Method.AUTHENTICATE: store[Method.AUTHENTICATE]._replace(read=passwords.login, needs_origin=True),
         Method.USER_ADD: store[Method.USER_ADD]._replace(call=passwords.request),

@@ -100,6 +100,8 @@ class NodeConfig(NamedTuple):
     quota_backend_bytes: int  # 0: none
     auto_compaction_mode: str  # periodic | revision
     auto_compaction_retention: int  # seconds or revisions; 0: no auto-compaction
+    auto_reclaim: bool
+    auto_reclaim_min_age_ms: int
     corrupt_check_seconds: int  # 0: never
     initial_corrupt_check: bool
     snapshot_count: int
@@ -259,6 +261,8 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         quota_backend_bytes=_quota(number("quota-backend-bytes", get)),
         auto_compaction_mode=auto_compaction_mode,
         auto_compaction_retention=_retention(get, auto_compaction_mode, warn),
+        auto_reclaim=boolean("auto-reclaim", get),
+        auto_reclaim_min_age_ms=_min_age_ms(get),
         corrupt_check_seconds=_corrupt_check_seconds(get),
         initial_corrupt_check=boolean("initial-corrupt-check", get),
         auth_token=_auth_token(get, warn),
@@ -345,6 +349,13 @@ def _retention(get: Get, mode: str, warn: Warn) -> int:
     if text.startswith("-"):
         warn(f"--{setting} {text} is negative: the history is kept")
     return found
+
+
+def _min_age_ms(get: Get) -> int:
+    setting = "auto-reclaim-min-age"
+    if get(setting).strip().startswith("-"):
+        raise ConfigError(f"--{setting} {get(setting)}: expected a duration that is not negative")
+    return milliseconds(setting, get)
 
 
 def _corrupt_check_seconds(get: Get) -> int:

@@ -238,6 +238,21 @@ SETTINGS: tuple[Setting, ...] = (
         "revisions in revision mode; 0 disables automatic compaction",
     ),
     Setting(
+        "auto-reclaim",
+        "false",
+        "BOOL",
+        "compact the oldest history when the data exceeds 70 percent of the quota, and clear the NOSPACE alarm that "
+        "the quota raised once there is space again",
+        boolean=True,
+    ),
+    Setting(
+        "auto-reclaim-min-age",
+        "10s",
+        "DURATION",
+        "history that --auto-reclaim never compacts; writes are refused if they fill the quota within this time",
+        duration=True,
+    ),
+    Setting(
         "corrupt-check-time",
         "0s",
         "DURATION",

@@ -151,6 +151,7 @@ def _options(
             quota_bytes=config.quota_backend_bytes,
             flush_entries=config.snapshot_count,
             auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
+            reclaim_min_age=config.auto_reclaim_min_age_ms / 1000 if config.auto_reclaim else None,
             disk_free_bytes=partial(_free_bytes, config.store_dir),
             rewriting_bytes=engine.rewriting_bytes,
             reserve=reserve,

@@ -364,6 +364,21 @@ class ApplyMetrics(MemberMetricSet):
         )
 
     def _declare_maintenance(self) -> None:
+        self.reclaim_compactions = self.counter(
+            "kvorum_reclaim_compactions_total", "Compactions that --auto-reclaim made from this member."
+        )
+        self.reclaimed_bytes = self.counter(
+            "kvorum_reclaim_freed_bytes_total", "Bytes of the quota that this member's --auto-reclaim has freed."
+        )
+        self.reclaim_alarms = self.counter(
+            "kvorum_reclaim_alarms_cleared_total", "NOSPACE alarms that this member's --auto-reclaim has cleared."
+        )
+        self.reclaim_live_data = self.gauge(
+            "kvorum_reclaim_blocked_by_live_data", "1 while NOSPACE stays because live data fills the quota, else 0."
+        )
+        self.reclaim_too_young = self.gauge(
+            "kvorum_reclaim_blocked_by_min_age", "1 while NOSPACE stays because of --auto-reclaim-min-age, else 0."
+        )
         self.compaction_step_ms = self.histogram(
             "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
             "Duration of one compaction step, in milliseconds. Requests wait during a step.",

@@ -112,12 +112,18 @@ def _silent(survey: Survey) -> Iterator[Problem]:
 def _alarms(survey: Survey) -> Iterator[Problem]:
     names = {one.id: one.name for one in survey.members}
     found = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
+    reports = [text for _, status in survey.answering for text in status.errors if text.startswith(_NO_SPACE)]
+    for text in dict.fromkeys(reports):
+        cause, _, remedy = text.removeprefix(_NO_SPACE).partition("; ")
+        yield Problem("", f"Writes are refused: {cause}.", f"{remedy[:1].upper()}{remedy[1:]}.")
     for text in found:
         member, _, kind = text.removeprefix("memberID:").rpartition("alarm:")
         name = names.get(int(member), member.strip()) if member.strip().isdigit() else ""
         yield Problem(name, *_ALARMS.get(kind, (f"The alarm {kind} is active.", "See `kvorumctl alarm list`.")))
 
 
+_NO_SPACE = "kvorum: no space: "
+"""Begins the text in which --auto-reclaim explains why a NOSPACE alarm stays: a cause, a semicolon, and a remedy."""
 _ALARMS = {
     "NOSPACE": (
         "The alarm NOSPACE is active: writes are refused, because the data has reached its quota or a disk is full.",
@@ -141,7 +147,7 @@ def _reads(survey: Survey) -> Iterator[Problem]:
             remedy = "Check its log. If this persists, restart it."
             yield Problem(one.name, f"It answers, but a read failed: {one.read_error}.", remedy)
         for text in status.errors:
-            if text.startswith("kvorum: "):
+            if text.startswith("kvorum: ") and not text.startswith(_NO_SPACE):
                 yield Problem(one.name, f"It reports: {text.removeprefix('kvorum: ')}.", "Wait until it has finished.")
 
 
@@ -166,7 +172,8 @@ def _quota(survey: Survey) -> Iterator[Problem]:
         if status.dbSizeQuota > 0 and status.dbSizeInUse > QUOTA_FULL * status.dbSizeQuota:
             used = f"{status.dbSizeInUse / status.dbSizeQuota:.0%} of its quota of {size(status.dbSizeQuota)}"
             remedy = (
-                "At 100 % writes are refused. Run `kvorumctl compaction REVISION` to drop old history, set "
+                "At 100 % writes are refused. `kvorumctl du` shows what takes the space. Delete keys, run "
+                "`kvorumctl compaction REVISION` to drop old history, set --auto-reclaim or "
                 "--auto-compaction-retention, or restart the members with a larger --quota-backend-bytes."
             )
             yield Problem(one.name, f"The database uses {used}.", remedy)

@@ -1,6 +1,7 @@
 """Alarms as replicated state. An alarm of any member restricts the whole cluster.
 
-    m | alarm/ | type u32 | member u64     big-endian     -> empty: this member's alarm of this type is active
+    m | alarm/ | type u32 | member u64     big-endian     -> this member's alarm of this type is active. The value is a
+                                                          QuotaExcess if the quota raised it, and otherwise empty.
 
     NOSPACE   rejects requests that grow the store (puts, transactions with a put, lease grants)
     CORRUPT   rejects every change of keys, leases and history
@@ -23,7 +24,10 @@ Why a crash between any two steps is harmless:
 A member also lists local, unreplicated alarms (`Alarms.local`), so that the operator can see why it rejects writes
 while its disk is full. Local alarms reject nothing here, and clear automatically.
 
-As in etcd, an active alarm survives restarts and stays until an operator deactivates it.
+As in etcd, an active alarm survives restarts and stays until an operator deactivates it. --auto-reclaim also
+deactivates those that have a QuotaExcess. An operator who activates such an alarm removes its QuotaExcess, and a
+deactivation that is already in flight then has no effect. Earlier releases ignore the field, so this condition applies
+only to alarms that were raised after all members had been upgraded (`QuotaExcess.agreed`).
 
 `Alarms` holds the state of the last commit, and `Changes` that of an open WriteTxn. Pure.
 """
@@ -56,7 +60,10 @@ class Alarms:
     """Unreplicated alarms that this process also lists."""
 
     def __init__(self, engine: Engine) -> None:
-        self._set_active(frozenset(_unpacked(key[len(_ALARM) :]) for key, _ in engine.scan(_ALARM, _ALARM_END)))
+        rows = {_unpacked(key[len(_ALARM) :]): value for key, value in engine.scan(_ALARM, _ALARM_END)}
+        self._set_active(frozenset(rows))
+        self.by_quota = {member: pb.QuotaExcess.FromString(value) for (_, member), value in rows.items() if value}
+        """The NOSPACE alarms that a quota has raised, by member. The dict is replaced, never modified."""
 
     def is_active(self, type: int, member: int) -> bool:
         return (type, member) in self.raised
@@ -77,6 +84,7 @@ class Alarms:
         """Adopt the changes of a committed transaction."""
         if changes.raised is not self.raised:
             self._set_active(changes.raised)
+        self.by_quota = changes.by_quota
 
     def _set_active(self, raised: Raised) -> None:
         self.raised = raised
@@ -88,7 +96,7 @@ class Changes:
     """The alarms as one WriteTxn sees and changes them."""
 
     def __init__(self, alarms: Alarms, batch: Batch) -> None:
-        self.raised = alarms.raised
+        self.raised, self.by_quota = alarms.raised, alarms.by_quota
         self._batch = batch
         self.corrupt = self.no_space = self.restricts = False
         if self.raised:
@@ -103,22 +111,34 @@ class Changes:
     def apply(self, request: pb.AlarmRequest) -> bytes:
         """Activate, deactivate or list alarms. Returns the AlarmResponse without its header: the alarm that was
         activated or deactivated, or none if the alarm to deactivate was not active. Activating an active alarm succeeds
-        and changes nothing."""
+        and keeps it active."""
         alarm = (request.alarm, request.memberID)
+        stored = self.by_quota.get(request.memberID) if request.alarm == NOSPACE else None
+        excess = request.excess if request.alarm == NOSPACE and request.excess.quota else None
         if request.action == _GET:
             return _body(_of_type(self.raised, request.alarm))
         if request.action == _ACTIVATE and request.alarm != pb.NONE:
-            if alarm not in self.raised:
+            if alarm not in self.raised or (stored is not None and excess is None):
                 self.raised |= {alarm}
-                self._batch.put(_key_of(*alarm), b"")
+                self._batch.put(_key_of(*alarm), b"" if excess is None else excess.SerializeToString())
+                self._set_excess(request, excess)
                 self._update_flags()
             return _body([alarm])
         if request.action == _DEACTIVATE and alarm in self.raised:
+            if excess is not None and excess.agreed and excess != stored:
+                return b""
             self.raised -= {alarm}
+            self._set_excess(request, None)
             self._batch.delete(_key_of(*alarm))
             self._update_flags()
             return _body([alarm])
         return b""
+
+    def _set_excess(self, request: pb.AlarmRequest, excess: pb.QuotaExcess | None) -> None:
+        if request.alarm == NOSPACE:
+            self.by_quota = {member: each for member, each in self.by_quota.items() if member != request.memberID}
+            if excess is not None:
+                self.by_quota[request.memberID] = excess
 
 
 def _of_type(raised: Raised, type: int) -> Iterable[tuple[int, int]]:

@@ -78,6 +78,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "quota_bytes": 0,
         "flush_entries": 0,
         "auto_compaction": ("periodic", 0),
+        "reclaim_min_age": None,
         "disk_free_bytes": lambda: 1 << 62,
         "rewriting_bytes": lambda: 0,
         "reserve": None,

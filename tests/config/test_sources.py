@@ -94,6 +94,7 @@ def test_the_sample_file_shows_every_setting_with_its_default() -> None:
     shown = tomllib.loads(
         "\n".join(line[1:] if line[:1] == "#" and line[1:2] != " " else line for line in text.splitlines())
     )
+    packaged = {"auto-reclaim": "true"}
     assert list(shown) == [setting.name for setting in SETTINGS]
     for name, value in shown.items():
         text = (
@@ -103,8 +104,8 @@ def test_the_sample_file_shows_every_setting_with_its_default() -> None:
             if isinstance(value, bool)
             else str(value)
         )
-        assert text == BY_NAME[name].default, name
-    assert gather({"config-file": str(ROOT / "ops/kvorum.toml")}, {}) == {}, "as shipped it sets nothing"
+        assert text == packaged.get(name, BY_NAME[name].default), name
+    assert gather({"config-file": str(ROOT / "ops/kvorum.toml")}, {}) == packaged
 
 
 # ---- etcd's configuration

@@ -11,6 +11,7 @@ from cluster.apply.space.auto_compaction import AutoCompaction
 from cluster.apply.space.defragmenter import Defragmenter, Reserve
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
+from cluster.apply.space.reclaimer import Reclaimer
 from cluster.apply.space.sweeper import Sweeper
 
 
@@ -20,6 +21,8 @@ class SpaceOptions(NamedTuple):
     """--snapshot-count"""
     auto_compaction: tuple[str, int]
     """Mode and retention."""
+    reclaim_min_age: float | None
+    """--auto-reclaim-min-age in seconds, or None without --auto-reclaim."""
     disk_free_bytes: Callable[[], int]
     rewriting_bytes: Callable[[], int]
     """Returns the disk space of RocksDB's unfinished and obsolete tables."""
@@ -32,6 +35,7 @@ class Space(NamedTuple):
     auto_compaction: AutoCompaction
     defragmenter: Defragmenter
     sweeper: Sweeper
+    reclaimer: Reclaimer
 
 
 def build_space(
@@ -49,10 +53,12 @@ def build_space(
         options.rewriting_bytes,
     )
     flushes = Flushes(keyspace, quota, options.flush_entries)
+    sweeper = Sweeper(keyspace, replies, clock, on_sweep_step)
     return Space(
         quota,
         flushes,
         AutoCompaction(keyspace, raft, *options.auto_compaction, clock),
         Defragmenter(keyspace, quota, flushes, replies, options.reserve, session.metrics, clock),
-        Sweeper(keyspace, replies, clock, on_sweep_step),
+        sweeper,
+        Reclaimer(session, quota, sweeper, options.reclaim_min_age),
     )

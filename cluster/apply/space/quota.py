@@ -19,7 +19,7 @@ counts towards that half.
 Disk space and quota are checked before a request is proposed, so a refused request had no effect. The disk concerns
 only this member, and it accepts writes again as soon as there is space. The quota works as in etcd: the member that
 reaches its quota raises the alarm, and the alarm stays until an operator disarms it, even if deletions and a compaction
-have freed space in the meantime.
+have freed space in the meantime. Only --auto-reclaim changes that (cluster/apply/space/reclaimer.py).
 
 As in etcd, the caller of a write that exceeds the quota gets its response when the alarm is active here. So a client
 that sees the refusal and then lists the alarms finds it. Without a leader the caller is refused when its request times
@@ -40,6 +40,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.apply.calls.replies import Replies
+from cluster.apply.calls.requests import parsed
 from cluster.apply.session.callers import Caller
 from cluster.apply.session.raft_client import RaftClient
 from cluster.config.identity import Node
@@ -60,6 +61,16 @@ DISK_MARGIN_BYTES = 16 << 20
 """Hysteresis: the alarm for a full disk ends only when this much more is free."""
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
+EXCESS_LEVEL = 3
+"""The feature level from which members store the QuotaExcess of an alarm."""
+
+
+def operators_alarm(payload: bytes) -> bytes:
+    """Prepare a client's AlarmRequest for the log. Only members may attribute an alarm to the quota."""
+    request = parsed(pb.AlarmRequest, payload)
+    request.ClearField("excess")
+    prepared: bytes = request.SerializeToString()
+    return prepared
 
 
 class Quota:
@@ -133,7 +144,7 @@ class Quota:
             self._replies.fail(caller, errors.NoSpace())
         else:
             self._waiting.append((caller, self._raft.ticks))
-            self._raise_alarm()
+            self._raise_alarm(growth)
         return False
 
     def on_commit(self, commit: Commit, *, recovering: bool) -> None:
@@ -143,7 +154,7 @@ class Quota:
             self._raised_at = None
             self._refuse(self._raft.ticks)
         elif puts and 0 < self.quota_bytes <= self._keyspace.size_bytes and not self._keyspace.sweeping:
-            self._raise_alarm()
+            self._raise_alarm(0)
 
     def refused_by_leader(self) -> None:
         """The leader has refused a proposal because the disk of its WAL is full."""
@@ -179,14 +190,15 @@ class Quota:
     def _alarm_active(self) -> bool:
         return self._keyspace.alarms.is_active(NOSPACE, self._node.member_id)
 
-    def _raise_alarm(self) -> None:
+    def _raise_alarm(self, refused: int) -> None:
         if self._raised_at is None:
             log.warn(f"the data has reached the quota of {self.quota_bytes} bytes: raising the NOSPACE alarm")
             self._raised_at = self._raft.ticks
             activate = pb.AlarmRequest.ACTIVATE
-            self._raft.propose(
-                Method.ALARM, pb.AlarmRequest(action=activate, memberID=self._node.member_id, alarm=pb.NOSPACE)
-            )
+            agreed = self._raft.features.level() >= EXCESS_LEVEL
+            excess = pb.QuotaExcess(quota=self.quota_bytes, refused=refused, agreed=agreed)
+            request = pb.AlarmRequest(action=activate, memberID=self._node.member_id, alarm=pb.NOSPACE, excess=excess)
+            self._raft.propose(Method.ALARM, request)
 
     def _refuse(self, limit: int) -> None:
         """Refuse the callers that have waited since tick `limit` or longer."""

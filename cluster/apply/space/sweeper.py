@@ -35,6 +35,8 @@ class Sweeper:
     ) -> None:
         self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
+        self.urgent = False
+        """Writes are about to be refused for lack of space, so there are no pauses."""
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
         self._changes = 0  # applied since the last step
@@ -43,7 +45,7 @@ class Sweeper:
     @property
     def busy(self) -> bool:
         """Whether the next step can be done now."""
-        return self.sweeping and (self._changes >= CHANGES_MAX or self._clock() >= self._next)
+        return self.sweeping and (self.urgent or self._changes >= CHANGES_MAX or self._clock() >= self._next)
 
     @property
     def paused(self) -> bool:

@@ -1,0 +1,142 @@
+"""The decisions of --auto-reclaim: whether to compact, and to which revision.
+
+    size   0 ────────── GOAL ─────── START ─────────── RESUME ── quota
+                         ◀── compact ──┘                 └ at or below this, the quota's alarm is cleared
+
+`Ages` knows which revisions are old enough, `Savings` what a compaction to each of them frees, and `decide` picks the
+oldest one that reaches the goal. If none does, it compacts only when that makes a difference to writers. Pure.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import deque
+from enum import Enum
+from typing import Final, NamedTuple
+
+GOAL: Final = 0.5
+START: Final = 0.7
+FOLLOWER_START: Final = 0.75
+"""Followers wait longer, so that with equal settings only the leader acts. Both are below the 80 % of the alert."""
+RESUME: Final = 0.98
+FIRST_AID: Final = 0.9
+"""While writes are refused, a compaction that reaches this share of the resume size does not wait for more counting."""
+GAIN_MIN: Final = 0.01
+"""The share of the quota that a compaction must free if it neither reaches the goal nor ends an alarm."""
+AGE_SECONDS_MIN: Final = 0.1
+"""The lowest minimum age. It lets events reach the watchers that are current."""
+SAMPLES: Final = 200
+"""The resolution of ages, as a fraction of the minimum age."""
+
+
+class Ages:
+    """Finds the revision that was current at least `seconds` ago.
+
+    It uses only this process's monotonic clock. A revision is committed before it is applied here, so it is at least as
+    old as its first sample, whatever the wall clocks, the leader or this member's lag do. At startup all history counts
+    as new.
+    """
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = max(seconds, AGE_SECONDS_MIN)
+        self._young: deque[tuple[float, int]] = deque()
+        self._old = 0
+
+    def sample(self, now: float, revision: int) -> int:
+        """Record the current revision. Returns the newest one that may be compacted to, or 0."""
+        young = self._young
+        while young and now - young[0][0] >= self.seconds:
+            self._old = young.popleft()[1]
+        if not young or now - young[-1][0] >= self.seconds / SAMPLES:
+            young.append((now, revision))
+        return self._old
+
+
+class Savings:
+    """The bytes that a compaction to a revision frees, as far as they have been counted. It never overstates them."""
+
+    def __init__(self) -> None:
+        self.counted = 0
+        """All revisions up to this one have been added."""
+        self._firsts: list[int] = []  # the first and the last revision of each merged run
+        self._revisions: list[int] = []
+        self._sums: list[int] = []  # up to and including each run
+        self._base = 0  # the part of the sums that is already compacted
+
+    def add(self, revision: int, size: int, resolution: int) -> None:
+        """Add the next revision that frees `size` bytes. Revisions are merged until they free `resolution` bytes."""
+        revisions, sums = self._revisions, self._sums
+        total = (sums[-1] if sums else self._base) + size
+        if sums and total - (sums[-2] if len(sums) > 1 else self._base) <= resolution:
+            revisions[-1], sums[-1] = revision, total
+        else:
+            self._firsts.append(revision)
+            revisions.append(revision)
+            sums.append(total)
+        self.counted = revision
+
+    def forget(self, compacted: int) -> None:
+        """The history was compacted to this revision. A run that contains it is dropped as a whole."""
+        runs = bisect_right(self._firsts, compacted)
+        if runs:
+            self._base = self._sums[runs - 1]
+        del self._firsts[:runs], self._revisions[:runs], self._sums[:runs]
+        self.counted = max(self.counted, compacted)
+
+    def oldest(self, needed: int, limit: int) -> tuple[int, int]:
+        """The oldest revision up to `limit` that frees `needed` bytes, or else the one that frees the most, and what it
+        frees. (0, 0) if none frees anything."""
+        at = min(bisect_left(self._sums, self._base + needed), bisect_right(self._revisions, limit) - 1)
+        return (self._revisions[at], self._sums[at] - self._base) if at >= 0 else (0, 0)
+
+
+class Action(Enum):
+    WAIT = 0
+    COUNT = 1
+    """Count the savings up to the decision's revision, or a part of them, and decide again."""
+    COMPACT = 2
+    TOO_YOUNG = 3
+    """Writes are refused until enough history has reached the minimum age."""
+    LIVE_DATA = 4
+    """Writes are refused, and no compaction can change that."""
+
+
+class Decision(NamedTuple):
+    action: Action
+    revision: int = 0
+    freed: int = 0
+
+
+def resume_size(quota: int, refused: int) -> int:
+    """The size at which there is space again after the quota has refused a write of `refused` bytes. An alarm that
+    ended sooner would return with the client's next attempt. One oversized write cannot keep it active for good."""
+    return min(int(RESUME * quota), quota - min(refused + 1, quota // 2))
+
+
+def decide(size: int, quota: int, resume: int | None, savings: Savings, old: int, newest: int) -> Decision:
+    """Decide for a store that is above its start size, or has an alarm. Its last compaction must be swept.
+
+    Args:
+      resume: the `resume_size`, while the quota's alarm is active.
+      old: the newest revision that may be compacted to.
+      newest: the current revision.
+    """
+    needed = size - int(GOAL * quota)
+    if needed <= 0:
+        return Decision(Action.WAIT)
+    target, freed = savings.oldest(needed, old)
+    compact = Decision(Action.COMPACT, target, freed)
+    if freed >= needed:
+        return compact
+    if resume is None or size <= resume:
+        if savings.counted < old:
+            return Decision(Action.COUNT, old)
+        worthwhile = freed > max((quota - size) / 2, GAIN_MIN * quota) and size - freed < quota
+        return compact if worthwhile else Decision(Action.WAIT)
+    if savings.counted < old:
+        return compact if size - freed <= FIRST_AID * resume else Decision(Action.COUNT, old)
+    if size - freed <= resume:
+        return compact
+    if size - savings.oldest(size - resume, newest)[1] <= resume:
+        return Decision(Action.TOO_YOUNG)
+    return Decision(Action.COUNT, newest) if savings.counted < newest else Decision(Action.LIVE_DATA)

@@ -1,0 +1,207 @@
+"""--auto-reclaim: compacts old history when the data nears the quota, and clears the alarms that the quota raised.
+
+    size above the start ──▶ count what compactions would free, in slices ──▶ propose one ──▶ sweep ──▶ clear the alarm
+
+cluster/apply/space/reclaim_policy.py decides. Every member that has the setting acts for its own quota, and for that of
+any member whose alarm is active, because that member may be down. Several members can propose at once: their targets
+are about the same, and a compaction to an older revision changes nothing.
+
+Only alarms that carry a QuotaExcess are cleared (storage/state/alarms.py). Those of operators and of earlier releases
+have none, and the alarm of a full disk is not replicated. Nothing here is stored, so a crash costs only the counts and
+the ages, which start again at zero.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.apply.session.builder import Session
+from cluster.apply.space import reclaim_policy as policy
+from cluster.apply.space.quota import Quota
+from cluster.apply.space.reclaim_policy import Action, Ages, Decision, Savings
+from cluster.apply.space.sweeper import Sweeper
+from cluster.runtime import log
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
+from storage.mvcc.obsolete import obsolete
+from storage.state.alarms import NOSPACE
+
+STEP_CHANGES: Final = 500
+"""The changes that one turn counts."""
+RESOLUTION: Final = 1000
+"""Savings are counted in this many parts of the store's size."""
+URGENT: Final = 0.8
+"""Above this share of the quota, the sweep does not pause."""
+STATUS_PREFIX: Final = "kvorum: no space: "
+"""kvorum/overview/diagnosis.py recognizes it, and takes the text after the first semicolon as the remedy."""
+
+_LIVE_DATA: Final = (
+    "live data alone fills the quota, so compaction cannot help; find the largest keys with `kvorumctl du` and delete "
+    "some, or raise --quota-backend-bytes"
+)
+_TOO_YOUNG: Final = (
+    "the history that fills the quota is not yet known to be older than --auto-reclaim-min-age ({:g}s); wait, lower "
+    "that setting, or raise --quota-backend-bytes"
+)
+_NOT_OURS: Final = (
+    "an operator or an earlier release raised NOSPACE, so --auto-reclaim does not clear it; run `kvorumctl alarm "
+    "disarm` when writes may resume"
+)
+
+
+class Reclaimer:
+    """`min_age` is in seconds. None turns it off."""
+
+    def __init__(self, session: Session, quota: Quota, sweeper: Sweeper, min_age: float | None) -> None:
+        self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
+        self._metrics, self._quota, self._sweeper = session.metrics, quota, sweeper
+        self.enabled = min_age is not None
+        self.busy = False
+        """Whether the next turn has more to count."""
+        self._ages, self._savings = Ages(min_age or 0.0), Savings()
+        self._counting: Iterator[None] | None = None
+        self._compacted = 0  # the compaction revision that the savings refer to
+        self._proposed: Decision | None = None
+        self._proposed_at = 0
+        self._clear_at: dict[int, int] = {}  # by member: the tick at which to propose the end of its alarm
+        self._clearing: set[int] = set()
+        self._obstacle = ""
+        self._warnings = log.RateLimited(clock=session.clock)
+
+    def status(self) -> list[str]:
+        """For Status.errors: why a NOSPACE alarm stays active."""
+        return [STATUS_PREFIX + self._obstacle] if self._obstacle else []
+
+    def tick(self) -> None:
+        if self.enabled:
+            self._ages.sample(self._clock(), self._keyspace.revision)
+
+    def turn(self, *, recovering: bool) -> None:
+        """Call it only if `enabled`. `recovering`: the log is being replayed, so the store is out of date."""
+        keyspace, raft = self._keyspace, self._raft
+        self._follow_compactions()
+        size, (quota, resume) = keyspace.size_bytes, self._limits()
+        self._sweeper.urgent = 0 < URGENT * quota < size
+        start = policy.START if raft.status.leader == raft.member_id else policy.FOLLOWER_START
+        may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
+        if may_propose and (resume is not None or self._clear_at):
+            self._clear_alarms(size)
+        action = Action.WAIT
+        if may_propose and quota and (size > start * quota or resume is not None) and self._is_settled():
+            action = self._act(size, quota, resume)
+        self.busy = action is Action.COUNT
+        if not self.busy:
+            self._counting = None  # it pins files of the store
+            self._explain(action)
+
+    def _limits(self) -> tuple[int, int | None]:
+        """The lowest quota that matters now (0 for none), and the size at which all of the quota's alarms end."""
+        quota = self._quota.quota_bytes
+        resume: int | None = None
+        for member, excess in self._keyspace.alarms.by_quota.items():
+            theirs, size = self._limits_of(member, excess)
+            quota = min(quota, theirs) if quota and theirs else quota or theirs
+            resume = size if resume is None else min(resume, size)
+        return quota, resume
+
+    def _limits_of(self, member: int, excess: pb.QuotaExcess) -> tuple[int, int]:
+        """The quota that applies to a member's alarm, and the size at which the alarm ends."""
+        is_other = member != self._raft.member_id and member not in self._keyspace.membership.removed
+        quota = excess.quota if is_other else self._quota.quota_bytes
+        return quota, policy.resume_size(quota, excess.refused) if quota else self._keyspace.size_bytes
+
+    # ---- compaction
+
+    def _follow_compactions(self) -> None:
+        compacted, proposed = self._keyspace.compacted, self._proposed
+        if compacted <= self._compacted:
+            return
+        self._compacted, self._counting = compacted, None
+        self._savings.forget(compacted)
+        if proposed is not None and proposed.revision <= compacted:
+            self._proposed = None
+            self._metrics.reclaim_compactions.add()
+            self._metrics.reclaimed_bytes.add(proposed.freed)
+            log.info(
+                f"the data is near the quota: --auto-reclaim has compacted the history before revision "
+                f"{proposed.revision}, which frees {proposed.freed} bytes"
+            )
+
+    def _is_settled(self) -> bool:
+        """Whether the size is final: no compaction is being proposed or swept."""
+        is_pending = self._proposed is not None and self._raft.ticks - self._proposed_at <= self._raft.election_ticks
+        return not is_pending and not self._keyspace.sweeping
+
+    def _act(self, size: int, quota: int, resume: int | None) -> Action:
+        newest = self._keyspace.revision
+        old = self._ages.sample(self._clock(), newest)
+        decision = policy.decide(size, quota, resume, self._savings, old, newest)
+        if decision.action is Action.COUNT:
+            if self._counting is None:
+                self._counting = self._count(decision.revision, size // RESOLUTION)
+            if next(self._counting, True):
+                self._counting = None
+        elif decision.action is Action.COMPACT:
+            self._proposed, self._proposed_at = decision, self._raft.ticks
+            self._raft.propose(Method.COMPACT, pb.CompactionRequest(revision=decision.revision))
+        return decision.action
+
+    def _count(self, last: int, resolution: int) -> Iterator[None]:
+        """Add the revisions up to `last` to the savings, in steps. Only whole revisions are added."""
+        keyspace, savings = self._keyspace, self._savings
+        current, total = savings.counted, 0
+        sizes = obsolete(keyspace.engine, keyspace.tombstones, current + 1, last)
+        for number, (revision, size) in enumerate(sizes, 1):
+            if revision != current:
+                if total:
+                    savings.add(current, total, resolution)
+                current, total = revision, 0
+            total += size
+            if number % STEP_CHANGES == 0:
+                yield None
+        if total:
+            savings.add(current, total, resolution)
+        savings.counted = last
+
+    # ---- alarms
+
+    def _clear_alarms(self, size: int) -> None:
+        """Propose the end of each alarm for which there is space. Another member gets an election timeout to do that
+        itself, because its sweep may be behind."""
+        raft, active = self._raft, self._keyspace.alarms.by_quota
+        for ended in [member for member in self._clear_at if member not in active]:
+            del self._clear_at[ended]
+            if ended in self._clearing and not self._keyspace.alarms.is_active(NOSPACE, ended):
+                self._metrics.reclaim_alarms.add()
+                log.info(f"there is space again: --auto-reclaim has cleared the NOSPACE alarm of member {ended:x}")
+            self._clearing.discard(ended)
+        for member, excess in active.items():
+            if size > self._limits_of(member, excess)[1]:
+                continue
+            delay = 0 if member == raft.member_id else raft.election_ticks
+            if raft.ticks >= self._clear_at.setdefault(member, raft.ticks + delay):
+                self._clear_at[member] = raft.ticks + raft.election_ticks
+                self._clearing.add(member)
+                action = pb.AlarmRequest.DEACTIVATE
+                request = pb.AlarmRequest(action=action, memberID=member, alarm=pb.NOSPACE, excess=excess)
+                raft.propose(Method.ALARM, request, once=True)
+
+    def _explain(self, action: Action) -> None:
+        """Publish why writes are still refused."""
+        alarms, obstacle = self._keyspace.alarms, ""
+        if action is Action.LIVE_DATA:
+            obstacle = _LIVE_DATA
+        elif action is Action.TOO_YOUNG:
+            obstacle = _TOO_YOUNG.format(self._ages.seconds)
+        elif alarms.raised and any(kind == NOSPACE and id not in alarms.by_quota for kind, id in alarms.raised):
+            obstacle = _NOT_OURS
+        if obstacle == self._obstacle:
+            return
+        self._obstacle = obstacle
+        self._metrics.reclaim_live_data.set(int(action is Action.LIVE_DATA))
+        self._metrics.reclaim_too_young.set(int(action is Action.TOO_YOUNG))
+        if action is Action.TOO_YOUNG:  # under a heavy load it recurs many times a second
+            self._warnings.warn(f"writes are refused: {obstacle}")
+        elif obstacle:
+            log.warn(f"writes are refused: {obstacle}")
