@@ -1,0 +1,113 @@
+"""Links snapshots and segments into chains, by their positions alone.
+
+    snapshots      S1                  S2                        S3
+    writer A     |----|-----|-----|------|----|               |----|---| head
+    writer B              |-----|------|----|------|    gap
+    chain of S1    <------------------------------->
+    chain of S2                        <----------->
+    chain of S3                                                  <------>
+
+The segments of a history form one log, which all its snapshots share. A segment extends a chain if it begins at or
+before the chain's end and ends after it. Segments are offered in the order of their ends, so one pass finds the longest
+chain: a segment that does not fit can only become usable through one that ends later and makes it redundant. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from kvorum import etcd_pb2 as pb
+from kvorum.backup import layout
+from kvorum.backup.layout import DamagedPiece, Head, Point, Position, Segment, Snapshot
+
+
+class Chain(NamedTuple):
+    """A snapshot and the segments that follow it without a gap. Every point from the snapshot to `end` is in it."""
+
+    snapshot: Snapshot
+    end: Point
+    broken: DamagedPiece | None
+    """Why the chain ends early. None also where the cluster had dropped the changes that would follow."""
+    segments: int
+    change_bytes: int
+    last: Segment | None
+
+    @property
+    def generation(self) -> int:
+        return self.snapshot.history.generation
+
+
+class Linker:
+    """Builds the chain of one snapshot, in constant memory."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self.snapshot = snapshot
+        self.end = snapshot.point
+        self._last: Segment | None = None
+        self._segments = self._bytes = 0
+        self._obstacle: DamagedPiece | None = None
+        self._restarted = False
+
+    def needs(self, segment: Segment) -> bool:
+        return segment.after <= self.end.position < segment.end.position
+
+    def offer(self, segment: Segment, damage: DamagedPiece | None = None) -> bool:
+        """Returns whether the segment extends the chain. With `damage`, it exists but cannot be used."""
+        if segment.end.position <= self.end.position:
+            return False
+        if self.needs(segment) and damage is None:
+            self.end = Point(segment.end.position, max(segment.end.time, self.end.time))
+            self._last, self._obstacle, self._restarted = segment, None, False
+            self._segments += 1
+            self._bytes += segment.size
+            return True
+        if self._obstacle is None and not self._restarted:
+            if self.needs(segment):
+                self._obstacle = damage
+            elif segment.first:
+                self._restarted = True
+            else:
+                self._obstacle = self._missing(segment.after)
+        return False
+
+    def finish(self, head: Head | None, *, newest: bool) -> Chain:
+        """`head` must have been read before the segments were listed. `newest`: the history has no later snapshot."""
+        end, broken = self.end, self._obstacle
+        if head is not None and head.after <= end.position <= head.end.position:
+            end = Point(end.position, max(end.time, head.end.time))
+        elif head is not None and head.after > end.position and broken is None:
+            if not self._restarted:
+                broken = self._missing(head.after)
+            elif newest:
+                name = f"{layout.SNAPSHOTS}{self.snapshot.history}-*"
+                broken = DamagedPiece(name, f"is missing: no snapshot leads to revision {head.after.revision}")
+        if broken is not None:
+            broken = DamagedPiece(broken.name, broken.reason, end)
+        return Chain(self.snapshot, end, broken, self._segments, self._bytes, self._last)
+
+    def _missing(self, end: Position) -> DamagedPiece:
+        name = f"{layout.segments_prefix(self.snapshot.history)}{end}-*.seg"
+        return DamagedPiece(
+            name, f"is missing: it has changes after revision {self.end.revision}, up to {end.revision}"
+        )
+
+
+def between(changes: Iterable[pb.Change], start: Position, after: Position, last_revision: int) -> Iterator[pb.Change]:
+    """Of `changes`, which begin at `start`, those that come after `after`, without events beyond `last_revision`."""
+    revision, count = start.revision + 1, start.sub_revision
+    for change in changes:
+        if not change.events:
+            if Position(change.revision, 0, change.index) >= after:
+                yield change
+            continue
+        kept = []
+        for event in change.events:
+            its_revision = pb.Event.FromString(event).kv.mod_revision
+            if its_revision != revision:
+                revision, count = its_revision, 0
+            if (revision - 1, count) >= (after.revision, after.sub_revision) and revision <= last_revision:
+                kept.append(event)
+            count += 1
+        if kept:
+            yield pb.Change(events=kept)

@@ -1,0 +1,78 @@
+"""Stores the objects of an archive. Each method can be repeated after an error, and is safe beside other writers.
+
+A put is atomic. Snapshots have random names, and the name of a segment or a hash determines its content, so no object
+is ever replaced by a different one, except a head. Any head that was once true stays true, so the last writer may win.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import secrets
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from kvorum.backup import encryption, layout
+from kvorum.backup.layout import Head, History, Point, Position, RecordedHash, SegmentBody, Snapshot
+from kvorum.backup.store import Store
+
+
+class Upload(NamedTuple):
+    """A stored snapshot file. It is not part of the archive until it has a manifest."""
+
+    name: str
+    history: History
+    size: int
+    sha256: str
+
+
+class Writer:
+    def __init__(self, store: Store, recipients: Sequence[Any] = ()) -> None:
+        self._store, self._recipients = store, list(recipients)
+        self.encrypted = bool(recipients)
+        # pyrage does not reveal an SSH key, so it counts as a new key in every run.
+        texts = [text if text.startswith("age1") else secrets.token_hex() for text in map(str, recipients)]
+        keys = "\n".join(sorted(texts))
+        self.fingerprint = hashlib.sha256(keys.encode()).hexdigest()[:16] if recipients else ""
+
+    def marker(self) -> None:
+        self._store.put(layout.MARKER, layout.encode_marker(self.encrypted), replace=True)
+
+    def upload(self, history: History, start: Position, chunks: Iterable[bytes]) -> Upload:
+        """Store a snapshot file whose position is at or after `start`."""
+        checksum = hashlib.sha256()
+
+        def summed() -> Iterator[bytes]:
+            for chunk in encryption.encrypt(chunks, self._recipients) if self.encrypted else chunks:
+                checksum.update(chunk)
+                yield chunk
+
+        name = layout.snapshot_name(history, start, secrets.randbits(64), self.encrypted)
+        size = self._store.put(name, summed(), replace=True)
+        return Upload(name, history, size, checksum.hexdigest())
+
+    def manifest(self, upload: Upload, point: Point, cluster_id: int, resume: bytes = b"") -> Snapshot:
+        name, history, size, sha256 = upload
+        snapshot = Snapshot(name, history, point, cluster_id, size, sha256, resume, self.fingerprint)
+        self._store.put(snapshot.manifest, layout.encode_manifest(snapshot), replace=True)
+        return snapshot
+
+    def snapshot(self, history: History, point: Point, chunks: Iterable[bytes], *, cluster_id: int) -> Snapshot:
+        """Store a snapshot whose position is known in advance."""
+        return self.manifest(self.upload(history, point.position, chunks), point, cluster_id)
+
+    def segment(
+        self, history: History, after: Position, end: Point, changes: bytes, resume: bytes = b"", *, first: bool = False
+    ) -> int:
+        """Store a serialized ChangeList. Returns the size of the object."""
+        payload = gzip.compress(changes, compresslevel=1, mtime=0)
+        if self.encrypted:
+            payload = b"".join(encryption.encrypt(payload, self._recipients))
+        name, data = layout.encode_segment(history, after, end, first, SegmentBody(resume, self.encrypted, payload))
+        return self._store.put(name, data, replace=True)
+
+    def head(self, history: History, head: Head) -> None:
+        self._store.put(layout.head_name(history), layout.encode_head(history, head), replace=True)
+
+    def hash(self, history: History, recorded: RecordedHash) -> None:
+        self._store.put(*layout.encode_hash(history, recorded), replace=True)
