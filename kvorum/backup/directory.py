@@ -14,7 +14,7 @@ import fcntl
 import os
 import tempfile
 import time
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -107,7 +107,7 @@ class DirectoryStore(Store):
             for folder in Path(name).parents[:-1]:
                 (self._root / folder).rmdir()
 
-    def clean_up(self) -> int:
+    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
         removed = 0
         with self._errors("clean up"):
             for path in self._root.glob(f"{PARTIAL_PREFIX}*"):

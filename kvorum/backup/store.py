@@ -11,7 +11,7 @@ import re
 import shlex
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, Self
 
 _SEGMENT = r"[A-Za-z0-9_=+-][A-Za-z0-9._=+-]{0,254}"
@@ -76,8 +76,11 @@ class Store(ABC):
         """Remove an object, if it exists."""
 
     @abstractmethod
-    def clean_up(self) -> int:
-        """Remove the unfinished objects of writers that crashed, and return their number. Live writers are safe."""
+    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+        """Remove the unfinished objects of writers that crashed, and return their number. Live writers are safe.
+
+        A bucket does not show which program has started an upload, so `prefixes` limits the names there.
+        """
 
     @abstractmethod
     def close(self) -> None:

@@ -1,0 +1,264 @@
+"""An object store in an S3-compatible bucket.
+
+An object that is smaller than a part is one PUT; others are multipart uploads, with one part in memory at a time. S3
+shows an object only when it is complete, so a crash leaves at most an unfinished upload, which clean_up() aborts.
+
+Create-if-absent is a HEAD followed by a write with `If-None-Match: *`. The condition makes it atomic, and the HEAD
+covers servers that ignore or reject the condition. Each put() labels its object with a random ID. When a retry fails
+because the first attempt has succeeded after all, the label shows that.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+import secrets
+import time
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from email.utils import parsedate_to_datetime
+from typing import Any, BinaryIO
+
+from kvorum.backup.s3_client import Patience, Rejected, S3Client
+from kvorum.backup.store import (
+    ObjectExists,
+    ObjectMissing,
+    Store,
+    StoredObject,
+    StoreError,
+    StoreUnavailable,
+    check_name,
+    is_name,
+)
+from kvorum.backup.streams import as_chunks, as_file
+
+PART_BYTES = 8 << 20
+READ_BYTES = 256 << 10
+PAGE_OBJECTS = 1000
+UPLOAD_IDLE_SECONDS = 3600
+"""A multipart upload that has received no part for this long belongs to a dead writer."""
+
+_LABEL = "kvorum-put"
+_LOCATION = re.compile(r"s3://([A-Za-z0-9][\w.-]{0,254})(?:/([^\x00-\x1f?]*))?", re.ASCII | re.IGNORECASE)
+
+
+def part_bytes(number: int) -> int:
+    """The size of a part, counted from 1. Parts grow after 39 GiB, so that S3's limit of 10,000 holds 5 TiB."""
+    return PART_BYTES << min(9, max(0, (number - 4601) // 400))
+
+
+class S3Store(Store):
+    def __init__(self, location: str, patience: Patience | None = None) -> None:
+        match = _LOCATION.fullmatch(location)
+        if match is None:  # the location is not shown, because it may contain a password
+            raise StoreError(
+                "the location of a bucket is s3://BUCKET/PREFIX; the server goes into AWS_ENDPOINT_URL, and the "
+                "credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            )
+        folders = [each for each in (match[2] or "").split("/") if each]
+        if {".", ".."} & set(folders):
+            raise StoreError(f"the prefix of {location} must not contain . or ..")
+        self.location = "/".join([f"s3://{match[1]}", *folders])
+        self._prefix = "".join(f"{each}/" for each in folders)
+        self._client = S3Client(match[1], patience or Patience())
+        self._has_conditions = True
+        try:
+            self._check_access()
+        except StoreError:
+            self.close()
+            raise
+
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
+        check_name(name)
+        if not replace and self._label_of(name) is not None:
+            raise self._exists(name)
+        source, label = as_file(as_chunks(data)), secrets.token_hex(16)
+        part = source.read(PART_BYTES)
+        if len(part) < PART_BYTES:
+            self._commit(name, label, replace, "put_object", Metadata={_LABEL: label}, **_body(part))
+            return len(part)
+        return self._upload(name, label, replace, part, source)
+
+    def get(self, name: str) -> Generator[bytes, None, None]:
+        check_name(name)
+        version, offset = None, 0
+        attempts, started = 0, time.monotonic()
+        while True:
+            response = self._open(name, offset)
+            with closing(response["Body"]) as body:
+                if offset and response.get("ETag") != version:
+                    raise StoreUnavailable(f"{self.location}/{name} was replaced during its download")
+                version = response.get("ETag")
+                skip = 0 if response.get("ContentRange") else offset  # a server may ignore the range
+                while isinstance(chunk := self._read(name, body), bytes):
+                    if not chunk:
+                        return
+                    chunk, skip = chunk[skip:], max(0, skip - len(chunk))
+                    if chunk:
+                        offset += len(chunk)
+                        yield chunk
+                        attempts, started = 0, time.monotonic()
+            attempts += 1
+            if not self._client.back_off(attempts, started):
+                raise chunk
+
+    def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
+        position = {"StartAfter": self._prefix + after} if after else {}
+        while True:
+            page = self._list_page(prefix, PAGE_OBJECTS, **position)
+            for entry in page.get("Contents", []):
+                name = entry["Key"].removeprefix(self._prefix)
+                if is_name(name) and name > after:
+                    yield StoredObject(name, entry["Size"], entry["LastModified"].timestamp())
+            if not page["IsTruncated"]:
+                return
+            token = page.get("NextContinuationToken")
+            if not token or token == position.get("ContinuationToken"):
+                raise StoreError(f"cannot list {self.location}: the server does not support ListObjectsV2's paging")
+            position = {"ContinuationToken": token}
+
+    def delete(self, name: str) -> None:
+        check_name(name)
+        try:
+            self._call("delete", name, "delete_object")
+        except Rejected as error:
+            if error.code != "NoSuchKey":
+                raise
+
+    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+        aborted = 0
+        for name, upload, initiated in [each for prefix in prefixes for each in self._uploads(prefix)]:
+            try:
+                if self._idle_seconds(name, upload, initiated) > UPLOAD_IDLE_SECONDS:
+                    self._call("abort an upload of", name, "abort_multipart_upload", UploadId=upload)
+                    aborted += 1
+            except Rejected as error:
+                if error.code != "NoSuchUpload":
+                    raise
+        return aborted
+
+    def close(self) -> None:
+        self._client.close()
+
+    # ---- writing
+
+    def _upload(self, name: str, label: str, replace: bool, part: bytes, source: BinaryIO) -> int:
+        """A multipart upload of `part` and the rest of `source`."""
+        upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
+        size = 0
+        parts: list[dict[str, Any]] = []
+        try:
+            while part:
+                number = len(parts) + 1
+                response = self._call("write", name, "upload_part", UploadId=upload, PartNumber=number, **_body(part))
+                parts.append({"PartNumber": number, "ETag": response["ETag"]})
+                size += len(part)
+                part = source.read(part_bytes(number + 1))
+            completion = {"UploadId": upload, "MultipartUpload": {"Parts": parts}}
+            self._commit(name, label, replace, "complete_multipart_upload", **completion)
+        except BaseException:
+            with suppress(StoreError):  # clean_up() aborts it later
+                self._call("abort an upload of", name, "abort_multipart_upload", UploadId=upload, retry=False)
+            raise
+        return size
+
+    def _commit(self, name: str, label: str, replace: bool, operation: str, **arguments: Any) -> None:
+        """Make the request that creates the object."""
+        condition = {"IfNoneMatch": "*"} if self._has_conditions and not replace else {}
+        try:
+            self._call("write", name, operation, **arguments, **condition)
+        except Rejected as error:
+            if condition and (error.status == 501 or error.code in ("NotImplemented", "InvalidArgument")):
+                self._commit(name, label, True, operation, **arguments)
+                self._has_conditions = False
+            elif error.status != 412 and error.code != "NoSuchUpload":
+                raise
+            elif self._label_of(name) != label:
+                raise self._exists(name) if error.status == 412 else StoreUnavailable(str(error)) from None
+
+    def _label_of(self, name: str) -> str | None:
+        """The ID of the put() that has written the object. Empty if it has none, and None if there is no object."""
+        try:
+            metadata = self._call("look up", name, "head_object").get("Metadata", {})
+        except Rejected as error:
+            if error.status == 404:
+                return None
+            self._check_access()  # the response to a HEAD has no body that names the cause
+            raise
+        return next((str(value) for key, value in metadata.items() if key.lower() == _LABEL), "")
+
+    def _exists(self, name: str) -> ObjectExists:
+        return ObjectExists(f"{self.location}/{name} exists already")
+
+    # ---- reading
+
+    def _open(self, name: str, offset: int) -> dict[str, Any]:
+        rest = {"Range": f"bytes={offset}-"} if offset else {}
+        try:
+            return self._call("read", name, "get_object", **rest)
+        except Rejected as error:
+            if error.code == "NoSuchKey":
+                self._check_access()  # some servers give this code for a missing bucket too
+                raise ObjectMissing(f"{self.location}/{name} does not exist") from None
+            raise
+
+    def _read(self, name: str, body: Any) -> bytes | StoreError:
+        try:
+            return bytes(body.read(READ_BYTES))
+        except Exception as error:
+            return self._client.explain(f"read {self.location}/{name}", error)
+
+    def _check_access(self) -> None:
+        self._list_page("", 1)
+
+    def _list_page(self, prefix: str, size: int, **position: Any) -> dict[str, Any]:
+        action = f"list {self.location}"
+        page = self._client.call(action, "list_objects_v2", Prefix=self._prefix + prefix, MaxKeys=size, **position)
+        if "IsTruncated" not in page:
+            raise StoreError(f"cannot {action}: the response is not a listing; check AWS_ENDPOINT_URL")
+        return page
+
+    # ---- unfinished uploads
+
+    def _uploads(self, prefix: str) -> Iterator[tuple[str, str, float | None]]:
+        """The name, ID and start time of each unfinished upload. A server that cannot list them has to expire them."""
+        action = f"list the unfinished uploads of {self.location}"
+        position: dict[str, Any] = {}
+        while True:
+            try:
+                page = self._client.call(action, "list_multipart_uploads", Prefix=self._prefix + prefix, **position)
+            except Rejected as error:
+                if error.status == 501:
+                    return
+                raise
+            for entry in page.get("Uploads", []):
+                name = entry["Key"].removeprefix(self._prefix)
+                if entry["Key"].startswith(self._prefix + prefix) and is_name(name):
+                    yield name, entry["UploadId"], entry["Initiated"].timestamp() if "Initiated" in entry else None
+            following = {key: page[f"Next{key}"] for key in ("KeyMarker", "UploadIdMarker") if page.get(f"Next{key}")}
+            if not page.get("IsTruncated") or following in ({}, position):
+                return
+            position = following
+
+    def _idle_seconds(self, name: str, upload: str, initiated: float | None) -> float:
+        """The time since the last activity of an upload, by the server's clock. 0 if the server does not tell."""
+        times = [] if initiated is None else [initiated]
+        marker = 0
+        while True:
+            page = self._call("list the parts of", name, "list_parts", UploadId=upload, PartNumberMarker=marker)
+            times += [part["LastModified"].timestamp() for part in page.get("Parts", [])]
+            if not page.get("IsTruncated") or page.get("NextPartNumberMarker", 0) <= marker:
+                break
+            marker = page["NextPartNumberMarker"]
+        date = page["ResponseMetadata"]["HTTPHeaders"].get("date")
+        now = parsedate_to_datetime(date).timestamp() if date else time.time()
+        return now - max(times, default=now)
+
+    def _call(self, verb: str, name: str, operation: str, **arguments: Any) -> dict[str, Any]:
+        return self._client.call(f"{verb} {self.location}/{name}", operation, Key=self._prefix + name, **arguments)
+
+
+def _body(data: bytes) -> dict[str, Any]:
+    digest = hashlib.md5(data, usedforsecurity=False).digest()
+    return {"Body": data, "ContentMD5": base64.b64encode(digest).decode()}
