@@ -38,6 +38,8 @@ from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
     from kvorum.recipes.aio import Lock
+    from kvorum.undo import Difference, UndoOptions
+    from kvorum.undo.aio import Plan
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -243,6 +245,36 @@ class Client:
         from kvorum.recipes.aio import Lock  # the recipes import this module
 
         return Lock(self, name, ttl)
+
+    def diff(self, prefix: Key, from_revision: int, to_revision: int | None = None) -> AsyncGenerator[Difference, None]:
+        """Iterate over the keys under `prefix` whose value or lease differs between two revisions, in key order.
+
+        Args:
+          to_revision: None is the newest.
+        Raises:
+          Compacted, FutureRevision, PermissionDenied: during the iteration.
+        """
+        from kvorum.undo import aio, reading  # they import this module
+
+        return aio.differences(self, reading.Diff(prefix, from_revision, to_revision))
+
+    async def plan_undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+        """Plan the writes that put the keys under `prefix` back as they were. Nothing changes until Plan.apply().
+
+        Raises:
+          Compacted: the target is compacted, and there is no archive or snapshot.
+          UndoError: the backup lacks the target or belongs to another cluster, or the state file cannot be used.
+          FutureRevision, PermissionDenied.
+        """
+        from kvorum.undo import aio
+
+        return await aio.plan_undo(self, prefix, **options)
+
+    async def undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> dict[str, int]:
+        """Make a plan as plan_undo() does, and apply it. Returns the number of keys for each action."""
+        with await self.plan_undo(prefix, **options) as plan:
+            await plan.apply()
+            return plan.counts
 
     async def lease(
         self,

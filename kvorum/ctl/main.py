@@ -10,7 +10,7 @@ import click
 from click import shell_completion
 
 from kvorum import __version__, errors
-from kvorum.ctl import check, cluster, kv, lease, member, migrate, mirror, passwords, snapshot, top, users, watch
+from kvorum.ctl import check, cluster, kv, lease, member, migrate, mirror, passwords, snapshot, top, undo, users, watch
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, global_options
 
@@ -68,7 +68,7 @@ for command in (kv.put, kv.get, kv.delete, kv.txn_command, kv.compaction):
 cli.add_command(kv.compaction, "compact")
 for command in (watch.watch, lease.lock, lease.elect, top.top, cluster.defrag, cluster.move_leader):
     cli.add_command(command)
-for command in (mirror.make_mirror, migrate.migrate):
+for command in (undo.diff, undo.undo, mirror.make_mirror, migrate.migrate):
     cli.add_command(command)
 for group in (
     lease.lease,

@@ -6,6 +6,8 @@ The generator yields a step and gets its result. If the step fails, the error is
     Request     the response to the call (kvorum.core.api)
     Grant       a Lease that the client keeps alive
     WatchOnce   the first WatchResponse, or None after the timeout
+    NextPart    the next part of a streamed response, or None after the last
+    Blocking    the result of a function that blocks
     None        nothing. If the asyncio task was cancelled during the step before, the cancellation is raised here
 
 run() runs the steps with the synchronous client, and kvorum.recipes.aio.steps.run() with the asyncio client. An error,
@@ -60,7 +62,21 @@ class WatchOnce(NamedTuple):
     options: WatchOptions
 
 
-Step = Request[Any] | Grant | WatchOnce | None
+class NextPart:
+    """Read on in the response to a streaming request: yield the same object for each part. Drop it to stop early."""
+
+    def __init__(self, request: Request[Any]) -> None:
+        self.request = request
+        self.parts: Any = None  # the client's iterator
+
+
+class Blocking(NamedTuple):
+    """Call a function that may block for long. The asyncio client calls it in a thread."""
+
+    function: Callable[[], Any]
+
+
+Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | None
 Steps = Generator[Step, Any, T]
 
 
@@ -82,6 +98,11 @@ def run(client: Client, steps: Steps[T]) -> T:
 def _do(client: Client, step: Step) -> Any:
     if isinstance(step, Request):
         return client.call(step)
+    if isinstance(step, NextPart):
+        step.parts = step.parts or client.read_stream(step.request)
+        return next(step.parts, None)
+    if isinstance(step, Blocking):
+        return step.function()
     if isinstance(step, Grant):
         return client.lease(step.ttl, on_lost=step.on_lost)
     if isinstance(step, WatchOnce):

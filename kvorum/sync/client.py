@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, TypeVar, Unpack
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -51,6 +51,7 @@ from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
     from kvorum.recipes import Lock
+    from kvorum.undo import Difference, Plan, UndoOptions
 
 __all__ = ["SUBMITTED_MAX", "Client", "client"]
 
@@ -265,6 +266,36 @@ class Client(WatchMethods):
         from kvorum.recipes import Lock  # the recipes import this module
 
         return Lock(self, name, ttl)
+
+    def diff(self, prefix: Key, from_revision: int, to_revision: int | None = None) -> Iterator[Difference]:
+        """Iterate over the keys under `prefix` whose value or lease differs between two revisions, in key order.
+
+        Args:
+          to_revision: None is the newest.
+        Raises:
+          Compacted, FutureRevision, PermissionDenied: during the iteration.
+        """
+        from kvorum.undo import differences, reading  # they import this module
+
+        return differences(self, reading.Diff(prefix, from_revision, to_revision))
+
+    def plan_undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+        """Plan the writes that put the keys under `prefix` back as they were. Nothing changes until Plan.apply().
+
+        Raises:
+          Compacted: the target is compacted, and there is no archive or snapshot.
+          UndoError: the backup lacks the target or belongs to another cluster, or the state file cannot be used.
+          FutureRevision, PermissionDenied.
+        """
+        from kvorum.undo import plan_undo
+
+        return plan_undo(self, prefix, **options)
+
+    def undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> dict[str, int]:
+        """Make a plan as plan_undo() does, and apply it. Returns the number of keys for each action."""
+        with self.plan_undo(prefix, **options) as plan:
+            plan.apply()
+            return plan.counts
 
     def lease(
         self,

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from kvorum.aio import Client
 from kvorum.core.api import Request
-from kvorum.recipes.steps import Grant, Step, Steps, WatchOnce
+from kvorum.recipes.steps import Blocking, Grant, NextPart, Step, Steps, WatchOnce
 
 __all__: list[str] = []
 
@@ -78,6 +78,11 @@ def _changes(step: Step) -> bool:
 async def _do(client: Client, step: Step) -> Any:
     if isinstance(step, Request):
         return await client.call(step)
+    if isinstance(step, NextPart):
+        step.parts = step.parts or client.read_stream(step.request)
+        return await anext(step.parts, None)
+    if isinstance(step, Blocking):
+        return await asyncio.to_thread(step.function)
     if isinstance(step, Grant):
         return await client.lease(step.ttl, on_lost=step.on_lost)
     if isinstance(step, WatchOnce):

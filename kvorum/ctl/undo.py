@@ -1,0 +1,291 @@
+"""The commands diff and undo (docs/history.md). Their logic is in kvorum/undo/."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import sys
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import click
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum._printable import printable
+from kvorum.ctl import progress, times
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
+from kvorum.undo import Change, Conflict, Difference, Plan
+from kvorum.undo.reading import check_revision
+
+SHOWN_KEYS = 20
+"""How many keys of each action a plan lists, except with --dry-run."""
+SHOWN_VALUE_BYTES = 60
+
+_LEFT_ALONE = {
+    "lease-ended": "their lease has ended. --ended-leases detach restores them without a lease",
+    "too-large": "a transaction with their value exceeds the cluster's --max-request-bytes",
+    "conflict": "somebody else has changed them",
+}
+
+_prefix_option = click.option(
+    "--prefix", type=Bytes(), required=True, help="The keys that start with this text. '' selects all keys."
+)
+
+
+class _Output:
+    """Lines of text, or one JSON object a line with keys and values in base64."""
+
+    def __init__(self, settings: Settings) -> None:
+        settings.printer().refuse("fields", "protobuf", "table")
+        self.json, self._hex = settings.write_out == "json", settings.hex
+
+    def line(self, text: str) -> None:
+        sys.stdout.buffer.write(text.encode(errors="backslashreplace") + b"\n")
+
+    def record(self, **fields: Any) -> None:
+        self.line(json.dumps(fields, separators=(",", ":"), default=lambda raw: base64.b64encode(raw).decode()))
+
+    def text(self, raw: bytes, limit: int | None = None) -> str:
+        if self._hex:
+            return "".join(f"\\x{byte:02x}" for byte in raw[:limit]) + ("\\..." if raw[:limit] != raw else "")
+        return printable(raw, limit)
+
+
+def _lease(id: int) -> str:
+    return f"lease {id % 2**64:016x}" if id else "no lease"
+
+
+def _keys(count: int) -> str:
+    return f"{count} key{'s' * (count != 1)}"
+
+
+# ---- diff
+
+
+@click.command("diff", cls=Command, short_help="Shows what has changed between two revisions")
+@_prefix_option
+@click.option("--from", "first", type=Revision(), required=True, metavar="REV", help="The older revision.")
+@click.option("--to", "last", type=Revision(), metavar="REV", help="The newer revision.  [default: the newest]")
+@with_settings
+def diff(settings: Settings, prefix: bytes, first: int, last: int | None) -> None:
+    """Lists the keys that were added, changed or deleted between two revisions, with their old (-) and new (+) values.
+    A key has changed if its value or its lease differs."""
+    out = _Output(settings)
+    _check_revisions(first, last)
+    with settings.connected() as client:
+        for difference in client.diff(prefix, first, last):
+            _print_difference(out, difference)
+
+
+def _check_revisions(*revisions: int | None) -> None:
+    try:
+        for revision in revisions:
+            if revision is not None:
+                check_revision(revision)
+    except ValueError as error:
+        raise Failure(Exit.BAD_ARGS, str(error)) from None
+
+
+def _print_difference(out: _Output, difference: Difference) -> None:
+    key, old, new = difference
+    if out.json:
+        out.record(kind=difference.kind, key=key, old=_fields(old), new=_fields(new))
+        return
+    if old and new:
+        lease = f" ({_lease(old.lease)} -> {_lease(new.lease)})" if old.lease != new.lease else ""
+    else:
+        lease = "".join(f" ({_lease(kv.lease)})" for kv in (old, new) if kv and kv.lease)
+    lines = [f"{difference.kind} {out.text(key)}{lease}"]
+    if not (old and new and old.value == new.value):
+        lines += [f"  {sign} {out.text(kv.value)}" for sign, kv in (("-", old), ("+", new)) if kv]
+    out.line("\n".join(lines))
+
+
+def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
+    return kv and {name: getattr(kv, name) for name in ("create_revision", "mod_revision", "version", "value", "lease")}
+
+
+# ---- undo
+
+
+@click.command("undo", cls=Command, short_help="Puts a range of keys back as it was")
+@_prefix_option
+@click.option("--to-revision", type=Revision(), metavar="REV", help="Put the keys back as they were at this revision.")
+@click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at this time: {times.HELP}.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
+@click.option(
+    "--ended-leases",
+    type=click.Choice(["skip", "detach"]),
+    default="skip",
+    help="Leave a key whose lease has ended as it is now (skip), or restore it without a lease, so that it never "
+    "expires (detach).  [default: skip]",
+)
+@click.option("--skip-conflicts", is_flag=True, help="Continue after keys that others change, and leave those alone.")
+@click.option("--archive", metavar="ARCHIVE", help="Read a compacted revision from this directory or s3://BUCKET/PATH.")
+@click.option("--age-identity", "age_identities", multiple=True, metavar="FILE", help="Decrypt the archive with this.")
+@click.option("--snapshot", metavar="FILE", help="Read a compacted revision from this snapshot file.")
+@click.option(
+    "--state-file",
+    metavar="FILE",
+    help="Keep the plan and the progress here.  [default: a file in ~/.local/state/kvorum/]",
+)
+@click.option("--restart", is_flag=True, help="Discard an unfinished undo, and make a new plan.")
+@with_settings
+def undo(settings: Settings, prefix: bytes, yes: bool, dry_run: bool, skip_conflicts: bool, **options: Any) -> None:
+    """Puts the keys under a prefix back as they were, with new writes that watchers see. Shows the plan and asks first.
+
+    It stops if somebody else changes a key of the range meanwhile. An undo that needs several transactions can be
+    interrupted, and the same command resumes it.
+    """
+    out = _Output(settings)
+    if (options["to_revision"] is None) == (options["to_time"] is None):
+        raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time")
+    _check_revisions(options["to_revision"])
+    if options["age_identities"] and not options["archive"]:
+        raise Failure(Exit.BAD_ARGS, "--age-identity needs --archive")
+    with settings.connected() as client:
+        path = options["state_file"] or _state_file(client.hello().header.cluster_id, prefix)
+        if dry_run and (options["restart"] or not os.path.exists(path)):
+            path = None
+        elif not options["state_file"]:
+            _make_directory(path.parent)
+        try:
+            with progress.clock("Planning"):
+                plan = client.plan_undo(prefix, **options | {"state_file": path})
+        except ValueError as error:
+            raise Failure(Exit.BAD_ARGS, str(error)) from None
+        with plan:
+            _print_plan(out, plan, prefix, whole=dry_run)
+            if dry_run:
+                return
+            if plan.remaining and not yes:
+                _confirm()
+            _apply(plan, skip_conflicts)
+            _print_result(out, plan)
+
+
+def _state_file(cluster_id: int, prefix: bytes) -> Path:
+    """The target is not part of the name, so that a repeated `--to-time 10m` finds the unfinished undo."""
+    home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    return Path(home, "kvorum", f"undo-{cluster_id:x}-{hashlib.sha256(prefix).hexdigest()[:16]}.db")
+
+
+def _make_directory(path: Path) -> None:
+    try:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot create {path}: {error.strerror}. Choose a file with --state-file") from None
+
+
+def _print_plan(out: _Output, plan: Plan, prefix: bytes, *, whole: bool) -> None:
+    counts = plan.counts
+    if not plan.verified:
+        warn(f"nothing shows whether {plan.source} is a backup of this cluster: check the plan")
+    if out.json:
+        for change in plan.changes():
+            out.record(type="change", **change._asdict())
+        _record_summary(out, plan, "plan")
+    else:
+        source = f", read from {plan.source}" if plan.source else ""
+        title = "Resuming the undo" if plan.resumed else "Undo"
+        out.line(f'{title} of "{out.text(prefix)}" from revision {plan.base_revision} to {plan.revision}{source}:')
+        listed = dict.fromkeys(counts, 0)
+        for change in plan.changes():
+            listed[change.action] += 1
+            if whole or listed[change.action] <= SHOWN_KEYS:
+                out.line(_describe(out, change))
+        if not whole and (hidden := sum(max(count - SHOWN_KEYS, 0) for count in counts.values())):
+            out.line(f"  ... and {hidden} more, which --dry-run lists")
+        _print_totals(out, plan)
+    sys.stdout.flush()
+
+
+def _describe(out: _Output, change: Change) -> str:
+    text = f"  {'skip' if change.action in _LEFT_ALONE else change.action:6} {out.text(change.key)}"
+    if change.action in ("create", "update"):
+        text += f" = {out.text(change.value, SHOWN_VALUE_BYTES)}"
+    if change.action in ("too-large", "conflict"):
+        text += f" ({change.action.replace('-', ' ')})"
+    elif change.lease_ended:
+        text += f" ({_lease(change.lease)} has ended{'' if change.action == 'lease-ended' else ': never expires'})"
+    elif change.lease:
+        text += f" ({_lease(change.lease)})"
+    return text + " (done)" * change.done
+
+
+def _print_totals(out: _Output, plan: Plan) -> None:
+    counts = plan.counts
+    if plan.remaining:
+        writes = ", ".join(f"{counts.get(action, 0)} to {action}" for action in ("create", "update", "delete"))
+        transactions = "one transaction" if plan.transactions == 1 else f"{plan.transactions} transactions"
+        out.line(f"{writes}; {f'{plan.remaining} remaining, ' * plan.resumed}in {transactions}.")
+    else:
+        out.line("Nothing to write.")
+    for action, reason in _LEFT_ALONE.items():
+        if action in counts:
+            out.line(f"Skipping {_keys(counts[action])}: {reason}.")
+
+
+def _record_summary(out: _Output, plan: Plan, type: str) -> None:
+    names = ("revision", "base_revision", "last_revision", "source", "verified", "resumed", "counts", "remaining")
+    more = {"transactions": plan.transactions} if type == "plan" else {}
+    out.record(type=type, **{name: getattr(plan, name) for name in names}, **more)
+
+
+def _confirm() -> None:
+    if sys.stdin is None or not sys.stdin.isatty():
+        raise Failure(Exit.ERROR, "nothing was changed: there is no terminal to ask at. Give --yes to apply the plan")
+    print("Apply this plan? [y/N] ", end="", file=sys.stderr, flush=True)
+    if sys.stdin.buffer.readline().strip().lower() not in (b"y", b"yes"):
+        raise Failure(Exit.ERROR, "nothing was changed: the plan was not confirmed")
+
+
+def _apply(plan: Plan, skip_conflicts: bool) -> None:
+    def status() -> str:
+        total = sum(count for action, count in plan.counts.items() if action not in _LEFT_ALONE)
+        return f"The undo has stopped after {total - plan.remaining} of {_keys(total)}"
+
+    resume = f"To resume it, repeat the command with --to-revision {plan.revision}"
+    try:
+        with progress.bar("Undoing") as update:
+            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
+    except Conflict as conflict:
+        raise Failure(
+            Exit.ERROR,
+            f"{conflict.text}\n{status()}. {resume} and --skip-conflicts, which leaves such keys alone. "
+            "--restart makes a new plan that includes them.",
+        ) from None
+    except errors.KvorumError as error:
+        doubt = ", and perhaps one more transaction" if isinstance(error, errors.Ambiguous) else ""
+        raise Failure(Exit.ERROR, f"{error.text}\n{status()}{doubt}. {resume}.") from None
+    except KeyboardInterrupt:
+        print(f"\nInterrupted. {resume}.", file=sys.stderr)
+        raise
+
+
+def _print_result(out: _Output, plan: Plan) -> None:
+    """Also names the keys whose action has changed since the plan was shown."""
+    counts = plan.counts
+    if out.json:
+        for change in plan.changes():
+            if change.action == "conflict" or change.lease_ended:
+                out.record(type="exception", **change._asdict())
+        _record_summary(out, plan, "result")
+    elif plan.last_revision or "conflict" in counts or plan.transactions:
+        exceptions = (change for change in plan.changes() if change.action == "conflict" or change.lease_ended)
+        written = sum(count for action, count in counts.items() if action not in _LEFT_ALONE)
+        skipped = sum(counts.values()) - written
+        revert = f" To revert this, undo to revision {plan.base_revision}." if written else ""
+        out.line(f"Wrote {_keys(written)}{f' and skipped {skipped}' * bool(skipped)}.{revert}")
+        for change in islice(exceptions, SHOWN_KEYS):
+            out.line(_describe(out, change._replace(done=False)))
+        if hidden := sum(1 for _ in exceptions):
+            out.line(f"  ... and {hidden} more")
+    if "too-large" in counts:
+        raise Failure(Exit.ERROR, f"{_keys(counts['too-large'])} not restored: {_LEFT_ALONE['too-large']}")

@@ -1,0 +1,63 @@
+"""Shows what has changed in a range, and puts the range back as it was (docs/history.md).
+
+    for difference in client.diff("config/", from_revision=41): ...
+
+    with client.plan_undo("config/", to_revision=41) as plan:
+        print(plan.counts)
+        plan.apply()
+
+kvorum.undo.aio has the same for the asyncio client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Self, Unpack
+
+from kvorum.recipes.steps import run
+from kvorum.sync.client import Client
+from kvorum.txn import Key
+from kvorum.undo.applying import Progress
+from kvorum.undo.backups import Path
+from kvorum.undo.plan import BasePlan, UndoOptions, target_of
+from kvorum.undo.reading import Diff
+from kvorum.undo.results import Action, Change, Conflict, Difference, UndoError
+
+__all__ = ["Action", "Change", "Conflict", "Difference", "Plan", "UndoError", "UndoOptions"]
+
+
+class Plan(BasePlan):
+    """The writes that put a range back. Client.plan_undo() makes one. Close it, or use it in a `with`."""
+
+    def __init__(self, client: Client, state_file: Path | None) -> None:
+        super().__init__(state_file)
+        self._client = client
+
+    def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
+        """Make the writes. After any error, a new call continues where this one has stopped.
+
+        Args:
+          skip_conflicts: leave the keys that others have changed as they are, and continue.
+          progress: called with the number of keys written and their total.
+        Raises:
+          Conflict: somebody else has changed a key of the range since the plan was made.
+        """
+        run(self._client, self._apply(skip_conflicts, progress))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def plan_undo(client: Client, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+    target = target_of(prefix, options)
+    plan = Plan(client, options.get("state_file"))
+    run(client, plan._prepare(target, options.get("restart", False)))
+    return plan
+
+
+def differences(client: Client, diff: Diff) -> Iterator[Difference]:
+    while page := run(client, diff.page()):
+        yield from page

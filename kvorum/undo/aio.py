@@ -1,0 +1,52 @@
+"""Diff and undo for the asyncio client. See kvorum.undo."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import Self, Unpack
+
+from kvorum.aio import Client
+from kvorum.recipes.aio.steps import run
+from kvorum.txn import Key
+from kvorum.undo.applying import Progress
+from kvorum.undo.backups import Path
+from kvorum.undo.plan import BasePlan, UndoOptions, target_of
+from kvorum.undo.reading import Diff
+from kvorum.undo.results import Difference
+
+__all__ = ["Plan"]
+
+
+class Plan(BasePlan):
+    """Like kvorum.undo.Plan. Close it, or use it in a `with`."""
+
+    def __init__(self, client: Client, state_file: Path | None) -> None:
+        super().__init__(state_file)
+        self._client = client
+
+    async def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
+        """Like kvorum.undo.Plan.apply(). A cancellation waits for the transaction in flight."""
+        await run(self._client, self._apply(skip_conflicts, progress))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+async def plan_undo(client: Client, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+    target = target_of(prefix, options)
+    plan = Plan(client, options.get("state_file"))
+    try:
+        await run(client, plan._prepare(target, options.get("restart", False)))
+    except BaseException:  # also a cancellation during the last step
+        plan.close()
+        raise
+    return plan
+
+
+async def differences(client: Client, diff: Diff) -> AsyncGenerator[Difference, None]:
+    while page := await run(client, diff.page()):
+        for difference in page:
+            yield difference

@@ -1,0 +1,247 @@
+"""Applies a plan, in transactions that compare the mod revision of every key that they write.
+
+    check the whole range ──▶ [ record "pending" ──▶ transaction ──▶ record "done" ] ... ──▶ check ──▶ last transaction
+
+The comparisons alone guarantee that nobody's write is overwritten. The checks find changes to the other keys of the
+range, and find conflicts before anything is written.
+
+A crash is harmless at any point. A transaction is recorded as pending before it is sent, and only one is pending. The
+next run finds out from the cluster whether it took effect (_settle). If it is still on its way, it and its repetition
+have the same comparisons, so only one of them takes effect.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import islice, takewhile
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.recipes.steps import Steps, WatchOnce
+from kvorum.undo import batches, leases
+from kvorum.undo.plan_file import Head, PlanFile, Row
+from kvorum.undo.reading import Merge, Stream, newest
+from kvorum.undo.results import Conflict, UndoError, name
+
+__all__: list[str] = []
+
+HISTORY_SECONDS = 2.0
+"""How long to wait for a watch to deliver a past event. A watch does not report that there is none."""
+
+Progress = Callable[[int, int], None]
+
+
+class Applier:
+    """One run of a plan."""
+
+    def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool) -> None:
+        self._file, self._limits, self._skip_conflicts = file, limits, skip_conflicts
+        self._start, self._end = txn.prefix_range(bytes.fromhex(self._head.prefix))
+        self._checked = self._head.base_revision  # up to this revision, nobody else has changed the range
+        self._seen = 0  # the newest revision that is known to exist
+
+    @property
+    def _head(self) -> Head:
+        assert self._file.head is not None
+        return self._file.head
+
+    def run(self, progress: Progress | None) -> Steps[None]:
+        file = self._file
+        self._seen = (yield from newest(self._start)).revision
+        yield from self._settle()
+        yield from self._check()
+        yield from self._drop_reused_leases()
+        after, done, first = 0, file.count("done"), True
+        total = done + sum(1 for _ in file.unwritten())
+        while batch := self._pending() or next(batches.pack(file.unwritten(after), self._limits), []):
+            if progress is not None:
+                progress(done, total)
+            if not first and next(file.unwritten(batch[-1].id), None) is None:
+                yield from self._check()
+            first = False
+            if (yield from self._write(batch)):
+                after, done = batch[-1].id, done + len(batch)
+        if progress is not None:
+            progress(total, total)
+
+    def _pending(self) -> list[Row]:
+        if self._head.pending is None:
+            return []
+        first, last, _ = self._head.pending
+        return list(takewhile(lambda row: row.id <= last, self._file.unwritten(first - 1)))
+
+    def _write(self, batch: list[Row]) -> Steps[bool]:
+        """Send one transaction. False if the plan or the limits have been adjusted instead."""
+        file, repeated = self._file, self._head.pending is not None
+        if not repeated:
+            file.update(started=True, pending=(batch[0].id, batch[-1].id, self._seen))
+        operations = [batches.operation(row, file.value(row)) for row in batch]
+        request = api.transaction(map(batches.guard, batch), operations)
+        try:
+            response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+        except errors.LeaseNotFound:  # the comparisons held, so no earlier attempt has taken effect
+            file.update(pending=None)
+            yield from self._drop_ended_leases(batch)
+            return False
+        except (errors.TooManyOps, errors.RequestTooLarge, errors.ExaminesTooMuch) as error:
+            file.update(pending=None)
+            if len(batch) == 1:
+                raise UndoError(f"cannot write {name(batch[0].key)}: {error.text}") from error
+            self._limits = self._limits._replace(operations=len(batch) // 2)  # this member has lower limits
+            return False
+        except (errors.Refused, errors.Unavailable):
+            if not repeated:
+                file.update(pending=None)
+            raise
+        self._seen = response.header.revision
+        if response.succeeded:
+            self._record(batch, self._seen)
+            return True
+        if repeated and (yield from self._settle()):
+            return True
+        file.update(pending=None)
+        found = yield from _read(batch, 0)
+        changed = [(row, kv) for row, kv in zip(batch, found, strict=True) if kv.mod_revision != row.mod_revision]
+        if changed and not self._skip_conflicts:
+            row, kv = changed[0]
+            raise Conflict(row.key, row.mod_revision, kv.mod_revision)
+        file.update(row._replace(action="conflict") for row, _ in changed)
+        return False
+
+    def _record(self, batch: list[Row], revision: int) -> None:
+        rows = [row._replace(done=True, mod_revision=0 if row.action == "delete" else revision) for row in batch]
+        self._file.update(rows, pending=None, last_revision=revision)
+        if revision == self._checked + 1:
+            self._checked = revision
+
+    # ---- leases
+
+    def _drop_ended_leases(self, batch: list[Row]) -> Steps[None]:
+        ended = set()
+        for lease in {row.attached for row in batch} - {0}:
+            if (yield from leases.granted_ttl(lease)) is None:
+                ended.add(lease)
+        # If all exist, an ID has been granted again since the transaction, and the history shows which.
+        self._drop(batch, ended)
+        if not ended:
+            yield from self._drop_reused_leases()
+
+    def _drop_reused_leases(self) -> Steps[None]:
+        if self._seen > self._checked or self._file.count("lease AND NOT lease_ended AND NOT done"):
+            ended = yield from leases.ended_since(self._head.base_revision, self._seen)
+            self._drop(self._file.unwritten(), ended)
+
+    def _drop(self, rows: Iterable[Row], ended: set[int]) -> None:
+        if ended:
+            self._file.update(leases.without_lease(row, self._head.detach) for row in rows if row.attached in ended)
+
+    # ---- changes by others
+
+    def _check(self) -> Steps[None]:
+        """Raise Conflict if the range differs from what the plan and the transactions so far lead to."""
+        while not self._skip_conflicts:
+            self._seen = (yield from newest(self._start)).revision
+            if self._seen == self._checked:
+                return
+            try:
+                conflict = yield from self._first_conflict(self._seen)
+            except errors.Compacted:
+                continue
+            if conflict is None:
+                self._checked = self._seen
+                return
+            if not (yield from self._settle()):  # the pending transaction can have arrived late
+                raise conflict
+
+    def _first_conflict(self, revision: int) -> Steps[Conflict | None]:
+        rows = self._file.rows()
+
+        def expected() -> Steps[list[pb.KeyValue] | None]:
+            """`version` marks a key that may change freely, and `lease` one that may expire."""
+            yield None
+            return [
+                pb.KeyValue(
+                    key=row.key,
+                    mod_revision=row.mod_revision,
+                    version=row.action in ("lease-ended", "too-large", "conflict"),
+                    lease=row.attached if row.done else 0,
+                )
+                for row in islice(rows, 1000)
+            ] or None
+
+        merge = Merge(expected, Stream(self._start, self._end, revision, keys_only=True).page)
+        absent, expired = pb.KeyValue(), 0
+        while pairs := (yield from merge.page()):
+            for key, planned, found in pairs:
+                old, new = planned or absent, found or absent
+                if old.mod_revision == new.mod_revision or old.version:
+                    continue
+                if old.lease and not found and (old.lease == expired or not (yield from leases.granted_ttl(old.lease))):
+                    expired = old.lease
+                    continue
+                return Conflict(key, old.mod_revision, new.mod_revision)
+        return None
+
+    # ---- a transaction whose outcome is unknown
+
+    def _settle(self) -> Steps[bool]:
+        """Record the pending transaction as done if it has taken effect. Otherwise it stays pending."""
+        batch = self._pending()
+        if not batch:
+            if self._head.pending is not None:
+                self._file.update(pending=None)
+            return False
+        revision = yield from self._revision_of(batch)
+        if revision:
+            self._record(batch, revision)
+        return bool(revision)
+
+    def _revision_of(self, batch: list[Row]) -> Steps[int]:
+        """The revision at which exactly these writes were made, or 0."""
+        assert self._head.pending is not None
+        before = self._head.pending[2]
+        found = yield from _read(batch, 0)
+        now = (yield from newest(self._start)).revision
+        pairs = list(zip(batch, found, strict=True))
+        if now == before or any(row.mod_revision and row.mod_revision == kv.mod_revision for row, kv in pairs):
+            return 0
+        puts = [(row, kv) for row, kv in pairs if row.action != "delete"]
+        # If any key is still as the transaction has left it, the oldest one is.
+        oldest = min((kv.mod_revision for _, kv in puts if kv.mod_revision), default=0)
+        try:
+            if oldest and (yield from self._written_at(batch, oldest)):
+                return oldest
+            response = yield WatchOnce(batch[0].key, HISTORY_SECONDS, {"start_revision": before + 1})
+            if response is not None and response.events:
+                revision: int = response.events[0].mod_revision
+                return revision if (yield from self._written_at(batch, revision)) else 0
+        except errors.Compacted:
+            # Without history, two planned values in one revision are taken as proof.
+            witnesses = [row for row, kv in puts if oldest and kv.mod_revision == oldest]
+            if len(witnesses) >= min(2, len(puts)) > 0 and (yield from self._have_values(witnesses, oldest, 0)):
+                return oldest
+        return now if not puts and not any(kv.mod_revision for kv in found) else 0
+
+    def _written_at(self, batch: list[Row], revision: int) -> Steps[bool]:
+        before, after = (yield from _read(batch, revision - 1)), (yield from _read(batch, revision))
+        for row, old, new in zip(batch, before, after, strict=True):
+            if (old.mod_revision, new.mod_revision) != (row.mod_revision, 0 if row.action == "delete" else revision):
+                return False
+        return (yield from self._have_values([row for row in batch if row.action != "delete"], revision, revision))
+
+    def _have_values(self, rows: list[Row], mod_revision: int, revision: int) -> Steps[bool]:
+        for row in rows:
+            value, meta = yield api.get(row.key, revision=revision)
+            if value != self._file.value(row) or (meta.mod_revision, meta.lease_id) != (mod_revision, row.attached):
+                return False
+        return True
+
+
+def _read(rows: list[Row], revision: int) -> Steps[list[pb.KeyValue]]:
+    """The keys without their values, all at one revision. A missing key is an empty KeyValue."""
+    request = api.transaction(success=[txn.get(row.key, keys_only=True, revision=revision) for row in rows])
+    response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+    return [next(iter(one.response_range.kvs), pb.KeyValue()) for one in response.responses]

@@ -1,0 +1,95 @@
+"""Packs the rows of a plan into transactions within the cluster's limits.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api, auth
+from kvorum.recipes.steps import Steps
+from kvorum.undo.plan_file import Row
+from kvorum.undo.results import name
+
+__all__: list[str] = []
+
+EXAMINED_BYTES_MAX = 256 << 20
+KEY_COST_BYTES = 512
+"""What a write may compare and replace, and what each key adds to that (docs/protocol.md#limits)."""
+
+
+class Limits(NamedTuple):
+    operations: int
+    request_bytes: int
+
+
+def guard(row: Row) -> pb.Compare:
+    return txn.mod(row.key) == row.mod_revision
+
+
+def operation(row: Row, value: bytes) -> pb.RequestOp:
+    return txn.delete(row.key) if row.action == "delete" else txn.put(row.key, value, row.attached)
+
+
+def request_bytes(row: Row, value: bytes) -> int:
+    """The sizes of rows add up to the size of their transaction."""
+    return pb.TxnRequest(compare=[guard(row)], success=[operation(row, value)]).ByteSize()
+
+
+def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
+    batch: list[Row] = []
+    size = examined = 0
+    for row in rows:
+        cost = 2 * (row.stored_bytes + KEY_COST_BYTES)
+        size, examined = size + row.request_bytes, examined + cost
+        if batch and (len(batch) >= limits.operations or size > limits.request_bytes or examined > EXAMINED_BYTES_MAX):
+            yield batch
+            batch, size, examined = [], row.request_bytes, cost
+        batch.append(row)
+    if batch:
+        yield batch
+
+
+def operations_max(wanted: int) -> Steps[int]:
+    """The member's --max-txn-ops, or `wanted` if that is less. No response reports the setting, so this tries
+    transactions whose only content is a branch of empty transactions that does not run."""
+    fits, too_many, size = 1, wanted + 1, min(wanted, 128)
+    while size > fits:
+        try:
+            yield api.transaction(failure=[txn.txn()] * size)
+            fits = size
+        except (errors.TooManyOps, errors.RequestTooLarge):
+            too_many = size
+        size = min(2 * fits, wanted) if too_many > wanted else (fits + too_many) // 2
+    return fits
+
+
+def check_permissions(batches: Iterable[list[Row]]) -> Steps[None]:
+    """Raise PermissionDenied, with the first such key, unless the user may make every write."""
+    try:
+        yield auth.list_users()
+    except errors.PermissionDenied:
+        pass
+    else:
+        return  # root, or no authentication
+    for batch in batches:
+        if not (yield from _permitted(batch)):
+            for row in batch:
+                if not (yield from _permitted([row])):
+                    others = f", or another key of its lease {row.attached:016x}" if row.attached else ""
+                    raise errors.PermissionDenied(
+                        f"{errors.PermissionDenied.text}: the user may not write {name(row.key)}{others}"
+                    )
+
+
+def _permitted(rows: list[Row]) -> Steps[bool]:
+    """Permissions are checked for both branches, and without comparisons the failure branch never runs."""
+    try:
+        yield api.transaction(failure=[operation(row, b"") for row in rows])
+    except errors.PermissionDenied:
+        return False
+    return True

@@ -1,0 +1,179 @@
+"""The plan of an undo: what both clients share.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from typing import Literal, TypedDict
+
+from kvorum import errors, txn
+from kvorum.core import api
+from kvorum.recipes.steps import Steps
+from kvorum.undo import batches, planning
+from kvorum.undo.applying import Applier, Progress
+from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
+from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile
+from kvorum.undo.planning import Target
+from kvorum.undo.reading import check_revision, newest
+from kvorum.undo.results import Change, UndoError
+
+__all__: list[str] = []
+
+_REQUEST_BYTES_DEFAULT = 1572864
+
+
+class UndoOptions(TypedDict, total=False):
+    """The options of an undo.
+
+    to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
+    ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
+      restores it without a lease, so that it never expires.
+    archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
+    state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
+    restart: make a new plan although `state_file` has an unfinished one.
+    """
+
+    to_revision: int | None
+    to_time: float | datetime | None
+    ended_leases: Literal["skip", "detach"]
+    archive: Path | None
+    age_identities: Iterable[Path]
+    snapshot: Path | None
+    state_file: Path | None
+    restart: bool
+
+
+def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
+    if unknown := options.keys() - UndoOptions.__annotations__.keys():
+        raise TypeError(f"unknown option {min(unknown)!r}")
+    revision, moment = options.get("to_revision"), options.get("to_time")
+    if (revision is None) == (moment is None):
+        raise ValueError("give either a revision or a time")
+    if revision is not None:
+        check_revision(revision)
+    seconds = moment.timestamp() if isinstance(moment, datetime) else moment
+    if seconds is not None and not 0 < seconds <= time.time():
+        raise ValueError("the time is in the future" if seconds > 0 else "the time is before 1970")
+    ended_leases = options.get("ended_leases", "skip")
+    if ended_leases not in ("skip", "detach"):
+        raise ValueError(f"ended_leases is one of skip, detach, not {ended_leases!r}")
+    archive, snapshot = options.get("archive"), options.get("snapshot")
+    backup: Backup | None = None
+    if archive is not None and snapshot is not None:
+        raise ValueError("give an archive or a snapshot, not both")
+    if archive is not None:
+        backup = ArchiveBackup(archive, options.get("age_identities", ()))
+    elif snapshot is not None:
+        backup = SnapshotBackup(snapshot)
+    return Target(txn.to_bytes(prefix), revision, seconds, ended_leases == "detach", backup)
+
+
+class BasePlan:
+    """The plan's steps, for both clients."""
+
+    def __init__(self, state_file: Path | None) -> None:
+        self._file = PlanFile(state_file)
+        self._limits = batches.Limits(1, 0)
+        self._finished = self._closed = False
+        self.resumed = False
+        """Whether the plan comes from the state file of an earlier run."""
+        self.transactions = 0
+        """How many transactions the remaining changes need."""
+
+    def _prepare(self, target: Target, restart: bool) -> Steps[None]:
+        try:
+            file = self._file
+            revision = yield from planning.revision_of(target)
+            request_bytes = (yield api.hello()).request_bytes_max or _REQUEST_BYTES_DEFAULT
+            if file.head is not None and file.head.started and not restart:
+                yield from self._check_resumable(target, revision)
+                self.resumed = True
+            else:
+                yield from planning.make(file, target, revision, request_bytes)
+            operations = yield from batches.operations_max(self.remaining)
+            self._limits = batches.Limits(operations, request_bytes)
+            try:
+                yield from batches.check_permissions(batches.pack(file.unwritten(), self._limits))
+            except errors.NoSpace:
+                pass  # the plan can still be shown, and its first put fails for the same reason
+            self.transactions = sum(1 for _ in batches.pack(file.unwritten(), self._limits))
+        except BaseException:
+            self.close()
+            raise
+
+    def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
+        head = self._head
+        header = yield from newest(txn.prefix_range(target.prefix)[0])
+        if (head.cluster_id, head.prefix) != (header.cluster_id, target.prefix.hex()):
+            problem = "of another cluster or prefix"
+        elif header.revision < max(head.base_revision, head.last_revision):
+            problem = "from before the cluster was restored"
+        elif (head.revision, head.detach) != (revision, target.detach):
+            leases = "detach" if head.detach else "skip"
+            problem = f"with another target. To resume it, give --to-revision {head.revision} --ended-leases {leases}"
+        else:
+            return
+        raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")
+
+    def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
+        if not self._finished and self.remaining:
+            if not self._head.started:
+                self._file.update(started=True)
+            yield from Applier(self._file, self._limits, skip_conflicts).run(progress)
+        self._finished = True
+
+    @property
+    def _head(self) -> Head:
+        assert self._file.head is not None
+        return self._file.head
+
+    @property
+    def revision(self) -> int:
+        """The target revision."""
+        return self._head.revision
+
+    @property
+    def base_revision(self) -> int:
+        """The revision at which the plan was made. An undo to it reverts this undo."""
+        return self._head.base_revision
+
+    @property
+    def last_revision(self) -> int:
+        """The revision of the undo's newest write, or 0."""
+        return self._head.last_revision
+
+    @property
+    def source(self) -> str:
+        """The archive or snapshot that the target was read from. Empty if the cluster had it."""
+        return self._head.source
+
+    @property
+    def verified(self) -> bool:
+        """False if nothing shows whether `source` is a backup of this cluster."""
+        return self._head.verified
+
+    @property
+    def counts(self) -> dict[str, int]:
+        """The number of keys for each action that occurs."""
+        return self._file.counts()
+
+    @property
+    def remaining(self) -> int:
+        """The number of keys that are not known to be written yet."""
+        return self._file.count(f"NOT done AND action IN {WRITES}")
+
+    def changes(self) -> Iterator[Change]:
+        """Every key that differs from the target, in key order."""
+        for row in self._file.rows(f"action != '{UNCHANGED}'"):
+            value = self._file.value(row)
+            yield Change(row.key, row.action, value, row.lease, bool(row.lease_ended), bool(row.done))  # type: ignore[arg-type]
+
+    def close(self) -> None:
+        """Release the plan. Its state file is removed, unless apply() has begun and not finished."""
+        if not self._closed:
+            self._closed, head = True, self._file.head
+            self._file.close(remove=self._finished or head is None or not head.started)

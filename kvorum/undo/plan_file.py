@@ -1,0 +1,172 @@
+"""The plan of an undo and its progress, in an SQLite file that one process at a time can open.
+
+The file has a row for every key that the range held at the target revision or when the plan was made, and the values to
+write. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is atomic and
+durable.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
+from typing import Any, NamedTuple
+
+from kvorum.undo.results import UndoError
+
+__all__: list[str] = []
+
+APPLICATION_ID = 0x6B76_756E
+FORMAT = 1
+WRITES = ("create", "update", "delete")
+UNCHANGED = "unchanged"
+_PAGE_ROWS = 1000
+
+_SCHEMA = f"""
+BEGIN;
+PRAGMA application_id = {APPLICATION_ID};
+PRAGMA user_version = {FORMAT};
+CREATE TABLE head (json TEXT);
+CREATE TABLE keys (id INTEGER PRIMARY KEY, key BLOB, action TEXT, mod_revision INT, lease INT, lease_ended INT,
+                   request_bytes INT, stored_bytes INT, done INT);
+CREATE TABLE contents (id INTEGER PRIMARY KEY, value BLOB);
+COMMIT;
+"""
+
+
+@dataclass(frozen=True)
+class Head:
+    cluster_id: int
+    prefix: str  # hexadecimal
+    revision: int  # the target
+    base_revision: int  # the state that the plan was made from
+    detach: bool
+    source: str  # the backup that was read, if any
+    verified: bool  # False if nothing shows that the backup belongs to this cluster
+    started: bool = False
+    pending: tuple[int, int, int] | None = None
+    """The first and last row of a transaction whose outcome is unknown, and a revision before it."""
+    last_revision: int = 0  # of the newest transaction
+
+
+class Row(NamedTuple):
+    id: int  # ascends with the key
+    key: bytes
+    action: str  # an Action, or UNCHANGED
+    mod_revision: int  # what the key has unless somebody else writes it; 0 if it does not exist
+    lease: int
+    lease_ended: bool
+    request_bytes: int  # its share of a transaction
+    stored_bytes: int  # of the key and the value that the write replaces
+    done: bool = False
+
+    @property
+    def attached(self) -> int:
+        """The lease that the write gives the key."""
+        return 0 if self.lease_ended or self.action == "delete" else self.lease
+
+
+class PlanFile:
+    """`head` is None until a plan is complete. Without a `path`, the file is temporary.
+
+    Raises:
+      UndoError: the file is in use, is no plan, or cannot be read or written.
+    """
+
+    def __init__(self, path: str | os.PathLike[str] | None) -> None:
+        self.path = "" if path is None else os.path.abspath(path)
+        self.head: Head | None = None
+        with self._errors():
+            if self.path and not os.path.exists(self.path):
+                os.close(os.open(self.path, os.O_CREAT | os.O_RDWR, 0o600))  # values may be secret
+            self._db = sqlite3.connect(self.path, timeout=0, check_same_thread=False)
+            try:
+                self._load()
+            except BaseException:
+                self._db.close()
+                raise
+
+    def _load(self) -> None:
+        db = self._db
+        db.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT;")
+        kind = [db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("application_id", "user_version")]
+        if kind == [0, 0] and not db.execute("SELECT 1 FROM sqlite_master").fetchall():
+            db.executescript(_SCHEMA)
+        elif kind != [APPLICATION_ID, FORMAT]:
+            raise UndoError(f"{self.path} is not an undo's state file of this release")
+        for (text,) in db.execute("SELECT json FROM head").fetchall():
+            self.head = Head(**json.loads(text))
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.Error, OSError) as error:
+            busy = getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY"
+            reason = "another undo is using it" if busy else error
+            raise UndoError(f"cannot use the state file {self.path or 'in $TMPDIR'}: {reason}") from error
+
+    def _query(self, sql: str, *arguments: object) -> list[Any]:
+        with self._errors():
+            return self._db.execute(sql, arguments).fetchall()
+
+    def clear(self) -> None:
+        with self._errors(), self._db:
+            for table in ("head", "keys", "contents"):
+                self._db.execute(f"DELETE FROM {table}")
+        self.head = None
+
+    def add(self, rows: Iterable[Row], values: Iterable[tuple[int, bytes]]) -> None:
+        """Add to an incomplete plan. save() makes it durable."""
+        with self._errors():
+            self._db.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+            self._db.executemany("INSERT INTO contents VALUES (?, ?)", values)
+
+    def save(self, head: Head, rows: Iterable[Row] = ()) -> None:
+        """Replace the head and these rows."""
+        with self._errors(), self._db:
+            self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(asdict(head)),))
+            self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+        self.head = head
+
+    def update(self, rows: Iterable[Row] = (), **fields: Any) -> None:
+        """Replace these rows and these fields of the head."""
+        assert self.head is not None
+        self.save(replace(self.head, **fields), rows)
+
+    def rows(self, condition: str = "1", after: int = 0) -> Iterator[Row]:
+        """The rows that meet an SQL condition, in key order. The file may be changed during the iteration."""
+        sql = f"SELECT * FROM keys WHERE id > ? AND {condition} ORDER BY id LIMIT {_PAGE_ROWS}"
+        while page := self._query(sql, after):
+            yield from map(Row._make, page)
+            after = page[-1][0]
+
+    def unwritten(self, after: int = 0) -> Iterator[Row]:
+        return self.rows(f"NOT done AND action IN {WRITES}", after)
+
+    def value(self, row: Row) -> bytes:
+        found = self._query("SELECT value FROM contents WHERE id = ?", row.id)
+        return found[0][0] if found else b""
+
+    def counts(self) -> dict[str, int]:
+        return dict(self._query("SELECT action, count(*) FROM keys WHERE action != ? GROUP BY action", UNCHANGED))
+
+    def count(self, condition: str) -> int:
+        number: int = self._query(f"SELECT count(*) FROM keys WHERE {condition}")[0][0]
+        return number
+
+    def close(self, *, remove: bool) -> None:
+        try:
+            if remove and self.path:
+                with self._errors():
+                    self._db.rollback()
+                    self._db.execute("PRAGMA locking_mode = NORMAL")
+                    self._db.execute("PRAGMA user_version")  # SQLite deletes its journal with the next read
+                    os.unlink(self.path)
+        finally:
+            self._db.close()

@@ -1,0 +1,226 @@
+"""Makes the plan of an undo: compares the range at the target revision with the range now.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api, changes
+from kvorum.recipes.steps import Blocking, Steps
+from kvorum.undo import batches, leases
+from kvorum.undo.backups import Backup, State
+from kvorum.undo.plan_file import UNCHANGED, Head, PlanFile, Row
+from kvorum.undo.reading import Merge, Pages, Stream, differs, newest
+from kvorum.undo.results import Difference, UndoError, name
+
+__all__: list[str] = []
+
+ATTEMPTS = 5
+"""How often planning starts again because a compaction has overtaken it."""
+_PAGE_BYTES = 1 << 20
+_LEASES_MAX = 100_000  # in the cache
+
+
+@dataclass(frozen=True)
+class Target:
+    """What to undo. Exactly one of `revision` and `time` is set."""
+
+    prefix: bytes
+    revision: int | None
+    time: float | None
+    detach: bool
+    backup: Backup | None
+
+
+def revision_of(target: Target) -> Steps[int]:
+    if target.time is None:
+        assert target.revision is not None
+        return target.revision
+    try:
+        revision: int | None = yield changes.revision_at(target.time)
+    except errors.Unimplemented:
+        revision, reason = None, "this member's release does not record the times of revisions"
+    else:
+        reason = "the cluster does not know which revision it had at that time"
+    if revision is not None:
+        return revision
+    if target.backup is None:
+        raise UndoError(f"{reason}: give a revision (--to-revision), or an archive that covers the time (--archive)")
+    with ExitStack() as stack:
+        return (yield from _open(stack, target.backup, b"\0", b"\0\0", None, target.time)).revision
+
+
+def _open(
+    stack: ExitStack, backup: Backup, start: bytes, end: bytes, revision: int | None, time: float | None = None
+) -> Steps[State]:
+    reading = backup.read(start, None if end == b"\0" else end, revision, time)
+    state: State = yield Blocking(reading.__enter__)
+    stack.push(reading)
+    return state
+
+
+def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int) -> Steps[None]:
+    """Replace the content of `file` with a new plan."""
+    start, end = txn.prefix_range(target.prefix)
+    state: State | None = None
+    with ExitStack() as stack:
+        for _ in range(ATTEMPTS):
+            header = yield from newest(start, revision)
+            if state is None and (yield from _is_compacted(start, revision)):
+                if target.backup is None:
+                    raise errors.Compacted(
+                        f"{errors.Compacted.text}: read revision {revision} from a backup, with --archive or --snapshot"
+                    )
+                state = yield from _open(stack, target.backup, start, end, revision)
+            file.clear()
+            try:
+                yield from _Planner(file, target, revision, header, state, request_bytes_max).run()
+            except errors.Compacted:
+                continue
+            return
+    raise UndoError("the cluster compacts its history faster than the range can be read: try a longer prefix")
+
+
+def _is_compacted(key: bytes, revision: int) -> Steps[bool]:
+    try:
+        yield api.get_response(key, revision=revision, count_only=True)
+    except errors.Compacted:
+        return True
+    return False
+
+
+def _pages(kvs: Iterator[pb.KeyValue]) -> Pages:
+    def take() -> list[pb.KeyValue] | None:
+        page, size = [], 0
+        while size < _PAGE_BYTES and (kv := next(kvs, None)) is not None:
+            page.append(kv)
+            size += kv.ByteSize() + 256
+        return page or None
+
+    def page() -> Steps[Iterable[pb.KeyValue] | None]:
+        found: list[pb.KeyValue] | None = yield Blocking(take)
+        return found
+
+    return page
+
+
+class _Planner:
+    """One attempt. `state` is the target revision if it comes from a backup."""
+
+    def __init__(
+        self,
+        file: PlanFile,
+        target: Target,
+        revision: int,
+        header: pb.ResponseHeader,
+        state: State | None,
+        request_bytes_max: int,
+    ) -> None:
+        self._file, self._target, self._revision, self._header = file, target, revision, header
+        self._state, self._request_bytes_max = state, request_bytes_max
+        self._source = target.backup.location if target.backup and state else ""
+        self._verified = state is None
+        self._ended: dict[int, bool] = {}
+        self._regranted: set[int] | None = None
+
+    def run(self) -> Steps[None]:
+        target, header, state = self._target, self._header, self._state
+        start, end = txn.prefix_range(target.prefix)
+        old = Stream(start, end, self._revision).page if state is None else _pages(state.kvs())
+        merge = Merge(old, Stream(start, end, header.revision).page)
+        count = 0
+        while pairs := (yield from merge.page()):
+            rows, values = [], []
+            for pair in pairs:
+                count += 1
+                if state is not None:
+                    self._compare_with_backup(pair)
+                row = yield from self._row(count, pair)
+                rows.append(row)
+                if pair.old is not None and row.action != UNCHANGED:
+                    values.append((count, pair.old.value))
+            self._file.add(rows, values)
+        if state is not None and not self._verified:
+            yield from self._verify_backup(state)
+        self._file.save(
+            Head(
+                header.cluster_id,
+                target.prefix.hex(),
+                self._revision,
+                header.revision,
+                target.detach,
+                self._source,
+                self._verified,
+            )
+        )
+
+    def _row(self, id: int, pair: Difference) -> Steps[Row]:
+        key, old, new = pair
+        row = Row(id, key, UNCHANGED, new.mod_revision if new else 0, 0, False, 0, new.ByteSize() if new else 0)
+        if not differs(pair):
+            return row
+        if old is None:
+            assert new is not None
+            row = row._replace(action="delete", lease=new.lease)
+        else:
+            row = row._replace(action="update" if new else "create", lease=old.lease)
+            if old.lease and (yield from self._has_ended(old.lease)):
+                if self._target.detach and new and (new.value, new.lease) == (old.value, 0):
+                    return row._replace(action=UNCHANGED)
+                row = leases.without_lease(row, self._target.detach)
+                if not self._target.detach:
+                    return row
+        size = batches.request_bytes(row, old.value if old else b"")
+        return row._replace(request_bytes=size, action="too-large" if size > self._request_bytes_max else row.action)
+
+    def _has_ended(self, lease: int) -> Steps[bool]:
+        if lease not in self._ended:
+            if len(self._ended) >= _LEASES_MAX:
+                self._ended.clear()
+            ttl = yield from leases.granted_ttl(lease)
+            if ttl is not None and self._regranted is None:
+                self._regranted = yield from leases.regranted(self._revision)
+            former_ttl = self._state.lease_ttl(lease) if self._state else None
+            self._ended[lease] = ttl is None or lease in (self._regranted or ()) or former_ttl not in (None, ttl)
+        return self._ended[lease]
+
+    # ---- does the backup belong to this cluster?
+
+    def _compare_with_backup(self, pair: Difference) -> None:
+        """A key that is older than the target revision must be in the backup, and equal if it has not changed since.
+        This also accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID."""
+        key, old, new = pair
+        if new is None or new.create_revision > self._revision:
+            return
+        if not old or old.create_revision != new.create_revision or (new.mod_revision <= self._revision and old != new):
+            raise UndoError(
+                f"{self._source} is a backup of another cluster: it contradicts what this cluster knows about the key "
+                f"{name(key)} at revision {self._revision}"
+            )
+        self._verified = True
+
+    def _verify_backup(self, state: State) -> Steps[None]:
+        """The range has no old key, so look for one among the first keys of the store."""
+        assert self._target.backup is not None
+        if state.cluster_id == self._header.cluster_id:
+            self._verified = True
+            return
+        try:
+            first = yield from Stream(b"\0", b"\0", self._header.revision).page()
+        except errors.PermissionDenied:
+            first = None
+        if witness := next((kv for kv in first or () if kv.create_revision <= self._revision), None):
+            with ExitStack() as stack:
+                one = yield from _open(stack, self._target.backup, witness.key, witness.key + b"\0", self._revision)
+                self._compare_with_backup(Difference(witness.key, next(one.kvs(), None), witness))
+        elif state.cluster_id:
+            raise UndoError(
+                f"{self._source} is a backup of the cluster {state.cluster_id:x}, "
+                f"but this is the cluster {self._header.cluster_id:x}"
+            )

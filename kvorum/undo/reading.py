@@ -1,0 +1,125 @@
+"""Reads a range at two revisions side by side, in key order and in bounded memory.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.recipes.steps import NextPart, Steps
+from kvorum.undo.results import Difference
+
+__all__: list[str] = []
+
+Pages = Callable[[], Steps[Iterable[pb.KeyValue] | None]]
+"""Returns the next keys of a range, or None after the last."""
+
+
+class Stream:
+    """The keys of [start, end) at a revision. After a lost connection it continues behind the last key."""
+
+    def __init__(self, start: bytes, end: bytes, revision: int, *, keys_only: bool = False) -> None:
+        self.start = start  # of the keys that have not been returned
+        self._end, self._revision, self._keys_only = end, revision, keys_only
+        self._parts: NextPart | None = None
+
+    def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
+        while True:
+            reopened = self._parts is None
+            if self._parts is None:
+                request = txn.range_request(self.start, self._end, revision=self._revision, keys_only=self._keys_only)
+                self._parts = NextPart(api.stream(request))
+            parts, self._parts = self._parts, None  # any exception ends the stream
+            try:
+                part: pb.RangeResponse | None = yield parts
+            except (errors.Unavailable, errors.Ambiguous):
+                if reopened:
+                    raise
+                continue
+            self._parts = parts
+            if part is None:
+                return None
+            if part.kvs:
+                self.start = part.kvs[-1].key + b"\0"
+            return part.kvs
+
+
+class Merge:
+    """Pairs the keys of two ordered sources."""
+
+    def __init__(self, old: Pages, new: Pages) -> None:
+        self._sources: list[Pages | None] = [old, new]
+        self._queues: tuple[deque[pb.KeyValue], deque[pb.KeyValue]] = (deque(), deque())
+
+    def page(self) -> Steps[list[Difference]]:
+        """The next keys of either source, whether they differ or not. Empty after the last."""
+        for side, queue in enumerate(self._queues):
+            while not queue and (source := self._sources[side]) is not None:
+                kvs = yield from source()
+                if kvs is None:
+                    self._sources[side] = None
+                else:
+                    queue.extend(kvs)
+        old, new = self._queues
+        if not old or not new:
+            pairs = [Difference(kv.key, kv, None) for kv in old] + [Difference(kv.key, None, kv) for kv in new]
+            old.clear()
+            new.clear()
+            return pairs
+        pairs = []
+        while old and new:
+            left, right = old[0].key, new[0].key
+            pairs.append(
+                Difference(
+                    min(left, right), old.popleft() if left <= right else None, new.popleft() if right <= left else None
+                )
+            )
+        return pairs
+
+
+def differs(pair: Difference) -> bool:
+    _, old, new = pair
+    return old is None or new is None or old.value != new.value or old.lease != new.lease
+
+
+def check_revision(revision: int) -> None:
+    if revision < 1:
+        raise ValueError(f"there is no revision {revision}: the first revision, of the empty store, is 1")
+
+
+def newest(start: bytes, *revisions: int) -> Steps[pb.ResponseHeader]:
+    """The header of a linearizable read of `start`. Raises FutureRevision if one of `revisions` is after it."""
+    header: pb.ResponseHeader = (yield api.get_response(start, count_only=True)).header
+    if max(revisions, default=0) > header.revision:
+        raise errors.FutureRevision(
+            f"{errors.FutureRevision.text}: {max(revisions)} is after the newest revision, {header.revision}"
+        )
+    return header
+
+
+class Diff:
+    """The steps of diff(), for both clients."""
+
+    def __init__(self, prefix: txn.Key, from_revision: int, to_revision: int | None) -> None:
+        check_revision(from_revision)
+        if to_revision is not None:
+            check_revision(to_revision)
+        self._range = txn.prefix_range(prefix)
+        self._from, self._to = from_revision, to_revision or 0
+        self._merge: Merge | None = None
+
+    def page(self) -> Steps[list[Difference]]:
+        """The next differences. Empty after the last."""
+        if self._merge is None:
+            header = yield from newest(self._range[0], self._from, self._to)
+            old, new = Stream(*self._range, self._from), Stream(*self._range, self._to or header.revision)
+            self._merge = Merge(old.page, new.page)
+        while pairs := (yield from self._merge.page()):
+            if found := list(filter(differs, pairs)):
+                return found
+        return []

@@ -1,0 +1,62 @@
+"""The results and errors of diff and undo."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum._printable import printable
+
+__all__ = ["Action", "Change", "Conflict", "Difference", "UndoError"]
+
+Action = Literal["create", "update", "delete", "lease-ended", "too-large", "conflict"]
+"""What an undo does with a key. The last three leave the key alone, and name the reason."""
+
+
+class Difference(NamedTuple):
+    """A key whose value or lease differs between two revisions. `old` or `new` is None where it does not exist."""
+
+    key: bytes
+    old: pb.KeyValue | None
+    new: pb.KeyValue | None
+
+    @property
+    def kind(self) -> Literal["added", "changed", "deleted"]:
+        return "added" if self.old is None else "deleted" if self.new is None else "changed"
+
+
+class Change(NamedTuple):
+    """One key of an undo's plan.
+
+    `value` and `lease` are those at the target revision; for "delete" they are empty and the key's present lease. With
+    `lease_ended`, the key does not get that lease back. `done` says that the change has been written.
+    """
+
+    key: bytes
+    action: Action
+    value: bytes
+    lease: int
+    lease_ended: bool
+    done: bool
+
+
+class UndoError(errors.Refused):
+    """The undo cannot be planned or continued. The text says why."""
+
+    code = errors.Code.FAILED_PRECONDITION
+
+
+class Conflict(UndoError):
+    """Somebody else has created, changed or deleted `key` since the plan was made. The undo has left it alone."""
+
+    def __init__(self, key: bytes, expected_revision: int, revision: int) -> None:
+        verb = "deleted" if not revision else "changed" if expected_revision else "created"
+        when = f" at revision {revision}" if revision else ""
+        super().__init__(f"somebody else has {verb} the key {name(key)}{when}, after the plan was made")
+        self.key = key
+
+
+def name(key: bytes) -> str:
+    """A key for an error message."""
+    return f'"{printable(key, 1000)}"'
