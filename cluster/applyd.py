@@ -34,6 +34,7 @@ from cluster.apply.admission import Admission
 from cluster.apply.auth.builder import AuthOptions, build_auth
 from cluster.apply.auth_sharing import AuthSharing
 from cluster.apply.calls.builder import CallOptions, build_calls
+from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.feed import Feed
@@ -170,6 +171,7 @@ class Applyd:
         self._corruption = CorruptionCheck(keyspace, raft, *member.corruption_check, clock)
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
+        self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies)
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._maintenance = maintenance = Maintenance(
@@ -179,7 +181,9 @@ class Applyd:
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )
         self._reporter = Reporter(metrics, keyspace, raft, space.flushes, maintenance, reads.ranges, self._open_reads)
-        calls.routes.update(method_table(auth, reads, space, lessor, maintenance, changes, snapshots, sessions))
+        calls.routes.update(
+            method_table(auth, reads, space, lessor, maintenance, changes, snapshots, sessions, self._change_feed)
+        )
 
     # ---- callbacks from components to those that are built after them
 
@@ -450,6 +454,7 @@ class Applyd:
         self._quota.tick()
         self._expire()
         self._client_sessions.tick()
+        self._change_feed.tick()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
         raft.proposals.resend(raft.ticks, all=False)
         self._maintenance.tick()

@@ -135,6 +135,7 @@ class Method(IntEnum):
     IN_SESSION = 73
     SESSION_CREATE = 74
     SESSION_TICK = 75
+    TIME = 76
 
 
 class Shape(NamedTuple):

@@ -36,8 +36,9 @@ from storage.mvcc.history import Change, HistoricalState, events, revision_chang
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
 from storage.mvcc.reads import LatestState, Meter, Page, PageCounts, Steps, page_steps
-from storage.state import auth, cleaning, hashes, membership, methods, requests
+from storage.state import auth, cleaning, hashes, journal, membership, methods, requests
 from storage.state.alarms import Alarms
+from storage.state.change_feed import ChangeFeed
 from storage.state.client_sessions import ClientSessions
 from storage.state.commit import Commit
 from storage.state.leases import LEASE_BYTES, Leases
@@ -46,6 +47,7 @@ from storage.state.operations import Operations
 from storage.state.permissions import Permissions
 from storage.state.queries import ReadView
 from storage.state.results import Outcome, Result, error_result
+from storage.state.times import Times
 from storage.state.write_txn import WriteTxn
 
 __all__ = ["Change", "Commit", "Keyspace", "Outcome", "Result", "Scan", "WriteTxn"]
@@ -102,6 +104,9 @@ class Keyspace:
         }
         """The last applied (epoch, number) of each member that has made a proposal."""
         self.page_counts = PageCounts()
+        self.journal = journal.stored(engine)
+        self.sweep_limit: int | None = None
+        """If set, the sweep keeps every event from this revision on, although it may be compacted."""
         self.read_operations = Operations()
         """Operations of read-only transactions. The metrics code resets the counts when it reads them."""
         self.swept_changes = 0
@@ -158,6 +163,25 @@ class Keyspace:
         return self._sweep.done < self.state.compacted
 
     @property
+    def sweep_held(self) -> bool:
+        """Whether the next step of `sweep` must wait for a higher `sweep_limit`."""
+        sweep = self._sweep
+        return self._sweep_goal <= sweep.done == sweep.target < self.state.compacted and not self.tombstones.unclean
+
+    @property
+    def _sweep_goal(self) -> int:
+        return self.state.compacted if self.sweep_limit is None else min(self.sweep_limit, self.state.compacted)
+
+    @property
+    def times(self) -> Times:
+        """The times of revisions. Do not keep the result beyond the next commit."""
+        return Times(self.engine, self.journal.rings)
+
+    def change_feed(self) -> ChangeFeed:
+        """A reader for one response of the change feed. The journal must have a history."""
+        return ChangeFeed(self.engine, self.state, self.journal, self._sweep.target)
+
+    @property
     def size_bytes(self) -> int:
         """The logical size of the data, as etcd counts it: each value once for every revision that is still readable,
         plus the leases. After a compaction it shrinks as the sweep proceeds."""
@@ -188,6 +212,7 @@ class Keyspace:
             self.tombstones,
             self.auth,
             self.sessions,
+            self.journal,
             self.permissions,
             prev,
         )
@@ -212,7 +237,7 @@ class Keyspace:
         self.origins.update(txn.origins)
         self.leases.update(txn.leases)
         self.alarms.update(txn.alarms)
-        self.auth = txn.auth
+        self.auth, self.journal = txn.auth, txn.journal.state
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
             self.key_counts.reset()
@@ -331,10 +356,10 @@ class Keyspace:
             if not self._cleaning:
                 self.tombstones.cleaned(tombstone)
             return True
-        step = compaction.step(self.engine, batch, self._sweep, self.state.compacted, self.tombstones.all)
+        step = compaction.step(self.engine, batch, self._sweep, self._sweep_goal, self.tombstones.all)
         if step is None:
             self.key_counts.extend()
-            return not self.key_counts.complete
+            return self.sweep_held or not self.key_counts.complete
         self.swept_changes += len([row for row in batch.rows if row.startswith(row_keys.REVISIONS)])
         compaction.save(batch, step.after, in_order=not self.tombstones.uncovered)
         state = replace(self.state, size=self.state.size - step.freed)

@@ -2,7 +2,8 @@
 
     origin member u64 | origin epoch u64 | number u64 | batch (kvorum.wire)         little-endian
 
-Pure.
+From feature level 3 on, the batch begins with limits.MARK and a TIME record, whose ID is the proposer's wall-clock time
+in Unix milliseconds. Pure.
 """
 
 from __future__ import annotations
@@ -11,8 +12,14 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
+from kvorum import wire
+from kvorum.wire import Kind, Method
+
 _PROPOSAL: Final = struct.Struct("<QQQ")
 PROPOSAL_HEAD: Final = _PROPOSAL.size
+TIME_BYTES: Final = wire.HEADER.size
+_TIME_ID: Final = struct.Struct("<Q")
+_TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[: -_TIME_ID.size]
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -30,6 +37,19 @@ def pack_proposal(origin: int, epoch: int, number: int, *batches: bytes) -> byte
     """Encode the batches as the data of one log entry. `number` increases with every entry that `origin` proposes in
     this epoch."""
     return b"".join((_PROPOSAL.pack(origin, epoch, number), *batches))
+
+
+def time_record(time_ms: int) -> bytes:
+    return _TIME_START + _TIME_ID.pack(time_ms)
+
+
+def time_in(data: bytes, at: int) -> int:
+    """The time of the TIME record at this offset, or 0 if there is none."""
+    record = data[at : at + TIME_BYTES]
+    if len(record) < TIME_BYTES or not record.startswith(_TIME_START) or record[-1] > 127:
+        return 0
+    time_ms: int = _TIME_ID.unpack_from(record, len(_TIME_START))[0]
+    return time_ms
 
 
 def origin_of(data: bytes) -> tuple[int, int, int]:

@@ -12,6 +12,8 @@ One ordered map holds everything. The first byte of a key selects the table:
     a | s, r or u | key in etcd's bucket  -> users, roles and permissions in etcd's encoding (storage.state.auth)
     m | name                              -> the state machine's metadata (storage.store_state)
     t | ...                               -> client sessions and their results (storage.state.client_sessions)
+    j | offset u64 BE                     -> the changes that are not events (storage.state.journal)
+    w | level | number u64 BE             -> the time of some revisions (storage.state.times)
     i, n                                  -> padding, which separates large values from small rows (PADDING_KEYS)
     FF | name                             -> data that can differ between members and is not hashed (KEY_COUNTS)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.gateway.methods import NATIVE_ONLY
 from cluster.http.json_gateway import PATHS
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.exits import FINAL
@@ -46,7 +47,7 @@ def test_the_apply_process_handles_it(method: Method) -> None:
 @calls
 def test_json_has_a_path_for_it(method: Method) -> None:
     """cluster/http/json_gateway.py. RangeStream has no path in etcd either, and the others are only native."""
-    if method not in (Method.HELLO, Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.RANGE_STREAM):
+    if method not in (Method.HELLO, Method.RANGE_STREAM, *NATIVE_ONLY):
         assert wire.METHODS[method].path in PATHS.values()
 
 
@@ -57,9 +58,9 @@ def test_the_client_library_can_send_it(method: Method) -> None:
 
 
 def test_every_method_of_a_log_entry_has_a_row() -> None:
-    """Methods from 64 up exist only in log entries, never on a client's connection. LIMITED is only a mark."""
+    """Methods from 64 up exist only in log entries, never on a client's connection. LIMITED and TIME are marks."""
     internal = {method for method, row in STORE_METHODS.items() if row.access is Access.MEMBER}
-    assert internal == {method for method in Method if method >= 64} - {Method.LIMITED}
+    assert internal == {method for method in Method if method >= 64} - {Method.LIMITED, Method.TIME}
     assert not internal & set(attached().apply._admission._routes)
 
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from cluster.apply.auth.builder import Auth
 from cluster.apply.calls.routes import Route, Routes
+from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
@@ -36,6 +37,7 @@ def method_table(
     membership: MembershipChanges,
     snapshots: Snapshots,
     sessions: ClientSessions,
+    changes: ChangeFeedCalls,
 ) -> Routes:
     """The route of every method that a client may call."""
     guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
@@ -76,6 +78,8 @@ def method_table(
             Access.KEYS, call=lessor.list_leases, read=lessor.read_leases, check_read=guard.check_all_leases
         ),
         Method.SESSION_OPEN: Route(Access.USER, call=sessions.open),
+        Method.CHANGES: Route(Access.ROOT, call=changes.request, read=changes.read_changes, reads_data=True),
+        Method.REVISION_TIME: Route(Access.USER, call=changes.request, read=changes.read_times),
         # Methods of the store to which the member adds a step.
         Method.SESSION_CLOSE: store[Method.SESSION_CLOSE]._replace(call=sessions.close),
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),

@@ -135,6 +135,7 @@ def _options(
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
             clock=time.monotonic,
+            wall_clock=time.time,
             rng=random.SystemRandom(),
         ),
         CallOptions(address=link.address, audit=audit),

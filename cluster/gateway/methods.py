@@ -18,6 +18,8 @@ TYPES: dict[int, str] = {
 
 STREAMS = [number for number, type in TYPES.items() if type != "unary"]
 
+NATIVE_ONLY = (Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CHANGES, Method.REVISION_TIME)
+
 _READS = frozenset(
     {
         *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
@@ -46,7 +48,7 @@ def methods() -> list[edge.Method]:
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES | edge.REPEATABLE))
         elif method in (Method.PUT, Method.DELETE_RANGE, Method.TXN):
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
-        elif method not in (Method.HELLO, Method.SNAPSHOT, Method.SESSION_OPEN, Method.SESSION_CLOSE):
+        elif method not in (Method.HELLO, Method.SNAPSHOT, *NATIVE_ONLY):
             table.append(edge.Method(shape.path, method, edge.PIPE))
     table += [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
     return [one._replace(shape=one.shape | _write_flags(one.path)) for one in table]

@@ -116,7 +116,7 @@ def json_paths(grpc_paths: Iterable[str]) -> dict[str, str]:
     return paths
 
 
-_WITHOUT_PATH = (Method.RANGE_STREAM, Method.SESSION_OPEN, Method.SESSION_CLOSE)
+_WITHOUT_PATH = (Method.RANGE_STREAM, Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CHANGES, Method.REVISION_TIME)
 PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method not in _WITHOUT_PATH)
 """The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either, and sessions are only native."""
 

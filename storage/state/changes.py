@@ -33,6 +33,7 @@ from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
 from storage.state.auth import NODE, Auth
 from storage.state.client_sessions import ClientSession, ClientSessions
+from storage.state.journal import Journal, JournalState
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
 from storage.state.operations import Operations, RequestCounts
@@ -74,6 +75,7 @@ class Changes:
         stored: RangeTombstones,
         auth: Auth,
         sessions: ClientSessions,
+        journal: JournalState,
         with_prev: bool,
     ) -> None:
         self._engine, self._stored = engine, stored
@@ -88,6 +90,7 @@ class Changes:
         self.batch = Batch()
         self.leases = LeaseChanges(leases, self.batch)
         self.alarms = AlarmChanges(alarms, self.batch)
+        self.journal = Journal(journal, self.batch)
         self.changes: list[Change] = []
         self.visits: list[row_keys.Visit] = []
         """The current entry's changes that delete a key or replace its value."""
@@ -140,6 +143,15 @@ class Changes:
         if session is None or session.owner != user:
             raise errors.SessionNotFound
         return session
+
+    # ---- members
+
+    def published(self, member: int) -> pb.MemberPublish | None:
+        """What a member has last published about itself."""
+        if member in self.members:
+            return self.members[member]
+        row = self._engine.get(row_keys.member_key(member))
+        return None if row is None else pb.MemberPublish.FromString(row)
 
     # ---- reading
 

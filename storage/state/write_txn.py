@@ -51,6 +51,7 @@ from storage.state.alarms import Alarms
 from storage.state.auth import Auth
 from storage.state.changes import Changes
 from storage.state.client_sessions import ClientSessions
+from storage.state.journal import JournalState
 from storage.state.leases import Leases
 from storage.state.methods import Access, StoreMethod
 from storage.state.permissions import Permissions, Rights, check
@@ -81,10 +82,13 @@ class WriteTxn(Changes):
         tombstones: RangeTombstones,
         auth: Auth,
         sessions: ClientSessions,
+        journal: JournalState,
         permissions: Permissions,
         with_prev: bool,
     ) -> None:
-        super().__init__(engine, applied, cache, encoder, leases, alarms, tombstones, auth, sessions, with_prev)
+        super().__init__(
+            engine, applied, cache, encoder, leases, alarms, tombstones, auth, sessions, journal, with_prev
+        )
         self._fast, self._permissions = fast, permissions
         self.memberships: list[tuple[int, bytes]] = []
         self.origins: dict[int, tuple[int, int]] = {}
@@ -128,10 +132,12 @@ class WriteTxn(Changes):
         batch = proposal.batch
         self._limited = batch.startswith(limits.MARK)
         self._one_by_one = batch.startswith(ONE_BY_ONE)
+        time_ms = proposal_format.time_in(batch, len(limits.MARK)) if self._limited else 0
+        self.journal.begin_entry(index, self.revision, time_ms, data)
         if self._one_by_one:
             batch = batch[len(ONE_BY_ONE) :]
         elif self._limited:
-            batch = batch[len(limits.MARK) :]
+            batch = batch[len(limits.MARK) + (proposal_format.TIME_BYTES if time_ms else 0) :]
         self._entry_end = self.spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
         self.returned = 0
         outcome = self._apply_scanned(batch) if self._fast.scanner.load(batch) else self._apply_unscanned(batch)
@@ -139,10 +145,13 @@ class WriteTxn(Changes):
             self._session_writes.enter(self, None)
         if self.visits:
             self._write_visits()
+        self.journal.end_entry(self.revision)
         return outcome
 
     def configure(self, index: int, term: int, data: bytes) -> None:
         """Apply a configuration entry, which changes the membership. Raises like `apply`."""
+        if term != self.term:  # --force-new-cluster has written it, because a leader's first entry is empty
+            self.journal.end_history()
         self._advance(index, term)
         self.memberships.append((index, data))
 
@@ -160,6 +169,7 @@ class WriteTxn(Changes):
         for member, (epoch, number) in self.origins.items():
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
+        self.journal.finish()
         state = store_state.State(
             self.index, self.term, self.revision, self.compacted, self.size, self.sessions.period > 0
         )

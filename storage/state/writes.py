@@ -13,7 +13,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys, tags
 from storage.mvcc.reads import ResponseBody
-from storage.state import auth, permissions
+from storage.state import auth, journal, permissions
 from storage.state import txn as transactions
 from storage.state.changes import Changes
 from storage.state.client_sessions import NAME_BYTES
@@ -46,6 +46,7 @@ def compact(txn: Changes, request: pb.CompactionRequest) -> bytes:
     if request.revision > txn.revision:
         raise errors.FutureRevision
     txn.compacted = request.revision
+    txn.journal.compacted(txn.head, request.revision)
     return b""
 
 
@@ -56,6 +57,7 @@ def grant_lease(txn: Changes, request: pb.LeaseGrantRequest) -> bytes:
     if not request.ID:
         raise errors.Malformed  # the proposer chooses the id, so that all members use the same one
     txn.leases.grant(request.ID, request.TTL, txn.index)
+    txn.journal.lease_set(txn.head, request.ID, request.TTL, 0)
     txn.counts.granted_ttls.append(request.TTL)
     id_field = protobuf.int_field(tags.LEASE_GRANT_RESPONSE_ID, request.ID)
     return id_field + protobuf.int_field(tags.LEASE_GRANT_RESPONSE_TTL, request.TTL)
@@ -65,6 +67,7 @@ def revoke_lease(txn: Changes, request: pb.LeaseRevokeRequest) -> bytes:
     if txn.leases.ttl(request.ID) is None:
         raise errors.LeaseNotFound
     txn.end_lease(request.ID)
+    txn.journal.lease_ended(txn.head, request.ID)
     return b""
 
 
@@ -79,6 +82,7 @@ def expire_leases(txn: Changes, request: pb.LeaseExpire) -> bytes:
         for id in request.IDs:
             if txn.leases.granted_by(id, request.applied):
                 txn.end_lease(id)
+                txn.journal.lease_ended(txn.head, id)
                 txn.counts.expired += 1
                 txn.operations.end_txn()
                 txn.end_revision()
@@ -90,6 +94,8 @@ def checkpoint_leases(txn: Changes, request: pb.LeaseCheckpoints) -> bytes:
         for checkpoint in request.checkpoints:
             if txn.leases.granted_by(checkpoint.ID, request.applied):
                 txn.leases.checkpoint(checkpoint.ID, checkpoint.remaining_TTL)
+                ttl = txn.leases.ttl(checkpoint.ID) or 0
+                txn.journal.lease_set(txn.head, checkpoint.ID, ttl, checkpoint.remaining_TTL)
     return b""
 
 
@@ -122,6 +128,7 @@ def tick_sessions(txn: Changes, request: pb.SessionTick) -> bytes:
 def _set_auth(txn: Changes, after: auth.Auth) -> None:
     """Change the auth store. No session outlives its user, or keeps data that its user may no longer read."""
     before, txn.auth, sessions = txn.auth, after, txn.sessions
+    txn.journal.auth_changed(txn.head, before, after)
     if before.on != after.on:
         sessions.close_if(lambda session: True)
     elif after.on and after is not before:
@@ -140,6 +147,9 @@ def _set_auth(txn: Changes, after: auth.Auth) -> None:
 
 
 def publish_member(txn: Changes, request: pb.MemberPublish) -> bytes:
+    before = txn.published(request.member.ID) or request
+    if min(before.feature_level, request.feature_level) < journal.LEVEL:
+        txn.journal.end_history()  # that member's journal has a gap
     txn.batch.put(row_keys.member_key(request.member.ID), request.SerializeToString())
     txn.members[request.member.ID] = request
     return b""

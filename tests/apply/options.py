@@ -65,6 +65,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
     values: dict[str, Any] = {
         "high_water": HighWater(),
         "clock": clock,
+        "wall_clock": lambda: 1.7e9 + clock(),
         "rng": random.Random(),
         "address": lambda identity: "",
         "audit": None,

@@ -23,7 +23,7 @@ class Bench:
 
     def __init__(self, steps: int, seconds: float) -> None:
         self.steps, self.seconds = steps, seconds
-        self.now = 100.0
+        self.now, self.sweep_held = 100.0, False
         self.answered: list[tuple[Caller, int]] = []
         self.sweeper = Sweeper(self, self, lambda: self.now, lambda began, ended: None)  # type: ignore[arg-type]
 

@@ -43,7 +43,7 @@ READS = {
     *("RoleList", "Leader", "Observe", "Check", "List", "Hello"),
 }
 """Calls that may be repeated. A new method counts as a write until it is listed here."""
-WRITES = sorted(PATHS.keys() - READS - {"SessionOpen", "SessionClose"})  # these two are only native
+WRITES = sorted(PATHS.keys() - READS - {"SessionOpen", "SessionClose", "Changes", "RevisionTime"})  # only native
 TOKEN_ERRORS = {errors.InvalidAuthToken.text, errors.AuthOldRevision.text}
 
 

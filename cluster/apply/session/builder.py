@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.session.wall_clock import WallClock
 from cluster.config.identity import Node
 from cluster.ipc.messages import Message
 from cluster.runtime.metrics import ApplyMetrics
@@ -23,6 +24,8 @@ class SessionOptions(NamedTuple):
     high_water: HighWater
     clock: Callable[[], float]
     """Monotonic seconds."""
+    wall_clock: Callable[[], float]
+    """Unix seconds."""
     rng: random.Random
     """Generates the IDs of leases and members, and the secret names of client sessions."""
 
@@ -40,5 +43,8 @@ class Session(NamedTuple):
 def build_session(
     options: SessionOptions, keyspace: Keyspace, node: Node, metrics: ApplyMetrics, to_raft: Callable[[Message], None]
 ) -> Session:
-    raft = RaftClient(keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water)
+    wall_clock = WallClock(options.wall_clock, options.clock)
+    raft = RaftClient(
+        keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, wall_clock
+    )
     return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.rng)

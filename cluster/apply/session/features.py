@@ -14,11 +14,14 @@ from typing import Final
 from cluster.version import FEATURE_LEVEL
 from kvorum import etcd_pb2 as pb
 from storage.keyspace import Keyspace
+from storage.state import journal
 
 LIMITS: Final = 1
 """The level from which members apply storage/mvcc/limits.py."""
 SESSIONS: Final = 2
 """The level from which members apply storage/state/client_sessions.py."""
+JOURNAL: Final = journal.LEVEL
+"""The level from which entries have a time, and members keep storage/state/journal.py."""
 
 
 class Features:

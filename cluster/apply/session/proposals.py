@@ -18,10 +18,13 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 from cluster.apply.session.callers import Caller
 from storage.mvcc import limits
-from storage.proposal_format import PROPOSAL_HEAD, pack_proposal
+from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, pack_proposal, time_in, time_record
+
+_TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
 
 
 class Pending:
@@ -34,6 +37,16 @@ class Pending:
         self.sent = arrived
         self.attempts = 0
 
+    @property
+    def timed(self) -> bool:
+        return self.data.startswith(limits.MARK, PROPOSAL_HEAD) and time_in(self.data, _TIME_AT) > 0
+
+    def records(self) -> bytes:
+        """The batch without the records that `Proposals.add` puts before it."""
+        if self.timed:
+            return self.data[_TIME_AT + TIME_BYTES :]
+        return self.data[PROPOSAL_HEAD:].removeprefix(limits.MARK)
+
 
 class Proposals:
     """All pending batches of one epoch, by number.
@@ -42,6 +55,7 @@ class Proposals:
       send: sends (number, data) to the raft process. Returns False if there is no leader.
       retry_ticks: a batch is sent again after this time without a result. The time doubles with each attempt.
       limited: whether all members implement storage/mvcc/limits.py, so that entries can request those limits.
+      time_ms: the time for an entry, or 0 unless all members can apply one. Each attempt has a new time.
     """
 
     def __init__(
@@ -51,9 +65,10 @@ class Proposals:
         send: Callable[[int, bytes], bool],
         retry_ticks: int,
         limited: Callable[[], bool] = lambda: False,
+        time_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         self._member, self._epoch, self._retry_ticks = member, epoch, retry_ticks
-        self._propose, self._limited = send, limited
+        self._propose, self._limited, self._time_ms = send, limited, time_ms
         self._number = 0
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
@@ -75,6 +90,8 @@ class Proposals:
         """
         self._number += 1
         mark = limits.MARK if self._limited() else b""
+        if mark and (time_ms := self._time_ms()):
+            mark += time_record(time_ms)
         data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
         pending = Pending(self._number, data, callers, now, once)
         self._pending[pending.number] = pending
@@ -98,7 +115,7 @@ class Proposals:
                 break
             self._remove(first)
             if not first.once:
-                self._add_again(first, first.data[PROPOSAL_HEAD:].removeprefix(limits.MARK), first.callers, now)
+                self._add_again(first, first.records(), first.callers, now)
         pending = self._pending.get(number)
         if pending is None:
             return []
@@ -130,6 +147,8 @@ class Proposals:
         earlier one gets a new number."""
         for pending in self._pending.values():
             if all or now - pending.sent >= self._retry_ticks << min(pending.attempts, 6):
+                if pending.timed and (time_ms := self._time_ms()):
+                    pending.data = b"".join([pending.data[:_TIME_AT], time_record(time_ms), pending.records()])
                 self._send(pending, now)
 
     def expire(self, limit: int) -> Iterable[Pending]:

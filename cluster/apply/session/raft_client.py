@@ -10,9 +10,10 @@ from collections.abc import Callable
 from google.protobuf.message import Message as Protobuf
 
 from cluster.apply.session.callers import Caller
-from cluster.apply.session.features import SESSIONS, Features
+from cluster.apply.session.features import JOURNAL, SESSIONS, Features
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Proposals
+from cluster.apply.session.wall_clock import WallClock
 from cluster.ipc.messages import (
     REPORT_TICKS,
     Applied,
@@ -55,6 +56,7 @@ class RaftClient:
         send: Callable[[Message], None],
         election_ticks: int,
         high_water: HighWater,
+        wall_clock: WallClock,
     ) -> None:
         self._keyspace = keyspace
         self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
@@ -63,9 +65,11 @@ class RaftClient:
         """0 while this process is not attached."""
         self.status = Status(0, 0, 0, 0)
         self.first_status: Status | None = None
-        self.high_water = high_water
+        self.high_water, self.wall_clock = high_water, wall_clock
         self.features = Features(keyspace, member_id)
-        self.proposals = Proposals(member_id, epoch, self._send_proposal, election_ticks, self.features.limits)
+        self.proposals = Proposals(
+            member_id, epoch, self._send_proposal, election_ticks, self.features.limits, self._entry_time
+        )
         self._alone_since = NEVER  # the commit index at which raft reported a single-member cluster
         self._change_requested = False
         self._last_status_tick = 0  # the tick of the last status
@@ -153,6 +157,9 @@ class RaftClient:
         record = wire.encode(method, Kind.CALL, 0, 0, request.SerializeToString())
         batch = [_FOR_THIS_NODE, record] if self._keyspace.auth.on else [record]
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
+
+    def _entry_time(self) -> int:
+        return self.wall_clock.now_ms() if self.features.level() >= JOURNAL else 0
 
     def _send_proposal(self, number: int, data: bytes) -> bool:
         if not self.session or not self.status.leader:

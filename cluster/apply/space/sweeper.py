@@ -36,7 +36,7 @@ class Sweeper:
         self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
-        """Writes are about to be refused for lack of space, so there are no pauses."""
+        """Writes are about to be refused for lack of space, so there are no pauses, and no backup delays the sweep."""
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
         self._changes = 0  # applied since the last step
@@ -45,11 +45,13 @@ class Sweeper:
     @property
     def busy(self) -> bool:
         """Whether the next step can be done now."""
-        return self.sweeping and (self.urgent or self._changes >= CHANGES_MAX or self._clock() >= self._next)
+        if not self.sweeping or self.urgent:
+            return self.sweeping
+        return not self._keyspace.sweep_held and (self._changes >= CHANGES_MAX or self._clock() >= self._next)
 
     @property
     def paused(self) -> bool:
-        """Whether the sweep is in a pause between two steps."""
+        """Whether the sweep is in a pause between two steps, or waits for a backup."""
         return self.sweeping and not self.busy
 
     def on_commit(self, commit: Commit) -> None:
@@ -68,6 +70,8 @@ class Sweeper:
         if not self.busy:
             return False
         hit("applyBeforeSweep")
+        if self.urgent:
+            self._keyspace.sweep_limit = None
         began = self._clock()
         self.sweeping = self._keyspace.sweep()
         now = self._clock()

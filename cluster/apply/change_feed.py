@@ -1,0 +1,127 @@
+"""Serves Changes and RevisionTime (docs/protocol.md), and delays the sweep for the clients that follow the feed.
+
+Both are linearizable reads, so a member that lags or is cut off gives no response, and never an incomplete one.
+
+A compaction at the current revision would take the newest events from a backup that is a moment behind. So the sweep
+stops before the events that a recent client has not fetched, but for at most HOLD_SECONDS after the compaction. No
+replicated result depends on the progress of the sweep.
+
+cluster/apply/feed.py is unrelated: it sends events to the watch process.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from cluster.apply.calls.replies import Replies
+from cluster.apply.calls.requests import parsed
+from cluster.apply.reads.reader import Reader
+from cluster.apply.session.builder import Session
+from cluster.apply.session.callers import Caller
+from cluster.apply.session.features import JOURNAL
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from storage.keyspace import Result, Scan
+from storage.mvcc.reads import Steps
+
+HOLD_SECONDS: Final = 5.0
+FOLLOWERS_MAX: Final = 100
+"""The limit for clients that delay the sweep, and for calls that wait for a history to begin."""
+REQUEST_BYTES_MAX: Final = 128 << 10
+REVISIONS_MAX: Final = 10_000
+SLICE_REVISIONS: Final = 50
+
+
+class ChangeFeedCalls:
+    def __init__(self, session: Session, reader: Reader, replies: Replies) -> None:
+        self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
+        self._timeout_ticks, self._reader, self._replies = session.timeout_ticks, reader, replies
+        self._waiting: list[tuple[Caller, bytes, int]] = []
+        self._followers: dict[bytes, tuple[float, int]] = {}  # by client: its last call's time and next revision
+        self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
+        self._overdue = 0  # the newest compaction that can no longer be delayed
+
+    def request(self, caller: Caller, payload: bytes) -> None:
+        if len(payload) > REQUEST_BYTES_MAX:
+            raise errors.RequestTooLarge
+        self._reader.add(caller, payload)
+
+    # ---- Changes
+
+    @property
+    def _available(self) -> bool:
+        return bool(self._keyspace.journal.history) and self._raft.features.level() >= JOURNAL
+
+    def read_changes(self, caller: Caller, payload: bytes) -> Result | None:
+        request = parsed(pb.ChangesRequest, payload)
+        if self._raft.features.others_level() < JOURNAL:
+            raise errors.ChangesUnsupported
+        if not self._available:
+            if len(self._waiting) >= FOLLOWERS_MAX:
+                raise errors.TooManyRequests
+            self._waiting.append((caller, payload, self._raft.ticks))
+            return None
+        feed, now = self._keyspace.change_feed(), self._clock()
+        if request.HasField("position"):
+            response, fetched = feed.after(request.position, request.max_bytes), request.position.revision
+        else:
+            response, fetched = feed.current(), self._keyspace.revision
+        if response.more:
+            response.complete_ms = response.position.time_ms
+        else:
+            response.complete_ms = self._raft.wall_clock.now_ms() - int((now - caller.arrived) * 1000)
+        if caller.identity in self._followers or len(self._followers) < FOLLOWERS_MAX:
+            self._followers[caller.identity] = (now, fetched + 1)
+            self._limit_sweep(now)
+        return Result(0, self._keyspace.revision, response.SerializeToString())
+
+    def tick(self) -> None:
+        if self._waiting:
+            self._begin_history()
+        if self._followers:
+            self._limit_sweep(self._clock())
+
+    def _begin_history(self) -> None:
+        """Serve the waiting calls once there is a history. In a cluster without writes, an empty entry begins it."""
+        raft, waiting = self._raft, self._waiting
+        self._waiting = []
+        for caller, payload, since in waiting:
+            if self._available or raft.features.others_level() < JOURNAL:
+                self._reader.read(caller, payload)
+            elif raft.ticks - since >= self._timeout_ticks:
+                self._replies.fail(caller, errors.TimedOut())
+            else:
+                self._waiting.append((caller, payload, since))
+        if self._waiting and raft.features.level() >= JOURNAL and not len(raft.proposals):
+            raft.proposals.add([], [], raft.ticks)
+
+    def _limit_sweep(self, now: float) -> None:
+        keyspace, compactions = self._keyspace, self._compactions
+        if keyspace.compacted > (compactions[-1][1] if compactions else self._overdue):
+            compactions.append((now, keyspace.compacted))
+        while compactions and now - compactions[0][0] >= HOLD_SECONDS:
+            self._overdue = compactions.popleft()[1]
+        self._followers = {client: last for client, last in self._followers.items() if now - last[0] < HOLD_SECONDS}
+        needed = [revision for _, revision in self._followers.values()]
+        keyspace.sweep_limit = max(min(needed), self._overdue) if needed else None
+
+    # ---- RevisionTime
+
+    def read_times(self, caller: Caller, payload: bytes) -> Result | Scan:
+        request = parsed(pb.RevisionTimeRequest, payload)
+        if len(request.revisions) > REVISIONS_MAX:
+            raise errors.RequestTooLarge
+        return self._keyspace.read_in_slices(self._times(list(request.revisions), request.time_ms))
+
+    def _times(self, revisions: list[int], time_ms: int) -> Steps[bytes]:
+        keyspace = self._keyspace
+        newest, times = keyspace.revision, keyspace.times
+        response = pb.RevisionTimeResponse(revision=times.revision_at(time_ms, newest))
+        for at, revision in enumerate(revisions):
+            if at and at % SLICE_REVISIONS == 0:
+                yield
+                times = keyspace.times
+            response.times_ms.append(times.time_of(revision) if revision <= newest else 0)
+        body: bytes = response.SerializeToString()
+        return body

@@ -1,0 +1,188 @@
+"""Reads the change feed (docs/protocol.md): the events in the `r` rows, merged with the journal by revision.
+
+    r        5.0   6.0  6.1           7.0
+    journal      5:time      6:lease ended      7:compacted
+
+Events are passed on unparsed. They are read for as long as the sweep has not reached them, even if they are compacted.
+
+A history's ID cannot reveal that all data directories were replaced by older copies. So a position also has checksums
+of the last event and journal row before it, and is refused if they differ here, or if this store has not come that far.
+The store must therefore be as recent as a linearizable read. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_right
+from typing import Final
+from zlib import crc32
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from storage import protobuf, row_keys
+from storage.engine.base import Engine
+from storage.state import journal
+from storage.state.journal import ROW_HEAD, JournalState
+from storage.store_state import State
+
+BYTES_MAX: Final = 1 << 20
+EVENTS_MAX = 10_000
+ROWS_MAX = 1000
+"""The limits of one response, which is built in one slice."""
+
+_CURSOR: Final = struct.Struct(">QQIII")
+"""The offset of the next journal row; the offset and checksum of the previous one; the sub-revision and checksum of the
+last event. A checksum of 0 is not checked."""
+
+
+class ChangeFeed:
+    """One read. `oldest` is the first revision from which the store has every event."""
+
+    def __init__(self, engine: Engine, state: State, journal_state: JournalState, oldest: int) -> None:
+        self._engine, self._state, self._journal, self._oldest = engine, state, journal_state, oldest
+        self._position = pb.ChangePosition()
+        self._offset = self._row_offset = self._row_crc = self._event_sub = self._event_crc = 0
+
+    def current(self) -> pb.ChangesResponse:
+        """A response with the position after the last commit."""
+        state, position = self._state, self._position
+        position.history, position.revision, position.index = self._journal.history, state.revision, state.applied
+        position.time_ms = self._journal.rings.fine_ms
+        row = self._engine.get(journal.row_key(self._journal.last))
+        assert row is not None, "the journal has lost its newest row"
+        self._pass_row(self._journal.last, row)
+        first, end = row_keys.revision_key(state.revision, 0), row_keys.revision_key(state.revision + 1, 0)
+        last = next(self._engine.scan(first, end, reverse=True), None)
+        if last is not None:
+            self._event_sub, self._event_crc = row_keys.revision_position(last[0])[1], crc32(last[1])
+        return self._response([], False)
+
+    def after(self, position: pb.ChangePosition, max_bytes: int) -> pb.ChangesResponse:
+        """The next changes. Raises HistoryChanged, ChangesDropped or Malformed."""
+        self._seek(position)
+        max_bytes, here = min(max_bytes or BYTES_MAX, BYTES_MAX), self._position
+        first = row_keys.revision_key(here.revision + 1, here.sub_revision)
+        end = row_keys.revision_key(self._state.revision + 1, 0)
+        events = self._engine.values(first, end).next_batch(EVENTS_MAX, max_bytes)
+        complete = self._position_after(events)[0]
+        parts: list[bytes] = []
+        at = size = rows = 0
+        for key, row in self._engine.scan(journal.row_key(self._offset), journal.ROWS_END):
+            revision, index = ROW_HEAD.unpack_from(row)
+            if revision < here.revision + (here.sub_revision > 0) or index < here.index:
+                raise errors.HistoryChanged
+            if revision > complete:
+                break
+            if size >= max_bytes or rows >= ROWS_MAX:
+                return self._response(parts, True)
+            # The row goes with the events before it, so that no response ends between a lease's keys and its end.
+            until = _count_upto(events, revision, at + revision - here.revision)
+            if until > at:
+                parts.append(self._pass_events(events[at:until]))
+                at, size = until, size + len(parts[-1])
+            parts.append(row[ROW_HEAD.size :])
+            self._pass_row(journal.row_offset(key), row)
+            here.index = index
+            opening = pb.ChangeList.FromString(parts[-1]).changes[0]  # a time is always the first change of its entry
+            here.time_ms = opening.time_ms or here.time_ms
+            size, rows = size + len(row), rows + 1
+        if at < len(events) and size < max_bytes:
+            parts.append(self._pass_events(events[at:]))
+        more = here.revision < self._state.revision
+        if not more:
+            here.index = self._state.applied
+        return self._response(parts, more)
+
+    def _response(self, parts: list[bytes], more: bool) -> pb.ChangesResponse:
+        position = self._position
+        position.cursor = _CURSOR.pack(self._offset, self._row_offset, self._row_crc, self._event_sub, self._event_crc)
+        return pb.ChangesResponse(changes=b"".join(parts), position=position, more=more)
+
+    # ---- moving the position
+
+    def _pass_row(self, offset: int, row: bytes) -> None:
+        self._offset, self._row_offset, self._row_crc = offset + len(row), offset, crc32(row)
+
+    def _pass_events(self, events: list[bytes]) -> bytes:
+        """Move past the next events, and return them as a ChangeList."""
+        here = self._position
+        here.revision, here.sub_revision, self._event_sub = self._position_after(events)
+        self._event_crc = crc32(events[-1])
+        changes = pb.ChangeList()
+        changes.changes.add().events.extend(events)
+        encoded: bytes = changes.SerializeToString()
+        return encoded
+
+    def _position_after(self, events: list[bytes]) -> tuple[int, int, int]:
+        """The position's revision and sub-revision after these next events, and the last event's sub-revision."""
+        here = self._position
+        if not events:
+            if here.revision < self._state.revision:  # the next event does not exist
+                raise errors.HistoryChanged
+            return here.revision, 0, 0
+        main = _revision_of(events[-1])
+        count = len(events) - _count_upto(events, main - 1, main - 1 - here.revision)
+        if main == here.revision + 1:
+            count += here.sub_revision
+        if self._engine.get(row_keys.revision_key(main, count)) is None:
+            return main, 0, count - 1
+        return main - 1, count, count - 1
+
+    # ---- checking a client's position
+
+    def _seek(self, position: pb.ChangePosition) -> None:
+        state, revision, sub = self._state, position.revision, position.sub_revision
+        if revision < 1 or len(position.cursor) not in (0, _CURSOR.size) or (sub and not position.cursor):
+            raise errors.Malformed
+        main = revision + (sub > 0)  # of the last event before the position
+        if position.history != self._journal.history or position.index > state.applied or main > state.revision:
+            raise errors.HistoryChanged
+        self._position.CopyFrom(position)
+        if position.cursor:
+            self._offset, self._row_offset, self._row_crc, self._event_sub, self._event_crc = _CURSOR.unpack(
+                position.cursor
+            )
+        else:
+            self._seek_entry(position.index, revision)
+        if self._offset > self._journal.end:
+            raise errors.HistoryChanged
+        if self._row_offset >= self._journal.start:
+            self._check(journal.row_key(self._row_offset), self._row_crc)
+        if main >= self._oldest:
+            self._check(row_keys.revision_key(main, self._event_sub), self._event_crc)
+        if self._offset < self._journal.start or revision + 1 < self._oldest:
+            raise errors.ChangesDropped
+
+    def _check(self, key: bytes, crc: int) -> None:
+        if crc and crc32(self._engine.get(key) or b"") != crc:
+            raise errors.HistoryChanged
+
+    def _seek_entry(self, index: int, revision: int) -> None:
+        """Move past the last row of the entries up to `index`, after which the store had `revision`."""
+        low, high = self._journal.start, self._journal.end
+        before: tuple[int, bytes] | None = None
+        while low < high:
+            middle = (low + high) // 2
+            found = self._engine.first(journal.row_key(middle), journal.row_key(high))
+            if found is None or ROW_HEAD.unpack_from(found[1])[1] > index:
+                high = middle
+            else:
+                before = (journal.row_offset(found[0]), found[1])
+                low = before[0] + len(found[1])
+        if before is None:  # it is trimmed, or the history began later
+            raise errors.ChangesDropped
+        if ROW_HEAD.unpack_from(before[1])[0] > revision:
+            raise errors.HistoryChanged
+        self._pass_row(before[0], before[1])
+
+
+def _revision_of(event: bytes) -> int:
+    revision: int = protobuf.parse_event(event).kv.mod_revision
+    return revision
+
+
+def _count_upto(events: list[bytes], revision: int, least: int) -> int:
+    """How many events belong to revisions up to this one. It is `least` or more, and usually exactly that."""
+    if least >= len(events) or _revision_of(events[least]) > revision:
+        return least
+    return bisect_right(events, revision, lo=least, key=_revision_of)

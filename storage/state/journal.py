@@ -1,0 +1,173 @@
+"""The journal: the changes that are not events of keys, in order, for the change feed (storage.state.change_feed).
+
+    j | offset u64 BE   -> revision u64, entry index u64, ChangeList: one entry's changes after that revision
+    m | journal         -> JournalState
+
+A row's offset is the size of all earlier rows, so the journal is trimmed to BYTES_MAX without reading it. A put adds
+nothing, apart from a time every times.STEP_MS.
+
+A *history* is an unbroken journal. It begins with the first entry that has a time (storage.proposal_format), and
+members add times only once all of them keep a journal. Its ID is a hash of that entry's origin and time, so every
+restore gets another. It ends, and its rows and times are deleted, when the cluster is forced anew, or when a member
+turns out to have run a release without a journal, whose store therefore has a gap.
+
+The rows depend only on the log, and are in the same batch as the changes and the applied index. A crash or a peer's
+snapshot therefore has both or neither. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+from kvorum import etcd_pb2 as pb
+from storage.engine.base import Batch, Engine
+from storage.state import times
+from storage.state.auth import Auth
+from storage.state.times import Rings
+
+LEVEL: Final = 3
+"""The feature level of the members that keep a journal."""
+BYTES_MAX = 32 << 20
+TRIM_BYTES = 1 << 20
+"""The journal is trimmed in steps of this size. All members must use the same values here."""
+ROW_CHANGES_MAX = 250
+
+ROWS_END: Final = b"k"
+ROW_HEAD: Final = struct.Struct("<QQ")
+_ROWS: Final = b"j"
+_STATE_ROW: Final = b"mjournal"
+_STATE: Final = struct.Struct("<16s7Q")
+_OFFSET: Final = struct.Struct(">Q")
+
+
+class JournalState(NamedTuple):
+    history: bytes = b""
+    """Empty while there is no journal."""
+    start: int = 0
+    """The rows below this offset are deleted."""
+    last: int = 0
+    """The offset of the newest row."""
+    end: int = 0
+    rings: Rings = Rings()
+
+
+def stored(engine: Engine) -> JournalState:
+    row = engine.get(_STATE_ROW)
+    if row is None:
+        return JournalState()
+    history, start, last, end, *rings = _STATE.unpack(row)
+    return JournalState(history, start, last, end, Rings(*rings))
+
+
+def row_key(offset: int) -> bytes:
+    return _ROWS + _OFFSET.pack(offset)
+
+
+def row_offset(key: bytes) -> int:
+    return int.from_bytes(key[1:], "big")
+
+
+class Journal:
+    """The journal as one WriteTxn extends it. `revision` is always the newest one, including the current record's."""
+
+    def __init__(self, state: JournalState, batch: Batch) -> None:
+        self.state = self._before = state
+        self._batch = batch
+        self._index = 0
+        self._due_ms = 0  # the time to record if the current entry changes anything
+        self._due_revision = 0
+        self._row: pb.ChangeList | None = None
+        self._row_revision = 0
+
+    # ---- entries
+
+    def begin_entry(self, index: int, revision: int, time_ms: int, data: bytes) -> None:
+        """`time_ms` is 0 if the entry has no time. `data` is the entry's."""
+        self._index, self._due_revision = index, revision
+        if not time_ms:
+            return
+        if not self.state.history:
+            self.state = JournalState(sha256(_OFFSET.pack(index) + data).digest()[:16])
+            self._due_ms = time_ms
+            self._record_time()
+        elif time_ms >= self.state.rings.fine_ms + times.STEP_MS:
+            self._due_ms = time_ms
+
+    def end_entry(self, revision: int) -> None:
+        if self._due_ms and revision > self._due_revision:
+            self._record_time()
+        self._due_ms = 0
+        self._write_row()
+
+    def end_history(self) -> None:
+        if self.state.history:
+            self.state, self._row, self._due_ms = JournalState(), None, 0
+            self._batch.delete_range(_ROWS, ROWS_END)
+            self._batch.delete_range(times.ROWS, times.ROWS_END)
+            self._batch.delete(_STATE_ROW)
+
+    def finish(self) -> None:
+        """Complete the batch."""
+        state = self.state
+        if state is not self._before and state.history:
+            numbers = (state.start, state.last, state.end, *state.rings)
+            self._batch.put(_STATE_ROW, _STATE.pack(state.history, *numbers))
+
+    # ---- changes
+
+    def lease_set(self, revision: int, id: int, ttl: int, remaining: int) -> None:
+        if self.state.history:
+            lease = self._add(revision).lease
+            lease.ID, lease.TTL, lease.remaining_TTL = id, ttl, remaining
+
+    def lease_ended(self, revision: int, id: int) -> None:
+        if self.state.history:
+            self._add(revision).lease_ended = id
+
+    def compacted(self, revision: int, compacted: int) -> None:
+        if self.state.history:
+            self._add(revision).compacted = compacted
+
+    def auth_changed(self, revision: int, before: Auth, after: Auth) -> None:
+        if self.state.history and after is not before:
+            change = self._add(revision).auth
+            change.enabled, change.revision = after.on, after.revision
+            if after.users is not before.users:
+                change.users.extend([user for name, user in after.users.items() if before.users.get(name) is not user])
+                change.deleted_users.extend([name for name in before.users if name not in after.users])
+            if after.roles is not before.roles:
+                change.roles.extend([role for name, role in after.roles.items() if before.roles.get(name) is not role])
+                change.deleted_roles.extend([name for name in before.roles if name not in after.roles])
+            self._write_row()  # a role can be large
+
+    # ---- rows
+
+    def _record_time(self) -> None:
+        time_ms, self._due_ms = self._due_ms, 0
+        self._add(self._due_revision).time_ms = time_ms
+        rings = times.add_mark(self.state.rings, self._batch, self._due_revision + 1, time_ms)
+        self.state = self.state._replace(rings=rings)
+
+    def _add(self, revision: int) -> pb.Change:
+        """Append a change, whose kind the caller sets."""
+        if self._due_ms:
+            self._record_time()
+        if self._row is not None and (revision != self._row_revision or len(self._row.changes) >= ROW_CHANGES_MAX):
+            self._write_row()
+        if self._row is None:
+            self._row, self._row_revision = pb.ChangeList(), revision
+        change: pb.Change = self._row.changes.add(revision=revision, index=self._index)
+        return change
+
+    def _write_row(self) -> None:
+        if self._row is None:
+            return
+        state, row = self.state, ROW_HEAD.pack(self._row_revision, self._index) + self._row.SerializeToString()
+        self._row = None
+        self._batch.put(row_key(state.end), row)
+        start = max((state.end - BYTES_MAX) // TRIM_BYTES * TRIM_BYTES, 0)
+        if start > state.start:
+            self._batch.delete_range(row_key(state.start), row_key(start))
+        self.state = JournalState(state.history, start, state.end, state.end + len(row), state.rings)
