@@ -98,7 +98,7 @@ def between(changes: Iterable[pb.Change], start: Position, after: Position, last
     revision, count = start.revision + 1, start.sub_revision
     for change in changes:
         if not change.events:
-            if Position(change.revision, 0, change.index) >= after:
+            if Position(change.revision, 0, change.index) > after:
                 yield change
             continue
         kept = []

@@ -63,7 +63,7 @@ class Position(NamedTuple):
     revision: int
     sub_revision: int = 0
     entry: int = 0
-    """The changes other than events, such as lease grants, of all earlier log entries come before this place."""
+    """The changes other than events that follow `revision` are before this place if their log entry is at most this."""
 
     @classmethod
     def of(cls, position: pb.ChangePosition) -> Position:
@@ -139,6 +139,11 @@ class RecordedHash(NamedTuple):
     revision: int
     compact_revision: int
     hash: int
+
+
+def restored_id(history: History, snapshot_id: int) -> int:
+    """Mark the snapshot ID of a cluster that is restored from `history`, so that it may continue the archive."""
+    return history.id >> 96 << 32 | snapshot_id & 0xFFFFFFFF
 
 
 # ---- archive.json
