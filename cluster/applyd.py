@@ -30,6 +30,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from cluster.apply.activity import Activity
 from cluster.apply.admission import Admission
 from cluster.apply.auth.builder import AuthOptions, build_auth
 from cluster.apply.auth_sharing import AuthSharing
@@ -180,9 +181,12 @@ class Applyd:
         self._membership = changes = MembershipChanges(
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )
+        self.activity = Activity(session, calls, auth.logins)
         self._reporter = Reporter(metrics, keyspace, raft, space.flushes, maintenance, reads.ranges, self._open_reads)
         calls.routes.update(
-            method_table(auth, reads, space, lessor, maintenance, changes, snapshots, sessions, self._change_feed)
+            method_table(
+                auth, reads, space, lessor, maintenance, changes, snapshots, sessions, self._change_feed, self.activity
+            )
         )
 
     # ---- callbacks from components to those that are built after them

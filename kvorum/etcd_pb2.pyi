@@ -601,6 +601,32 @@ class PrefixChanges(_message.Message):
     count: int
     def __init__(self, prefix: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
+class CallersRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class CallersResponse(_message.Message):
+    __slots__ = ("header", "seconds", "calls", "users", "addresses")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    USERS_FIELD_NUMBER: _ClassVar[int]
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    seconds: float
+    calls: int
+    users: _containers.RepeatedCompositeFieldContainer[CallerCount]
+    addresses: _containers.RepeatedCompositeFieldContainer[CallerCount]
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., seconds: _Optional[float] = ..., calls: _Optional[int] = ..., users: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ..., addresses: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ...) -> None: ...
+
+class CallerCount(_message.Message):
+    __slots__ = ("name", "calls")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    name: bytes
+    calls: int
+    def __init__(self, name: _Optional[bytes] = ..., calls: _Optional[int] = ...) -> None: ...
+
 class DowngradeRequest(_message.Message):
     __slots__ = ("action", "version")
     class DowngradeAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):

@@ -123,6 +123,7 @@ class Method(IntEnum):
     SESSION_CLOSE = 45
     CHANGES = 46
     REVISION_TIME = 47
+    CALLERS = 52
     MEMBER_PUBLISH = 64
     LEASE_EXPIRE = 65
     LEASE_CHECKPOINT = 66
@@ -212,6 +213,7 @@ METHODS: dict[Method, Shape] = {
     Method.SESSION_CLOSE: Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
     Method.CHANGES: Shape("/kvorum.Node/Changes", pb.ChangesRequest, pb.ChangesResponse),
     Method.REVISION_TIME: Shape("/kvorum.Node/RevisionTime", pb.RevisionTimeRequest, pb.RevisionTimeResponse),
+    Method.CALLERS: Shape("/kvorum.Node/Callers", pb.CallersRequest, pb.CallersResponse),
 }
 """The methods that a client may call."""
 

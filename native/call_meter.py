@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from kvorum import wire
 from native._fast_path import ffi, lib
+from native.call_tracker import CallTracker
 
 CHECKS_PER_TICK: Final = 100
 """The number of clients that one tick checks for a disconnect."""
@@ -25,28 +26,41 @@ class CallMeter:
     bounds: the upper bounds of the latency buckets, in seconds.
     address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
       node's own processes are not counted, because a gateway counts its calls itself.
+    tracker: gets the source of every call and the slow calls, also those of the node's own processes.
     """
 
     def __init__(
-        self, rows: MutableSequence[float], bounds: Sequence[float], address: Callable[[bytes], str | None]
+        self,
+        rows: MutableSequence[float],
+        bounds: Sequence[float],
+        address: Callable[[bytes], str | None],
+        tracker: CallTracker | None = None,
     ) -> None:
         if len(rows) != lib.METER_METHODS * lib.METER_ROW or len(bounds) != lib.METER_BOUNDS:
             raise ValueError("the counters do not have the layout of call_meter.h")
         self._rows = ffi.from_buffer("double[]", rows, require_writable=True)
         known, seed = sum(1 << method for method in wire.METHODS), int.from_bytes(os.urandom(8))
         self._meter = ffi.new("struct call_meter *", (self._rows, list(bounds), known, seed, wire.BATCH_RECORDS_MAX))
-        self._address = address
-        self._clients: dict[bytes, Any] = {}  # None for a process of this node
+        if tracker is not None:
+            self._meter.tracker = tracker.pointer
+        self._address, self._tracker = address, tracker
+        self._clients: dict[bytes, Any] = {}  # None for a process of this node, unless there is a tracker
+        self._numbers: dict[bytes, int] = {}  # of the clients in the tracker
 
     def received(self, identity: bytes, batch: bytes, now: float) -> None:
         client = self._clients.get(identity)
         if client is None and identity not in self._clients:
-            client = self._clients[identity] = None if self._address(identity) == "" else self._new_client()
+            client = self._clients[identity] = self._new_client(identity)
         if client is not None:
             _received(client, batch, len(batch), now)
 
-    def _new_client(self) -> Any:
-        client = lib.meter_client_new(self._meter)
+    def _new_client(self, identity: bytes) -> Any:
+        address, number = self._address(identity), 0
+        if self._tracker is not None:
+            number = self._numbers[identity] = self._tracker.open(identity, address)
+        elif address == "":
+            return None
+        client = lib.meter_client_new(self._meter, number, address == "")
         if client == ffi.NULL:
             raise MemoryError
         return ffi.gc(client, lib.meter_client_free)
@@ -57,6 +71,13 @@ class CallMeter:
         if client is not None:
             _sent(client, batch, len(batch), now)
 
+    def undeliverable(self, identity: bytes, now: float) -> None:
+        """A response has found the client gone. Its calls end as canceled now, because they would appear slow by the
+        time that `tick` notices."""
+        client = self._clients.get(identity)
+        if client is not None:
+            lib.meter_disconnected(client, now)
+
     def tick(self, now: float) -> None:
         """Check some clients, round-robin. The calls of those that have disconnected end as canceled."""
         for identity in list(islice(self._clients, CHECKS_PER_TICK)):
@@ -65,3 +86,5 @@ class CallMeter:
                 self._clients[identity] = client
             elif client is not None:
                 lib.meter_disconnected(client, now)
+                if self._tracker is not None:
+                    self._tracker.close(self._numbers.pop(identity))

@@ -12,6 +12,7 @@ because the watch process serves it.
 
 from __future__ import annotations
 
+from cluster.apply.activity import Activity
 from cluster.apply.auth.builder import Auth
 from cluster.apply.calls.routes import Route, Routes
 from cluster.apply.change_feed import ChangeFeedCalls
@@ -38,6 +39,7 @@ def method_table(
     snapshots: Snapshots,
     sessions: ClientSessions,
     changes: ChangeFeedCalls,
+    activity: Activity,
 ) -> Routes:
     """The route of every method that a client may call."""
     guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
@@ -50,6 +52,7 @@ def method_table(
         # Methods that the member serves itself.
         Method.HELLO: Route(Access.ANYONE, call=maintenance.hello),
         Method.STATUS: Route(Access.USER, call=maintenance.status, check_call=guard.check_status),
+        Method.CALLERS: Route(Access.ROOT, call=activity.callers, needs_current_store=True),
         Method.DEFRAGMENT: Route(Access.ROOT, call=space.defragmenter.defragment, needs_current_store=True),
         Method.MOVE_LEADER: Route(Access.ROOT, call=maintenance.move_leader, needs_current_store=True),
         Method.DOWNGRADE: Route(Access.ROOT, call=maintenance.downgrade),

@@ -55,6 +55,14 @@ SUPPORTED: tuple[Setting, ...] = (
         "to keep backups) and maxbackups (number of backups), both unlimited if omitted, localtime (true: local time "
         "instead of UTC in backup names), compress (true: gzip backups)",
     ),
+    Setting(
+        "warning-unary-request-duration",
+        "300ms",
+        "DURATION",
+        "log a request that takes longer than this duration, with its method, key prefix, size and client; 0s means "
+        "the default",
+        duration=True,
+    ),
 )
 """etcd settings that work like kvorum's own, but are not listed in `kvorum node --help`."""
 
@@ -119,7 +127,6 @@ _NEEDLESS: dict[str, str] = {
     "socket-reuse-address": "SO_REUSEADDR is always set",
     "stop-grpc-service-on-defrag": "a node serves requests while it defragments",
     "v2-deprecation": "etcd's API v2 is gone",
-    "warning-unary-request-duration": "request latencies are exported as metrics",
     "enable-lease-checkpoint": "lease checkpoints are always written to the Raft log",
     "enable-lease-checkpoint-persist": "lease checkpoints are always written to the Raft log",
     "fast-lease-keep-alive": "the leader always renews leases without a Raft write",
@@ -190,6 +197,9 @@ def translate(name: str, text: str, given: str, warn: Warn, *, strict: bool) -> 
       strict: reject removed settings. False for etcd's variables and file, where etcd ignores them.
     """
     name = stable_name(name)
+    if name == "warning-unary-request-duration" and text == "true":  # earlier releases accepted the bare flag
+        warn(f"{given} has no effect without a duration")
+        return {}
     if name in BY_NAME or name in DEFAULTS:
         return {name: text}
     if name == "feature-gates":

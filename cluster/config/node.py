@@ -114,6 +114,7 @@ class NodeConfig(NamedTuple):
     auth_token: str  # cluster/config/tokens.py
     watch_progress_ms: int
     warning_apply_ms: int
+    warning_request_ms: int
     gateway_processes: int
     json_api: bool
     streams_max: int  # per connection
@@ -275,6 +276,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         max_txn_ops=unsigned("max-txn-ops", get, UINT32_MAX),
         watch_progress_ms=milliseconds("watch-progress-notify-interval", get) or PROGRESS_MS,
         warning_apply_ms=milliseconds("warning-apply-duration", get),
+        warning_request_ms=milliseconds("warning-unary-request-duration", get) or 300,
         gateway_processes=between("gateway-processes", get, 1, 64),
         json_api=boolean("enable-grpc-gateway", get),
         streams_max=unsigned("max-concurrent-streams", get, UINT32_MAX) or UINT32_MAX,

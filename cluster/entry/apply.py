@@ -212,6 +212,7 @@ def _serve(
                 heap.release()
             if applyd.raft.ticks != tick:
                 tick = applyd.raft.ticks
+                applyd.activity.tick(link.tracker)
                 engine.fit_compactions(_free_bytes(config.store_dir))
             if applyd.raft.ticks >= check_at:
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms

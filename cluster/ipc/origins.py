@@ -14,6 +14,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 PURGE_TICKS = 100
+CLOSED_MAX = 4096
+"""The addresses of closed connections are kept for PURGE_TICKS at least, or until this many more have closed."""
 _BY_PYTHON = 1 << 31
 """Set in the id of a call whose response the gateway handles in Python (cluster/gateway/responses.py)."""
 JSON_CALL = 3 << 30
@@ -28,6 +30,11 @@ class Origin(NamedTuple):
     via: str
 
 
+def via_gateway(id: int) -> str:
+    """The protocol of the gateway's client that has made this call."""
+    return "json" if id & JSON_CALL == JSON_CALL else "grpc"
+
+
 class Origins:
     """The clients that gateways have reported.
 
@@ -38,6 +45,8 @@ class Origins:
     def __init__(self, address: Callable[[bytes], str | None]) -> None:
         self._address = address
         self._clients: dict[bytes, dict[int, str]] = {}  # by gateway: the addresses of its clients, by connection
+        self._closed: dict[tuple[bytes, int], str] = {}
+        self._closed_earlier: dict[tuple[bytes, int], str] = {}
         self._ticks = 0
 
     def record_client(self, identity: bytes, connection: int, address: bytes) -> bool:
@@ -48,8 +57,10 @@ class Origins:
         clients = self._clients.setdefault(identity, {})
         if address:
             clients[connection >> 32] = address.decode("ascii", "replace")
-        else:
-            clients.pop(connection >> 32, None)
+        elif connection >> 32 in clients:
+            self._closed[identity, connection >> 32] = clients.pop(connection >> 32)
+            if len(self._closed) >= CLOSED_MAX:
+                self._closed_earlier, self._closed = self._closed, {}
         return True
 
     def of(self, identity: bytes, id: int) -> Origin | None:
@@ -60,7 +71,12 @@ class Origins:
             return Origin(address or "", "native") if address != "" else None
         if not id >> 32:
             return None
-        return Origin(clients.get(id >> 32, ""), "json" if id & JSON_CALL == JSON_CALL else "grpc")
+        return Origin(clients.get(id >> 32, ""), via_gateway(id))
+
+    def last_address(self, identity: bytes, connection: int) -> str:
+        """The address of a gateway's client, also if it has disconnected recently; "" if it is unknown."""
+        clients, key = self._clients.get(identity), (identity, connection)
+        return (clients and clients.get(connection)) or self._closed.get(key) or self._closed_earlier.get(key, "")
 
     def accepts_parts(self, identity: bytes, id: int) -> bool:
         """Whether this is a gRPC client's call whose response the gateway's C edge forwards without Python."""
@@ -70,5 +86,6 @@ class Origins:
         """Forget the gateways that have disconnected."""
         self._ticks += 1
         if self._ticks % PURGE_TICKS == 0:
+            self._closed_earlier, self._closed = self._closed, {}
             for identity in [identity for identity in self._clients if self._address(identity) is None]:
                 del self._clients[identity]

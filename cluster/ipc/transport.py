@@ -28,6 +28,7 @@ from cluster.runtime.metrics import ApplyMetrics, WatchMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from native.call_meter import CallMeter
+from native.call_tracker import CallTracker
 from native.poller import Dealer, Poller, Router
 from storage.state.requests import Limits
 
@@ -43,6 +44,11 @@ UNUSED_TICK_MS: Final = 300
 counts as hung."""
 RETRY_MS: Final = 2
 """The longest wait while a retry is pending for which no event might come, such as a send to a full queue."""
+SLOW_BY_DESIGN: Final = (
+    *(wire.Method.SNAPSHOT, wire.Method.DEFRAGMENT, wire.Method.COMPACT),
+    *(wire.Method.HASH, wire.Method.HASH_KV),
+)
+"""These calls take time in proportion to the data, so they are not logged as slow."""
 _METHOD_AT: Final = 4
 _HELLO: Final = int(wire.Method.HELLO)
 
@@ -266,7 +272,10 @@ class ApplyLink:
         self._watch_identity = b""
         self._visible = VisibleRevision(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
-        self._meter = CallMeter(native_calls.open_rows(metrics.path), native_calls.BOUNDS_SECONDS, self.address)
+        logged = [int(method) for method in wire.METHODS if method not in SLOW_BY_DESIGN]
+        self.tracker = CallTracker(node.warning_request_ms / 1000, logged, self.user)
+        rows = native_calls.open_rows(metrics.path)
+        self._meter = CallMeter(rows, native_calls.BOUNDS_SECONDS, self.address, self.tracker)
         self.wake_on = own.wake_on
 
     def wait(self, *, idle: bool, retry: bool) -> None:
@@ -321,6 +330,7 @@ class ApplyLink:
             accepted = self._sockets.reply(self._clients, identity, frame)
             if accepted is None:
                 self._metrics.responses_dropped.add(len(records) - sent)
+                self._meter.undeliverable(identity, _now())
                 return None
             if not accepted:
                 break

@@ -25,6 +25,7 @@ from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
+from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.connection import Connection
 from kvorum.core.login import Login
@@ -209,6 +210,7 @@ class Client:
     changes = _method(feed.changes)
     revision_times = _method(feed.revision_times)
     revision_at = _method(feed.revision_at)
+    busiest_callers = _method(busiest_callers)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
     downgrade = _method(api.downgrade)

@@ -5,6 +5,7 @@ No terminal library is needed: each refresh moves the cursor to the top left and
 
 from __future__ import annotations
 
+import json
 import shutil
 import sys
 import textwrap
@@ -17,6 +18,7 @@ from kvorum import errors
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Duration, Settings, is_given, with_settings
+from kvorum.overview.report import report
 from kvorum.overview.survey import CHANGES, Survey, Surveyor
 from kvorum.overview.tables import Table, View, view
 
@@ -34,9 +36,10 @@ ANSWER_SECONDS_MAX = 1.0
 @click.option("--interval", default="2s", type=Duration(), help="Time between two refreshes.  [default: 2s]")
 @with_settings
 def top(settings: Settings, once: bool, interval: float) -> None:
-    """Shows the members, their load and the busiest key prefixes until interrupted. Problems are listed first; `check
-    health` prints their remedies. When it prints only once, it exits with 1 if a member is unreachable or belongs to
-    another cluster.
+    """Shows the members, their load, and the busiest users, addresses and key prefixes until interrupted. With
+    authentication, only root sees the last three. Problems are listed first; `check health` prints their remedies. With
+    `-w json` it prints once. When it prints only once, it exits with 1 if a member is unreachable or belongs to another
+    cluster.
 
     \b
     LAG       log entries that the member has not applied yet
@@ -48,16 +51,20 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     NATIVE    requests per second from kvorum's own clients
     FAILED/s  native requests per second that end in a server-side error
     MEAN      mean latency of native requests, without streams
+    SHARE     a user's or address's part of all calls in the last 5 to 10 s
     """
-    settings.printer().refuse("fields", "json", "protobuf", "table")
-    refresh = sys.stdout.isatty() and not once
+    settings.printer().refuse("fields", "protobuf", "table")
+    as_json = settings.write_out == "json"
+    refresh = sys.stdout.isatty() and not once and not as_json
     with Connections(settings, min(ANSWER_SECONDS_MAX, settings.command_timeout)) as connections:
-        surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES)
-        try:
-            before = surveyor.survey()
-        except errors.KvorumError as error:
-            raise Failure(Exit.BAD_CONNECTION, error.text) from None
+        surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES, callers=True)
+        before = _survey(surveyor)
         pause = interval if is_given("interval") else ONCE_SECONDS
+        if as_json:
+            time.sleep(pause)
+            after = _survey(surveyor)
+            print(json.dumps(report(before, after), separators=(",", ":")), flush=True)
+            raise click.exceptions.Exit(Exit.OK if after.complete else Exit.ERROR)
         if refresh:
             pause = min(ONCE_SECONDS, interval)
             _draw(["asking the members ..."])
@@ -70,6 +77,13 @@ def top(settings: Settings, once: bool, interval: float) -> None:
                 raise click.exceptions.Exit(code)
             _draw(shown)
             before, pause = now or before, interval
+
+
+def _survey(surveyor: Surveyor) -> Survey:
+    try:
+        return surveyor.survey()
+    except errors.KvorumError as error:
+        raise Failure(Exit.BAD_CONNECTION, error.text) from None
 
 
 def _next(surveyor: Surveyor, before: Survey, hex: bool) -> tuple[Survey | None, list[str]]:
@@ -96,10 +110,13 @@ def lines(view: View, width: int, time: str) -> Iterator[str]:
         yield from textwrap.wrap(f"! {member}: {what}" if member else f"! {what}", width, subsequent_indent="  ")
     if not view.problems:
         yield "All is well."
-    for table in (view.members, view.load, view.native, view.prefixes):
+    for table in (view.members, view.load, view.native, view.users, view.addresses, view.prefixes):
         if table.rows:
             yield ""
             yield from layout(table, width)
+    for note in view.notes:
+        yield ""
+        yield from textwrap.wrap(note, width)
 
 
 def layout(table: Table, width: int) -> Iterator[str]:

@@ -36,6 +36,8 @@ class Seen:
         """Whether its endpoint leads to a different node."""
         self.disagreement = ""
         """How its own member list differs from that of the survey."""
+        self.callers: pb.CallersResponse | None = None
+        self.callers_error: errors.KvorumError | None = None
         self.read_error = ""
         self.read_seconds = 0.0
         """How long a linearizable read took. 0 if there was none."""
@@ -84,10 +86,12 @@ class Surveyor:
     Args:
       endpoints: the initial endpoints. Later surveys also use the endpoints that the members advertise.
       changes: the number of recent changes to sample for the busiest prefixes; 0 disables that.
+      callers: whether to request the busiest users and addresses. These and the prefixes are only shown to root.
     """
 
-    def __init__(self, ask: Ask, endpoints: Iterable[str], *, changes: int = 0) -> None:
+    def __init__(self, ask: Ask, endpoints: Iterable[str], *, changes: int = 0, callers: bool = False) -> None:
         self._ask, self._roll_call, self._changes = ask, RollCall(ask, endpoints), changes
+        self._callers = callers
 
     def survey(self) -> Survey:
         """Take a survey. Raises KvorumError if no endpoint responds."""
@@ -104,10 +108,9 @@ class Surveyor:
     def _look(self, seen: Seen) -> None:
         if not seen.endpoint or seen.error:
             return
-        request = pb.StatusRequest(metrics=True, changes=self._changes).SerializeToString()
         began, clock = time.monotonic(), time.time()
         try:
-            seen.status = status = pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, request))
+            seen.status = status = self._status(seen)
         except errors.KvorumError as error:
             seen.error = error.text
             return
@@ -115,8 +118,27 @@ class Surveyor:
         if member_time := seen.metrics.get("kvorum_time_seconds"):
             trip = seen.at - began
             seen.clock_seconds = member_time - clock - trip / 2, trip / 2
+        if self._callers:
+            self._ask_callers(seen)
         if status.leader and not status.isLearner:  # otherwise the read would only wait
             self._read(seen)
+
+    def _ask_callers(self, seen: Seen) -> None:
+        try:
+            seen.callers = pb.CallersResponse.FromString(self._ask(seen.endpoint, Method.CALLERS, b""))
+        except errors.KvorumError as error:
+            seen.callers_error = error
+
+    def _status(self, seen: Seen) -> pb.StatusResponse:
+        """The status, without the prefixes if this user may not see them."""
+        request = pb.StatusRequest(metrics=True, changes=self._changes)
+        try:
+            response = self._ask(seen.endpoint, Method.STATUS, request.SerializeToString())
+        except errors.KvorumError as error:
+            if error.code is not errors.Code.PERMISSION_DENIED or not self._changes:
+                raise
+            response = self._ask(seen.endpoint, Method.STATUS, pb.StatusRequest(metrics=True).SerializeToString())
+        return pb.StatusResponse.FromString(response)
 
     def _read(self, seen: Seen) -> None:
         began = time.monotonic()

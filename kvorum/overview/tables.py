@@ -8,10 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from kvorum import etcd_pb2 as pb
+from kvorum._printable import printable
+from kvorum.errors import Code
+from kvorum.overview.callers import busiest_callers
 from kvorum.overview.diagnosis import Problem, disk_free, lag, problems, size
 from kvorum.overview.survey import Seen, Survey
 
-PREFIXES_MAX = 5
+PREFIXES_MAX = CALLERS_MAX = 5
 
 
 class Table(NamedTuple):
@@ -29,6 +33,10 @@ class View(NamedTuple):
     load: Table
     native: Table
     prefixes: Table
+    users: Table
+    addresses: Table
+    notes: Sequence[str]
+    """Why callers are missing."""
 
 
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
@@ -40,6 +48,7 @@ def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
     """`before` is an earlier survey of the same cluster. `hex`: show prefixes in hexadecimal."""
     earlier = {one.id: one for one in before.members}
     changes = [Change(earlier.get(one.id), one) for one in now.members]
+    callers = busiest_callers(now)
     return View(
         _title(now),
         _facts(now, changes),
@@ -47,7 +56,10 @@ def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
         Table(MEMBERS, [_member_row(now, change) for change in changes]),
         Table(LOAD, [_load_row(change) for change in changes if change.now.status is not None]),
         Table(NATIVE, [_native_row(change) for change in changes if change.now.status is not None]),
-        _prefixes(now, _hexadecimal if hex else _shown),
+        _prefixes(now, _hexadecimal if hex else printable),
+        _callers("BUSIEST USERS", callers.users, callers.total),
+        _callers("BUSIEST ADDRESSES", callers.addresses, callers.total),
+        _notes(now),
     )
 
 
@@ -70,6 +82,11 @@ class Change:
         if rose is None or self._before is None or self.now.at <= self._before.at:
             return None
         return rose / (self.now.at - self._before.at)
+
+    def gateway_calls(self) -> float | None:
+        """The calls of etcd's clients per second."""
+        names = [name for name in self.now.metrics if name.startswith("kvorum_gateway_calls_total")]
+        return self.per_second(*names) if names else None
 
     def mean_ms(self, histogram: str) -> float | None:
         count, total = self.rose(f"{histogram}_count"), self.rose(f"{histogram}_sum")
@@ -98,14 +115,19 @@ def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
     ]
 
 
+def role(now: Survey, one: Seen) -> str:
+    if one.status is None:
+        return "unknown" if one.misdirected else "silent" if one.has_started else "new"
+    return "leader" if one is now.leader else "learner" if one.status.isLearner else "follower"
+
+
 def _member_row(now: Survey, change: Change) -> list[str]:
     one, status = change.now, change.now.status
     if status is None:
-        role = "unknown" if one.misdirected else "silent" if one.has_started else "new"
-        return [one.name, role, *["-"] * (len(MEMBERS) - 2)]
+        return [one.name, role(now, one), *["-"] * (len(MEMBERS) - 2)]
     return [
         one.name,
-        "leader" if one is now.leader else "learner" if status.isLearner else "follower",
+        role(now, one),
         f"{lag(status, now):,}",
         number(1000 * one.read_seconds if one.read_seconds else None),
         number(change.mean_ms("etcd_disk_wal_fsync_duration_seconds")),
@@ -118,12 +140,11 @@ def _member_row(now: Survey, change: Change) -> list[str]:
 
 def _load_row(change: Change) -> list[str]:
     metrics = change.now.metrics
-    calls = [name for name in metrics if name.startswith("kvorum_gateway_calls_total")]
     cpu = change.per_second("process_cpu_seconds_total")
     return [
         change.now.name,
         number(change.per_second("etcd_mvcc_range_total")),
-        number(change.per_second(*calls)) if calls else "-",
+        number(change.gateway_calls()),
         number(change.per_second("etcd_debugging_mvcc_events_total")),
         number(metrics.get("etcd_debugging_mvcc_watcher_total")),
         number(metrics.get("etcd_debugging_mvcc_watch_stream_total")),
@@ -141,23 +162,38 @@ def _native_row(change: Change) -> list[str]:
     ]
 
 
-def _prefixes(now: Survey, show: Callable[[bytes], str]) -> Table:
+def prefix_changes(now: Survey) -> Sequence[pb.PrefixChanges]:
     """The busiest prefixes, from the recent changes of the member with the highest revision."""
     newest = max((status for _, status in now.answering), key=lambda one: one.header.revision, default=None)
-    found = newest.changes if newest else ()
+    return newest.changes if newest else ()
+
+
+def _prefixes(now: Survey, show: Callable[[bytes], str]) -> Table:
+    found = prefix_changes(now)
     total = sum(each.count for each in found)
     rows = [(show(each.prefix), f"{each.count / total:.0%}") for each in found[:PREFIXES_MAX]]
     return Table(("BUSIEST PREFIXES", f"OF THE LAST {total} CHANGES"), rows)
 
 
+def _callers(title: str, rates: Sequence[tuple[bytes, float]], total: float) -> Table:
+    rows = [(printable(name), number(rate), f"{rate / total:.0%}") for name, rate in rates[:CALLERS_MAX]]
+    return Table((title, "CALLS/s", "SHARE"), rows)
+
+
+def _notes(now: Survey) -> list[str]:
+    notes = []
+    for one in now.members:
+        if (error := one.callers_error) is None:
+            continue
+        if error.code is Code.PERMISSION_DENIED:
+            return ["Only root sees the busiest users, addresses and prefixes."]
+        reason = "it runs an older release" if error.code is Code.UNIMPLEMENTED else error.text
+        notes.append(f"The callers of {one.name} are not included: {reason}.")
+    return notes
+
+
 def _hexadecimal(prefix: bytes) -> str:
     return "".join(f"\\x{byte:02x}" for byte in prefix)
-
-
-def _shown(prefix: bytes) -> str:
-    """The prefix as text, with control characters escaped so that a terminal does not interpret them."""
-    text = prefix.decode("utf-8", "backslashreplace")
-    return "".join(char if char.isprintable() else f"\\x{ord(char):02x}" for char in text)
 
 
 def number(value: float | None) -> str:

@@ -35,6 +35,7 @@ from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
+from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
@@ -225,6 +226,7 @@ class Client(WatchMethods):
     changes = _method(feed.changes)
     revision_times = _method(feed.revision_times)
     revision_at = _method(feed.revision_at)
+    busiest_callers = _method(busiest_callers)
     defragment = _method(api.defragment)
     move_leader = _method(api.move_leader)
     downgrade = _method(api.downgrade)

@@ -45,6 +45,7 @@ class Store:
             Method.MEMBER_LIST: self._members,
             Method.ALARM: lambda raw: self._alarm(pb.AlarmRequest.FromString(raw)).SerializeToString(),
             Method.HASH_KV: self._hash,
+            Method.CALLERS: lambda raw: b"",
             Method.DEFRAGMENT: lambda raw: b"",
             Method.DOWNGRADE: lambda raw: pb.DowngradeResponse(version="3.6").SerializeToString(),
             **{method: lambda _, method=method: self._auth(method) for method in range(27, 44)},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pty
 import signal
@@ -10,8 +11,10 @@ import sys
 
 import pytest
 
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl import top
+from kvorum.overview.report import report
 from kvorum.overview.survey import Seen, Survey
 from kvorum.overview.tables import View, number, view
 from tests.client.fake import FakeNode
@@ -77,6 +80,28 @@ def test_native_calls_have_a_rate_failures_and_a_mean_latency() -> None:
     shown = view(survey(10, 100, 1, 100, 1.0), survey(12, 700, 9, 600, 2.25))
     assert shown.native.rows == [["n1", "300", "4", "2.50"], ["n2", "-", "-", "-"]], "n2 runs an earlier release"
     assert any("NATIVE CALLS/s" in line for line in top.lines(shown, 80, "12:00:00"))
+
+
+def test_callers_are_summed_over_the_members_that_report_them() -> None:
+    members = [seen(1), seen(2), seen(3), seen(4)]
+    ada, odd = (pb.CallerCount(name=name, calls=calls) for name, calls in ((b"ada", 100), (b"\x1b[2J\n", 120)))
+    members[0].callers = pb.CallersResponse(seconds=5, calls=250, users=[odd, ada])
+    members[1].callers = pb.CallersResponse(
+        seconds=10, calls=100, users=[ada], addresses=[{"name": b"::1", "calls": 60}]
+    )
+    members[2].callers_error = errors.Unimplemented("unknown method 52")
+    members[3].callers = pb.CallersResponse()  # it has just started
+    survey = Survey(0xC1, members)
+    shown = view(survey, survey)
+    assert shown.users.rows == [("ada", "30", "50%"), (r"\x1b[2J\n", "24", "40%")]
+    assert shown.addresses.rows == [("::1", "6", "10%")]
+    assert list(top.lines(shown, 80, ""))[-1] == "The callers of n3 are not included: it runs an older release."
+    assert json.loads(json.dumps(report(survey, survey)))["callers"] == {
+        "calls_per_second": 60,
+        "users": [{"name": "ada", "calls_per_second": 30}, {"name": r"\x1b[2J\n", "calls_per_second": 24}],
+        "addresses": [{"name": "::1", "calls_per_second": 6}],
+        "missing_members": ["n3"],
+    }
 
 
 def test_everything_fits_into_80_columns() -> None:

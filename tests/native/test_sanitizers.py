@@ -107,4 +107,4 @@ def test_the_sockets_pass_their_tests_under_sanitizers(tmp_path: Path, part: str
 
 @pytest.mark.long
 def test_the_fast_path_passes_its_tests_under_sanitizers(tmp_path: Path) -> None:
-    passes_its_tests("fast_path", ["test_fast_path.py", "test_call_meter.py"], tmp_path)
+    passes_its_tests("fast_path", ["test_fast_path.py", "test_call_meter.py", "test_call_tracker.py"], tmp_path)

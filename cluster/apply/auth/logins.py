@@ -82,6 +82,7 @@ class Logins:
         self._is_gone, self._jwt, self._key_user = is_gone, jwt, key_user
         self._tokens: dict[bytes, _Login] = {}
         self._slots: dict[bytes, dict[int, _Login]] = {}  # by connection
+        self._closed_slots: dict[bytes, dict[int, _Login]] = {}  # of the connections that the last purge found closed
         self._own = _Login("", b"", 0.0)
         self._now = clock()
         self._ticks = 0
@@ -164,6 +165,13 @@ class Logins:
         except errors.KvorumError:
             return None
 
+    def last_user(self, identity: bytes, slot: int) -> str | None:
+        """The user whose token is in a slot, also if it has expired or the client has disconnected recently. "" if the
+        slot is empty, None for a member's own token. This is for reports, and must not be used to grant access."""
+        slots = self._slots.get(identity) or self._closed_slots.get(identity)
+        login = slots.get(slot) if slots is not None else None
+        return "" if login is None else None if login is self._own else login.user
+
     def _principal_of(self, login: _Login) -> Principal:
         if login is self._own:
             return NODE
@@ -199,6 +207,6 @@ class Logins:
             self._tokens.clear()
         elif self._ticks % PURGE_TICKS == 0:
             self._tokens = {token: one for token, one in self._tokens.items() if self._now - one.used <= self._ttl}
-        if self._slots and self._ticks % PURGE_TICKS == 0:
-            for identity in [identity for identity in self._slots if self._is_gone(identity)]:
-                del self._slots[identity]
+        if self._ticks % PURGE_TICKS == 0:
+            closed = [identity for identity in self._slots if self._is_gone(identity)]
+            self._closed_slots = {identity: self._slots.pop(identity) for identity in closed}

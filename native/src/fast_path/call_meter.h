@@ -2,13 +2,17 @@
  *
  * A call begins with a call or stream-open record. It ends with the reply or stream-close that has its method and ID,
  * or as CANCELLED when the client closes the stream or disconnects. An error that belongs to no call, such as the one
- * for a malformed batch, counts as a call of its own. */
+ * for a malformed batch, counts as a call of its own.
+ *
+ * With a tracker, the meter also reports the source of each call, and the calls that were slow (call_tracker.h). */
 #ifndef KVORUM_CALL_METER_H
 #define KVORUM_CALL_METER_H
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+#include "call_tracker.h"
 
 /* cdef: begin */
 
@@ -30,12 +34,14 @@ struct call_meter {
     uint64_t known;     /* a bit for each method that has its own row */
     uint64_t seed;      /* secret, so that a client cannot choose IDs that collide */
     size_t records_max; /* a batch with more records is malformed */
+    struct call_tracker *tracker; /* or NULL */
 };
 
 struct meter_client;
 
-/* The meter must outlive the client. NULL if there is no memory. */
-struct meter_client *meter_client_new(const struct call_meter *meter);
+/* The meter must outlive the client. NULL if there is no memory. `number` identifies the client in the tracker. A
+ * `local` client can be a gateway: the upper half of its IDs is a connection, and its calls are not added to `rows`. */
+struct meter_client *meter_client_new(const struct call_meter *meter, uint32_t number, bool local);
 void meter_client_free(struct meter_client *client);
 
 /* Any bytes are safe. `now` is in seconds. */

@@ -65,8 +65,9 @@ def check_node(commands: Path, *, editable: bool = False) -> None:
     ports = PortBlock(200)
     endpoint = f"127.0.0.1:{ports.base + local.STEP_NATIVE}"
     command = [commands / "kvorum", "local", "--nodes=1", f"--data-dir={data}", f"--base-port={ports.base}"]
+    patient = environment(KVORUM_WARNING_UNARY_REQUEST_DURATION="1h")  # the first put waits for the election
     with log.open("w") as output:
-        process = subprocess.Popen(command, cwd="/", env=environment(), stdout=output, stderr=output)
+        process = subprocess.Popen(command, cwd="/", env=patient, stdout=output, stderr=output)
     try:
         put = [commands / "kvorumctl", f"--endpoints={endpoint}", "put", "greeting", "hello"]
         eventually(lambda: subprocess.run(put, capture_output=True, check=False).returncode == 0, what="a put")

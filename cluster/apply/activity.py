@@ -1,0 +1,109 @@
+"""Attributes this member's calls to addresses and users, for `kvorumctl top` and the slow request log.
+
+    batches ──▶ tracker (C) ──counts by connection and token slot──▶ windows of WINDOW_SECONDS ──▶ Callers
+                            └─slow calls──▶ SlowLog
+
+A token slot is mapped to its user when the tracker is emptied, not for each call. If a client puts another user's token
+into a slot, its calls of the last COUNT_SECONDS therefore count for that user. The node's own calls are left out.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from cluster.apply.auth.logins import Logins
+from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.busiest import Busiest
+from cluster.apply.calls.slow_log import SlowLog
+from cluster.apply.session.builder import Session
+from cluster.apply.session.callers import Caller
+from cluster.ipc.origins import Origin, via_gateway
+from kvorum import etcd_pb2 as pb
+from native.call_tracker import CallTracker, Client
+from storage.keyspace import Result
+
+COUNT_SECONDS, COUNT_SOURCES = 0.5, 1024
+"""The counts are taken from the tracker after this time, or when it has this many sources."""
+WINDOW_SECONDS = 5.0
+"""A report covers the current window and the one before it."""
+REPORTED_MAX = 100
+NAME_CHARS_MAX = 256
+UNKNOWN = "unknown"
+
+
+class _Window:
+    def __init__(self, began: float) -> None:
+        self.began, self.calls = began, 0
+        self.users, self.addresses = Busiest(), Busiest()
+
+
+class Activity:
+    def __init__(self, session: Session, calls: Calls, logins: Logins) -> None:
+        self._keyspace, self._clock, self._logins = session.keyspace, session.clock, logins
+        self._origins, self._replies = calls.origins, calls.replies
+        self._slow_log = SlowLog(session.clock)
+        self._counted_at = now = session.clock()
+        self._earlier, self._current = _Window(now), _Window(now)
+
+    def tick(self, tracker: CallTracker) -> None:
+        """Call between two turns. Within a turn, the tracker has calls whose tokens and addresses are not known yet."""
+        calls, omitted = tracker.take_slow()
+        for call in calls:
+            user = self._user(call.client, call.slot)
+            if user is not None:
+                self._slow_log.add(call, self._origin(call.client, call.id), user)
+        if omitted:
+            self._slow_log.omit(omitted)
+        self._slow_log.tick()
+        now = self._clock()
+        if now >= self._counted_at + COUNT_SECONDS or tracker.sources >= COUNT_SOURCES:
+            self._count(tracker)
+            self._counted_at = now
+            if now >= self._current.began + WINDOW_SECONDS:
+                self._earlier, self._current = self._current, _Window(now)
+
+    def callers(self, caller: Caller, payload: bytes) -> None:
+        """Respond with the busiest users and addresses."""
+        earlier, current = self._earlier, self._current
+        response = pb.CallersResponse(
+            seconds=self._counted_at - earlier.began,
+            calls=earlier.calls + current.calls,
+            users=_busiest(earlier.users, current.users),
+            addresses=_busiest(earlier.addresses, current.addresses),
+        )
+        self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
+
+    def _count(self, tracker: CallTracker) -> None:
+        window = self._current
+        counts, uncounted = tracker.take_counts()
+        window.calls += uncounted
+        for client, connection, slot, calls in counts:
+            user = self._user(client, slot)
+            if user is not None:
+                window.calls += calls
+                window.addresses.add(self._address(client, connection), calls)
+                if user:
+                    window.users.add(user[:NAME_CHARS_MAX], calls)
+
+    def _user(self, client: Client, slot: int) -> str | None:
+        """None for a process of a member, and "" if there is no user."""
+        user = self._logins.last_user(client.identity, slot) if slot else client.key_user
+        return user if user is None or self._logins.on else ""
+
+    def _address(self, client: Client, connection: int) -> str:
+        if client.address != "":
+            return client.address or UNKNOWN
+        return (self._origins.last_address(client.identity, connection) or UNKNOWN) if connection else "unix"
+
+    def _origin(self, client: Client, id: int) -> Origin:
+        connection = id >> 32 if client.address == "" else 0
+        return Origin(self._address(client, connection), via_gateway(id) if connection else "native")
+
+
+def _busiest(earlier: Busiest, current: Busiest) -> list[pb.CallerCount]:
+    counts = Counter(earlier.counts)
+    counts.update(current.counts)
+    return [
+        pb.CallerCount(name=name.encode(errors="backslashreplace"), calls=calls)
+        for name, calls in counts.most_common(REPORTED_MAX)
+    ]

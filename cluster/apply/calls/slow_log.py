@@ -1,0 +1,109 @@
+"""Logs the requests that took longer than --warning-unary-request-duration.
+
+    slow request: Put key="pods/a" took 412 ms, request 53 bytes, response 28 bytes, grpc client 10.0.0.7 user="ada": OK
+
+Of a request only the start of its first key is logged, so never a value, a password or a token.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from google.protobuf.descriptor import Descriptor
+
+from cluster.ipc.origins import Origin
+from cluster.runtime import log
+from kvorum._printable import printable
+from kvorum.errors import Code
+from kvorum.wire import METHODS, Method
+from native.call_tracker import SlowCall
+
+LINES_MAX, PERIOD_SECONDS = 10, 10.0
+"""At most so many requests are logged in a period. One more line at its end has the number of the others."""
+KEY_BYTES_MAX = USER_BYTES_MAX = 64
+_FIXED_TEXTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
+"""The errors whose text is logged. Others can quote the request."""
+_VARINT, _LENGTH_DELIMITED = 0, 2
+
+
+class SlowLog:
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._period_ends = float("-inf")
+        self._logged = self._omitted = 0
+
+    def add(self, call: SlowCall, origin: Origin, user: str) -> None:
+        self._begin_period()
+        if self._logged < LINES_MAX:
+            self._logged += 1
+            log.warn(describe(call, origin, user))
+        else:
+            self._omitted += 1
+
+    def omit(self, count: int) -> None:
+        """Count slow requests whose details were not kept."""
+        self._begin_period()
+        self._omitted += count
+
+    def tick(self) -> None:
+        if self._omitted and self._clock() >= self._period_ends:
+            log.warn(f"slow requests: {self._omitted} more in the last {PERIOD_SECONDS:.0f} s were not logged")
+            self._omitted = 0
+
+    def _begin_period(self) -> None:
+        now = self._clock()
+        if now >= self._period_ends:
+            self.tick()
+            self._period_ends, self._logged = now + PERIOD_SECONDS, 0
+
+
+def describe(call: SlowCall, origin: Origin, user: str) -> str:
+    shape = METHODS[Method(call.method)]
+    key, complete = first_key(shape.request.DESCRIPTOR, call.request)
+    what = shape.path.rpartition("/")[2]
+    if key:
+        what += f" key={_quoted(key, KEY_BYTES_MAX if complete else min(KEY_BYTES_MAX, len(key) - 1))}"
+    who = f"{origin.via} client {origin.address}"
+    if user:
+        who += f" user={_quoted(user.encode(errors='backslashreplace'), USER_BYTES_MAX)}"
+    outcome = Code(call.code).name
+    if call.code in _FIXED_TEXTS:
+        outcome += f" ({printable(call.error)})"
+    sizes = f"request {call.request_bytes} bytes, response {call.response_bytes} bytes"
+    return f"slow request: {what} took {1000 * call.seconds:.0f} ms, {sizes}, {who}: {outcome}"
+
+
+def _quoted(raw: bytes, limit: int) -> str:
+    return '"' + printable(raw, limit).replace('"', '\\"') + '"'
+
+
+def first_key(message: Descriptor, head: bytes) -> tuple[bytes, bool]:
+    """The first key in `head`, the first bytes of an encoded message, and whether all of the key is there. b"" if there
+    is none. Any bytes are safe. protobuf's parser cannot be used, because it rejects a truncated message."""
+    at = 0
+    while at < len(head):
+        tag, at = _varint(head, at)
+        number, at = _varint(head, at)
+        if tag & 7 == _VARINT:
+            continue
+        if tag & 7 != _LENGTH_DELIMITED:
+            break
+        field = next((each for each in message.fields if each.number == tag >> 3), None)
+        content, at = head[at : at + number], at + number
+        if field is not None and field.name in ("key", "prefix") and field.type == field.TYPE_BYTES:
+            return content, len(content) == number
+        if field is not None and field.message_type is not None:
+            key, complete = first_key(field.message_type, content)
+            if key:
+                return key, complete
+    return b"", True
+
+
+def _varint(data: bytes, at: int) -> tuple[int, int]:
+    """The number at `at`, and the position after it."""
+    number = 0
+    for count, byte in enumerate(data[at:]):
+        number |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            return number, at + count + 1
+    return number, len(data)

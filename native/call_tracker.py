@@ -1,0 +1,108 @@
+"""Who makes calls, and which calls were slow (native/src/fast_path/call_tracker.h).
+
+The call meter fills the tracker in C, from the batches that pass through a socket. No Python runs for a call unless it
+is slow. The tracker knows connections and token slots; cluster/apply/activity.py maps them to addresses and users.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from native._fast_path import ffi, lib
+
+SOURCES_MAX: int = lib.TRACKER_SOURCES_MAX
+SLOW_MAX: int = lib.TRACKER_SLOW_MAX
+HEAD_BYTES: int = lib.TRACKER_HEAD_BYTES
+_COUNT = struct.Struct("=IIII")
+assert _COUNT.size == ffi.sizeof("struct source_count")
+
+
+class Client(NamedTuple):
+    """A connection to this process. `address` is "" for a local socket, and None if the client had disconnected before
+    its first batch was read. `key_user` is the user of its CURVE key, or ""."""
+
+    identity: bytes
+    address: str | None
+    key_user: str
+
+
+class SlowCall(NamedTuple):
+    """`request` and `error` have at most HEAD_BYTES. `request` can contain a value or a password."""
+
+    client: Client
+    slot: int
+    id: int
+    method: int
+    seconds: float
+    code: int
+    request_bytes: int
+    response_bytes: int
+    request: bytes
+    error: bytes
+
+
+class CallTracker:
+    """Args:
+    slow_seconds: a call of one of `slow_methods` that takes longer is slow. Streams never are.
+    key_user: returns the user to whom a client's CURVE key is mapped, or "".
+    """
+
+    def __init__(self, slow_seconds: float, slow_methods: Iterable[int], key_user: Callable[[bytes], str]) -> None:
+        methods, seed = sum(1 << method for method in set(slow_methods)), int.from_bytes(os.urandom(8))
+        self.pointer = ffi.new("struct call_tracker *", (seed, slow_seconds, methods))
+        self._key_user = key_user
+        self._clients: dict[int, Client] = {}
+        self._closed: list[int] = []
+        self._last = 0
+
+    def open(self, identity: bytes, address: str | None) -> int:
+        """Register a connection. Returns its number."""
+        self._last = (self._last + 1) % (1 << 32)
+        while self._last in self._clients:
+            self._last = (self._last + 1) % (1 << 32)
+        self._clients[self._last] = Client(identity, address, self._key_user(identity))
+        return self._last
+
+    def close(self, number: int) -> None:
+        """The connection has no more calls. It is forgotten once its counts and slow calls have been taken."""
+        self._closed.append(number)
+
+    @property
+    def sources(self) -> int:
+        """The number of counts that `take_counts` would return."""
+        return int(self.pointer.source_count)
+
+    def take_counts(self) -> tuple[list[tuple[Client, int, int, int]], int]:
+        """The calls since the last time: the client, gateway connection, token slot and count of each source, and the
+        number of calls of sources beyond SOURCES_MAX."""
+        tracker, clients = self.pointer, self._clients
+        rows = _COUNT.iter_unpack(ffi.buffer(tracker.counts, tracker.source_count * _COUNT.size))
+        counts = [(clients[number], connection, slot, calls) for number, connection, slot, calls in rows]
+        uncounted = tracker.uncounted
+        lib.tracker_clear_counts(tracker)
+        while self._closed and not tracker.slow_count:
+            del clients[self._closed.pop()]
+        return counts, uncounted
+
+    def take_slow(self) -> tuple[list[SlowCall], int]:
+        """The first SLOW_MAX slow calls since the last time, and the number of further ones."""
+        count, self.pointer.slow_count = self.pointer.slow_count, 0
+        calls = [
+            SlowCall(
+                self._clients[call.source.client],
+                call.source.slot,
+                call.id,
+                call.method,
+                call.seconds,
+                call.code,
+                call.request_bytes,
+                call.response_bytes,
+                ffi.buffer(call.request)[: call.request_bytes],
+                ffi.buffer(call.error)[: call.response_bytes] if call.code else b"",
+            )
+            for call in self.pointer.slow[0 : min(count, SLOW_MAX)]
+        ]
+        return calls, count - len(calls)
