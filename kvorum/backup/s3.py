@@ -104,12 +104,15 @@ class S3Store(Store):
                 raise chunk
 
     def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
-        position = {"StartAfter": self._prefix + after} if after else {}
+        # SeaweedFS omits objects unless the prefix is a whole folder, and the start lies within it and is no folder.
+        # So the request asks for a little more, and the result is filtered.
+        folder = prefix[: prefix.rfind("/") + 1]
+        position = {"StartAfter": self._prefix + _just_before(after)} if after and after.startswith(folder) else {}
         while True:
-            page = self._list_page(prefix, PAGE_OBJECTS, **position)
+            page = self._list_page(folder, PAGE_OBJECTS, **position)
             for entry in page.get("Contents", []):
                 name = entry["Key"].removeprefix(self._prefix)
-                if is_name(name) and name > after:
+                if entry["Key"].startswith(self._prefix + prefix) and is_name(name) and name > after:
                     yield StoredObject(name, entry["Size"], entry["LastModified"].timestamp())
             if not page["IsTruncated"]:
                 return
@@ -257,6 +260,13 @@ class S3Store(Store):
 
     def _call(self, verb: str, name: str, operation: str, **arguments: Any) -> dict[str, Any]:
         return self._client.call(f"{verb} {self.location}/{name}", operation, Key=self._prefix + name, **arguments)
+
+
+def _just_before(name: str) -> str:
+    """A start for a listing that includes all names after `name`. No object or folder has it as its name."""
+    if name.endswith("/"):
+        return name
+    return name[:-1] + chr(ord(name[-1]) - 1).replace("/", ".") + "~"
 
 
 def _body(data: bytes) -> dict[str, Any]:

@@ -107,7 +107,7 @@ def test_listings_match_a_sorted_list(store: Store) -> None:
     for name in reversed(stored):
         store.put(name, b"")
     for prefix in ("", "a", "a/", "a/1", "a/b/c/", "c"):
-        for after in ("", "a/1", "a/b/c/1", "a/b0", "z"):
+        for after in ("", "a", "a/", "a/10", "a/b", "a/b/c/1", "a/b0", "z"):
             expected = [name for name in stored if name.startswith(prefix) and name > after]
             assert names(store, prefix, after) == expected, (prefix, after)
 
