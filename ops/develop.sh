@@ -1,7 +1,7 @@
 #!/bin/sh
 # For developers: install kvorum from this clone into .venv/, with the dependencies for running it (`run`), or also for testing it
 # (`test`) or for `make dashboards` (`dashboards`). The Makefile runs this. `soak` installs what only
-# `make soak` needs: a browser, clang for the fuzzers, and debootstrap to make bare machines. `bindings` installs
+# `make soak` needs: a browser, age, clang for the fuzzers, and debootstrap to make bare machines. `bindings` installs
 # the tools for ops/bindings.sh: Node, npm, a JDK and Maven. ops/install is for servers.
 #
 # apt-get installs the system packages that are missing: Python 3.11 with venv and headers, a C compiler, nghttp2, OpenSSL
@@ -42,6 +42,7 @@ find_python() {
 
 if [ "$what" = soak ]; then
     command -v chromium-headless-shell > /dev/null || apt chromium-headless-shell
+    command -v age > /dev/null || apt age
     command -v debootstrap > /dev/null || apt debootstrap
     command -v clang > /dev/null || apt clang libclang-rt-dev
     exit 0

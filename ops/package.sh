@@ -5,7 +5,7 @@
 #        without a compiler and a network, on machines with this processor, this version of Python and at least this
 #        version of the C library:
 #            pip install --no-index --find-links build/packages kvorum-server
-# deb    both of them with their Python environment, for this release of Debian
+# deb    both of them and the extras age and s3, with their Python environment, for this release of Debian
 set -eu
 cd "$(dirname "$0")/.."
 . ops/locked.sh
@@ -27,7 +27,9 @@ make_wheels() {
     # This puts nghttp2 into the wheel. OpenSSL stays the system's, so its security updates protect the node, too.
     PATH=$PWD/$tools/bin:$PATH auditwheel repair --strip --exclude 'libssl.so.*' --exclude 'libcrypto.so.*' \
         --wheel-dir $packages build/raw/*.whl > build/auditwheel.log 2>&1 || { cat build/auditwheel.log >&2; exit 1; }
-    $tools/bin/python -m pip download --quiet --only-binary :all: --find-links $packages --dest $packages $packages/kvorum*.whl pip
+    requirements .venv age s3 > $tools/extras.txt
+    $tools/bin/python -m pip download --quiet --only-binary :all: --find-links $packages --dest $packages \
+        --requirement $tools/extras.txt $packages/kvorum*.whl pip
 }
 
 make_deb() {

@@ -25,6 +25,7 @@ from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
 from cluster.runtime import call_counts, native_calls
 from cluster.runtime.metrics import metric_sets, metrics_directory
+from kvorum.backup import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
@@ -62,6 +63,9 @@ METRICS_INTRODUCTION = """\
 Every member serves these metrics at `/metrics` on ports 2384 and 2379. Metrics that etcd also has use etcd's names,
 types, labels and buckets; [Moving from etcd](from-etcd.md#what-differs) lists the differences in meaning. Some series
 appear only after their first event. [Monitoring](monitoring.md) describes the dashboards and alerts."""
+
+BACKUP_METRICS_INTRODUCTION = """\
+`kvorumctl backup run` serves these metrics at the address of `--metrics-listen`."""
 
 SETTING_GROUPS = {
     "Peer TLS": r"peer-",
@@ -252,7 +256,9 @@ def metrics_page() -> str:
         groups[_group_of(name, METRIC_GROUPS)].append(row)
     heads = ("Metric", "Type", "Labels", "Description")
     tables = (f"## {title}\n\n{_table(heads, rows)}" for title, rows in groups.items())
-    return _page("Metrics", METRICS_INTRODUCTION, *tables)
+    agent = [(_code(m.name), m.type, m.label and _code(m.label), _text(m.help)) for m in backup_metrics.METRICS]
+    backup = ("## Continuous backup", BACKUP_METRICS_INTRODUCTION, _table(heads, agent))
+    return _page("Metrics", METRICS_INTRODUCTION, *tables, *backup)
 
 
 PAGES: dict[str, Callable[[], str]] = {

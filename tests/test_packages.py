@@ -98,7 +98,7 @@ def test_the_client_is_pure_python_and_needs_no_node(packages: dict[str, Path]) 
     assert {path.suffix for path in files} == {".py", ".pyi", ".typed", ".proto"}
     program = """
 import kvorum.sync, kvorum.aio, kvorum.ctl.main, kvorum.recipes.aio
-print(sorted(sys.modules.keys() & {"cluster", "storage", "native", "cffi", "rocksdict"}))
+print(sorted(sys.modules.keys() & {"cluster", "storage", "native", "cffi", "rocksdict", "boto3", "pyrage"}))
 """
     assert python(program, packages["client"]) == "[]\n"
 
@@ -135,7 +135,7 @@ def test_the_installer_only_says_what_it_would_do(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="this machine lacks systemd-analyze")
-@pytest.mark.parametrize("name", ["kvorum", "kvorum-backup"])
+@pytest.mark.parametrize("name", ["kvorum", "kvorum-backup", "kvorum-continuous-backup"])
 def test_systemd_accepts_the_unit_and_finds_it_safe(tmp_path: Path, name: str) -> None:
     for path in (ROOT / "ops/systemd").iterdir():
         text = re.sub(r"/opt/kvorum/bin/\w+", "/bin/true", path.read_text())

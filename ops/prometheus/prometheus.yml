@@ -16,6 +16,12 @@ scrape_configs:
       # The metrics port of each member. Its client port (2379) has the same page, as with etcd.
       - targets: ["10.0.0.1:2384", "10.0.0.2:2384", "10.0.0.3:2384"]
 
+  # The agents of continuous backup. This job's name must not contain "kvorum", or they would be taken for members.
+  - job_name: continuous-backup
+    static_configs:
+      - targets: []  # for example ["10.0.0.1:2390"]
+        labels: {cluster_job: kvorum-etcd}
+
 # alerting:
 #   alertmanagers:
 #     - static_configs:

@@ -37,6 +37,13 @@ groups:
           }[5m]))
       - record: instance:etcd_mvcc_db:quota_ratio
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"} / etcd_server_quota_backend_bytes{job=~".*kvorum.*"}
+      # The newest point of any agent of a cluster. An agent that has gone keeps its last value for a day. After that,
+      # or if it has never run, it counts as 0 for as long as it is a target.
+      - record: job:kvorum_backup_restorable:age_seconds
+        expr: |
+          time() - max without (instance) (
+            last_over_time(kvorum_backup_restorable_timestamp_seconds[1d]) or 0 * up{cluster_job=~".*kvorum.*"}
+          )
 
   - name: kvorum
     rules:
@@ -200,3 +207,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of its file descriptors"
           runbook_url: docs/monitoring.md#kvorumfewfiledescriptors
+
+      - alert: KvorumBackupBehind
+        expr: job:kvorum_backup_restorable:age_seconds > 120
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ or $labels.cluster_job $labels.job }}: the backup has no restorable point from the last 5 minutes"
+          runbook_url: docs/monitoring.md#kvorumbackupbehind

@@ -73,6 +73,7 @@ tests:
       - {eval_time: 60m, alertname: KvorumCallsFail}
       - {eval_time: 60m, alertname: KvorumOverloaded}
       - {eval_time: 60m, alertname: KvorumFewFileDescriptors}
+      - {eval_time: 60m, alertname: KvorumBackupBehind}  # it has no continuous backup
 
   - name: two of three members are down
     interval: 1m
@@ -320,3 +321,68 @@ tests:
             exp_annotations:
               summary: "b of cluster kvorum-etcd: 100% of native requests fail"
               runbook_url: docs/monitoring.md#kvorumcallsfail
+
+  - name: a backup agent runs but stores nothing for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "1x30"}
+      - {series: 'kvorum_backup_restorable_timestamp_seconds{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "0+60x10 600x9 1260+60x9"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: KvorumBackupBehind}
+      - eval_time: 17m
+        alertname: KvorumBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: the backup has no restorable point from the last 5 minutes"
+              runbook_url: docs/monitoring.md#kvorumbackupbehind
+      - {eval_time: 23m, alertname: KvorumBackupBehind}
+
+  - name: the only backup agent dies, and later stops being a target
+    interval: 1m
+    input_series:
+      - {series: 'up{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "1x10 0x9 stale"}
+      - {series: 'kvorum_backup_restorable_timestamp_seconds{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "0+60x10 stale"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: KvorumBackupBehind}
+      - eval_time: 17m
+        alertname: KvorumBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: the backup has no restorable point from the last 5 minutes"
+              runbook_url: docs/monitoring.md#kvorumbackupbehind
+      - {eval_time: 19m, alertname: KvorumMemberDown}
+      - {eval_time: 19m, alertname: KvorumMajorityDown}
+      - eval_time: 60m
+        alertname: KvorumBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: the backup has no restorable point from the last 5 minutes"
+              runbook_url: docs/monitoring.md#kvorumbackupbehind
+
+  - name: a backup agent is a target, but has not run within a day
+    interval: 1m
+    input_series:
+      - {series: 'up{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "0x10"}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvorumBackupBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: the backup has no restorable point from the last 5 minutes"
+              runbook_url: docs/monitoring.md#kvorumbackupbehind
+
+  - name: one of two backup agents dies, and the other restarts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "1x5 0x25"}
+      - {series: 'kvorum_backup_restorable_timestamp_seconds{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "0+60x5 stale"}
+      - {series: 'up{job="continuous-backup", cluster_job="kvorum-etcd", instance="b"}', values: "1x30"}
+      - {series: 'kvorum_backup_restorable_timestamp_seconds{job="continuous-backup", cluster_job="kvorum-etcd", instance="b"}', values: "0+60x18 0 0 1260+60x9"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: KvorumBackupBehind}
+      - {eval_time: 20m, alertname: KvorumBackupBehind}
+      - {eval_time: 30m, alertname: KvorumBackupBehind}

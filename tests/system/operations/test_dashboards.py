@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 import subprocess
+import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterable
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 
 from cluster.cli import local
+from kvorum.backup.metrics import BackupMetrics, serve
 from ops.dashboards import JOB, make_calls
 from tests.conftest import PortBlock
 from tests.monitoring import mixin
@@ -39,12 +41,18 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
         with urllib.request.urlopen(f"{url}/api/v1/{path}?{urllib.parse.urlencode(parameters)}", timeout=20) as answer:
             return json.load(answer)["data"]
 
-    with Cluster(tmp_path, nodes=3) as cluster:
+    backup = BackupMetrics()
+    with Cluster(tmp_path, nodes=3) as cluster, serve(backup, "127.0.0.1:0") as backup_port:
+        backup.restorable(1, time.time())
+        agents = {"targets": [f"127.0.0.1:{backup_port}"], "labels": {"cluster_job": JOB}}
         targets = [f"127.0.0.1:{place.port + local.STEP_METRICS}" for place in cluster.places]
         settings = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(RULES), str(tmp_path / "etcd.yml")],
-            "scrape_configs": [{"job_name": JOB, "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [
+                {"job_name": JOB, "static_configs": [{"targets": targets}]},
+                {"job_name": "continuous-backup", "static_configs": [agents]},
+            ],
         }
         (tmp_path / "prometheus.yml").write_text(json.dumps(settings))
         (tmp_path / "etcd.yml").write_text(json.dumps(mixin.alerts()))
@@ -52,7 +60,8 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
         assert PROMETHEUS
         prometheus = subprocess.Popen([PROMETHEUS, *files, f"--web.listen-address=127.0.0.1:{ports.base}"])
         try:
-            eventually(lambda: len(ask("query", query="up == 1")["result"]) == 3)
+            eventually(lambda: len(ask("query", query="up == 1")["result"]) == 4)
+            backup.restorable(1, time.time())
             make_calls(cluster.places, 12)
             follower = targets[cluster.leader() - 1]  # one query shows a member only if it follows
 

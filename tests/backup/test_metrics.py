@@ -1,0 +1,54 @@
+"""The backup agent's metrics, as Prometheus' own parser reads them."""
+
+from __future__ import annotations
+
+import http.client
+import socket
+from contextlib import closing
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from kvorum.backup.metrics import CONNECTIONS_MAX, BackupMetrics, serve
+
+
+def get(port: int, path: str) -> tuple[int, str]:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=120)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+def test_a_scrape_has_the_reported_values() -> None:
+    metrics = BackupMetrics()
+    metrics.restorable(7, 1_800_000_000.25)
+    metrics.stored("segment", 10)
+    metrics.stored("segment", 5)
+    metrics.failed("store")
+    with serve(metrics, "127.0.0.1:0") as port, socket.create_connection(("127.0.0.1", port)):  # an idle client
+        for _ in range(CONNECTIONS_MAX + 1):
+            assert get(port, "/")[0] == 404
+        families = text_string_to_metric_families(get(port, "/metrics")[1])
+    found = {" ".join([each.name, *each.labels.values()]): each.value for one in families for each in one.samples}
+    assert found.pop("kvorum_backup_start_timestamp_seconds") > 0
+    assert {name: value for name, value in found.items() if value} == {
+        "kvorum_backup_restorable_revision": 7,
+        "kvorum_backup_restorable_timestamp_seconds": 1_800_000_000.25,
+        "kvorum_backup_stored_objects_total segment": 2,
+        "kvorum_backup_stored_bytes_total segment": 15,
+        "kvorum_backup_failures_total store": 1,
+    }
+    assert found["kvorum_backup_failures_total cluster"] == 0
+
+
+@pytest.mark.parametrize("address", ["2390", ":2390", "127.0.0.1:", "127.0.0.1:65536", "127.0.0.1:x"])
+def test_a_malformed_address_is_refused(address: str) -> None:
+    with pytest.raises(ValueError, match="HOST:PORT"), serve(BackupMetrics(), address):
+        pass
+
+
+def test_a_port_in_use_is_named() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        address = f"127.0.0.1:{other.getsockname()[1]}"
+        with pytest.raises(OSError, match=f"{address}: Address already in use"), serve(BackupMetrics(), address):
+            pass
