@@ -83,6 +83,12 @@ def test_an_alarm_is_told_once_with_its_remedy() -> None:
     assert "hashkv" in corrupt.remedy
 
 
+def test_the_reason_why_an_alarm_stays_comes_first() -> None:
+    errors = ["memberID:2 alarm:NOSPACE ", "kvorum: no space: live data fills the quota; run `kvorumctl du`"]
+    reason, _ = found(*(seen(id, errors=errors) for id in (1, 2, 3)))
+    assert (reason.what, reason.remedy) == ("Writes are refused: live data fills the quota.", "Run `kvorumctl du`.")
+
+
 @pytest.mark.parametrize(
     ("change", "what"),
     [
