@@ -95,7 +95,7 @@ class Archive:
                 damage.append(layout.wrong_size(snapshot.name, size, snapshot.size))
             elif snapshot.manifest in sizes:
                 damage.append(DamagedPiece(snapshot.name, "is missing"))
-        complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point))
+        complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point, snapshot.name))
         return Index(complete, heads, damage, generation)
 
     def catalogue(self) -> Catalogue:

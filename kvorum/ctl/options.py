@@ -77,6 +77,12 @@ class Settings:
             login = self._login
         return self._open([endpoint], login)
 
+    def working_client(self, endpoints: list[str]) -> Client:
+        """Like client_of(), with the user of --user. This method is thread-safe."""
+        with self._asking:
+            login = self._login
+        return self.client_of(login, endpoints)
+
     def client_of(self, login: passwords.User | None, endpoints: list[str]) -> Client:
         """A client that starts at a working endpoint, if there is one, and can fail over to the others."""
         if len(endpoints) < 2:

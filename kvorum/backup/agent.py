@@ -1,0 +1,375 @@
+"""The decisions of continuous backup. service.py calls the steps in threads, and supplies the cluster and the clock.
+
+    follow()          the change feed ──▶ buffer ──▶ a segment every FLUSH_SECONDS ──▶ the head
+    take_snapshot()   when one is due, while follow() goes on
+    record_hash()     after a snapshot, and at an interval
+
+A *run* is an unbroken reading of the feed. It continues the newest chain if the cluster still has the changes after
+it. Otherwise it begins at the cluster's current position, with an empty segment that marks the gap and with a snapshot.
+
+Why a kill between any two lines leaves no gap:
+
+- The agent has no state outside the archive. Each segment and manifest has the position from which to continue, and is
+  stored atomically. Buffered changes are simply fetched again.
+- A segment begins where a stored one ends, so a run's segments have no holes. A repeated put gives an overlap at worst.
+- A manifest is written after its file. Its position to continue from is the end of a stored segment, at or before the
+  snapshot, so continuing from there also extends the older chains.
+- A head is written after the segments that it names, and only once the run has a snapshot.
+
+A second agent only adds overlapping segments and more snapshots. Histories are never mixed, because the cluster refuses
+a position that is not from its own, and a run writes into a history only after the cluster has been asked about that
+history's last position.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.backup import layout
+from kvorum.backup.archive import Archive, Index
+from kvorum.backup.layout import ArchiveError, DamagedPiece, Head, History, Point, Position, RecordedHash, Snapshot
+from kvorum.backup.metrics import BackupMetrics
+from kvorum.backup.writer import Writer
+
+FLUSH_SECONDS = 2.0
+"""How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""
+HEAD_SECONDS = 5.0
+SEGMENT_BYTES = 4 << 20
+CHANGE_BYTES_MIN = 64 << 20
+"""Changes of less than this size never cause a snapshot, however small the last one was."""
+HASH_SECONDS = 3600.0
+HASH_SHARE = 0.005
+"""The largest part of the time that a member spends on the periodic hashes."""
+CHECK_SECONDS = 600.0
+"""How often the agent checks that the archive's newest chain is still complete."""
+
+log = logging.getLogger("kvorum.backup")
+
+
+class Member(Protocol):
+    """A connection to one member."""
+
+    def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse: ...
+
+    def snapshot(self) -> Iterator[bytes]: ...
+
+    def snapshot_position(self) -> Position:
+        """The position of the snapshot that has just been read."""
+
+    def hash(self) -> RecordedHash: ...
+
+
+class Source(Protocol):
+    """The cluster. Its methods, and a member's, raise KvorumError."""
+
+    def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse: ...
+
+    def began_empty_after(self, time: float, revision: int) -> bool:
+        """Whether the cluster, which is at `revision`, has no data from before `time` and none from a snapshot."""
+
+    def member(self) -> AbstractContextManager[Member]:
+        """A separate connection, for long calls in another thread."""
+
+
+class Policy(NamedTuple):
+    snapshot_seconds: float
+    adopt: bool = False
+    """Continue the archive even if the cluster seems unrelated to it."""
+
+
+class _Stored(NamedTuple):
+    position: Position
+    resume: pb.ChangePosition
+
+
+@dataclass
+class _Run:
+    history: History
+    stored: _Stored
+    """The end of the last stored segment."""
+    fetched: pb.ChangePosition
+    snapshot: Snapshot | None
+    time: float = 0.0
+    """By the cluster's clock, nothing changed between `fetched` and this time."""
+    now: float = 0.0
+    """The cluster's time when the run was last up to date, or 0 if it has not been since its last snapshot."""
+    change_bytes: int = 0
+    bytes_at_snapshot: int = 0
+    snapshot_wanted: str = ""
+    buffer: bytearray = field(default_factory=bytearray)
+    buffered_at: float = 0.0
+    open_entry: tuple[int, int] | None = None
+    """The revision and the log entry of the last fetched change, if that entry may have more changes there."""
+    head_due: float = 0.0
+    hash_due: float = 0.0
+    check_due: float = 0.0
+
+
+class Agent:
+    """follow() and flush() belong to one thread, and take_snapshot() and record_hash() to another.
+
+    A step that raises KvorumError or StoreError can be repeated. ArchiveError is final. `clock` is monotonic.
+    """
+
+    def __init__(
+        self,
+        archive: Archive,
+        writer: Writer,
+        source: Source,
+        policy: Policy,
+        clock: Callable[[], float],
+        metrics: BackupMetrics,
+    ) -> None:
+        self._archive, self._writer, self._source = archive, writer, source
+        self._policy, self._clock, self._metrics = policy, clock, metrics
+        self._run: _Run | None = None
+        self._adopt = policy.adopt
+
+    # ---- changes
+
+    def follow(self) -> bool:
+        """Fetch changes once, and store what is due. Returns whether the cluster has more."""
+        if self._run is None:
+            self._run = self._begin()
+            self._adopt = False
+        run = self._run
+        self._store_due(run)
+        try:
+            response = self._source.changes(run.fetched)
+        except (errors.ChangesDropped, errors.HistoryChanged) as error:
+            self.flush()
+            log.warning("cannot continue after revision %d: %s", run.fetched.revision, error.text)
+            self._run = None
+            return True
+        if run.open_entry and response.changes and _entry_of(response.changes, 0) != run.open_entry:
+            run.open_entry = None
+            self._store_due(run)
+        if response.changes and not run.buffer:
+            run.buffered_at = self._clock()
+        run.buffer += response.changes
+        run.fetched = response.position
+        if response.more:
+            run.time = max(run.time, response.complete_ms / 1000)
+        else:
+            run.time = run.now = response.complete_ms / 1000
+        run.open_entry = _entry_of(response.changes, -1) if response.more and response.changes else None
+        self._store_due(run)
+        return response.more
+
+    def flush(self) -> None:
+        """Store all that has been fetched."""
+        if self._run is not None:
+            self._store_segment(self._run)
+            self._store_head(self._run)
+
+    def _store_due(self, run: _Run) -> None:
+        if len(run.buffer) >= SEGMENT_BYTES or self._clock() - run.buffered_at >= FLUSH_SECONDS:
+            self._store_segment(run)
+        if self._clock() >= run.head_due:
+            self._store_head(run)
+
+    def _store_segment(self, run: _Run) -> None:
+        if not run.buffer or run.open_entry:  # a Position cannot express a place among one entry's changes
+            return
+        end = Point(Position.of(run.fetched), run.time)
+        resume = run.fetched.SerializeToString()
+        size = self._writer.segment(run.history, run.stored.position, end, bytes(run.buffer), resume)
+        run.stored, run.buffer = _Stored(end.position, run.fetched), bytearray()
+        run.change_bytes += size
+        self._metrics.stored("segment", size)
+        if run.snapshot is not None:
+            self._metrics.restorable(end.revision, end.time)
+
+    def _store_head(self, run: _Run) -> None:
+        if run.snapshot is None or run.buffer or not run.time:
+            return
+        end = Point(Position.of(run.fetched), run.time)
+        self._writer.head(run.history, Head(run.stored.position, end))
+        run.head_due = self._clock() + HEAD_SECONDS
+        self._metrics.restorable(end.revision, end.time)
+
+    # ---- the start of a run
+
+    def _begin(self) -> _Run:
+        index = self._archive.index()
+        self._check_encryption(index)
+        if not index.snapshots or index.snapshots[-1].history.generation < index.generation:
+            return self._begin_anew(index, "the archive has none")
+        snapshot = index.snapshots[-1]
+        (chain,) = self._archive.link([snapshot], index.heads.get(snapshot.history))
+        try:
+            resume = pb.ChangePosition.FromString(
+                self._archive.body(chain.last).resume if chain.last else snapshot.resume
+            )
+        except DamagedPiece as damage:
+            return self._begin_anew(index, str(damage))
+
+        self._metrics.restorable(chain.end.revision, chain.end.time)
+        try:
+            self._source.changes(resume)
+        except errors.ChangesDropped:
+            return self._begin_anew(index, "the cluster has dropped changes that the archive lacks")
+        except errors.HistoryChanged:
+            return self._begin_anew(index, "the cluster has a new history")
+        if self._archive.encrypted is None:
+            self._writer.marker()
+        log.info("continuing after revision %d", chain.end.revision)
+        run = _Run(snapshot.history, _Stored(Position.of(resume), resume), resume, snapshot)
+        run.change_bytes = chain.change_bytes
+        if snapshot.recipients != self._writer.fingerprint:
+            run.snapshot_wanted = "the recipients have changed"
+        return run
+
+    def _begin_anew(self, index: Index, reason: str) -> _Run:
+        now = self._source.changes(None)
+        history = self._history(index, now)
+        if self._archive.encrypted is None:
+            self._writer.marker()
+        start = Point(Position.of(now.position), now.complete_ms / 1000)
+        self._writer.segment(history, start.position, start, b"", now.position.SerializeToString(), first=True)
+        return _Run(history, _Stored(start.position, now.position), now.position, None, snapshot_wanted=reason)
+
+    def _history(self, index: Index, now: pb.ChangesResponse) -> History:
+        """The history that the cluster's changes belong to. All agents find the same."""
+        id = int.from_bytes(now.position.history, "big")
+        known = {snapshot.history for snapshot in index.snapshots} | index.heads.keys()
+        history = History(index.generation, id)
+        if history not in known:
+            if index.snapshots and not self._adopt:
+                self._check_related(index, known, now)
+            history = History(index.generation + 1, id)
+        while self._has_diverged(index, history):
+            history = History(history.generation + 1, id)
+        return history
+
+    def _has_diverged(self, index: Index, history: History) -> bool:
+        """Whether the cluster lacks something of this history, as after a return to old copies of its directories."""
+        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
+        start = snapshots[-1].point.position if snapshots else Position(0)
+        positions = []
+        if snapshots:
+            positions.append(pb.ChangePosition(history=history.id.to_bytes(16, "big")))
+            positions[0].revision, positions[0].index = start.revision, start.entry
+        for segment, _ in deque(self._archive.listed(history, start), maxlen=1):
+            try:
+                positions.append(pb.ChangePosition.FromString(self._archive.body(segment).resume))
+            except DamagedPiece as damage:
+                log.warning("%s", damage)
+                return True
+        return not all(_is_own(self._source, position) for position in positions)
+
+    def _check_related(self, index: Index, known: set[History], now: pb.ChangesResponse) -> None:
+        newest, cluster_id = index.snapshots[-1], now.header.cluster_id
+        if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):
+            return
+        if all(snapshot.cluster_id != cluster_id for snapshot in index.snapshots):
+            problem = f"belongs to cluster {newest.cluster_id:x}, and cluster {cluster_id:x} was not restored from it"
+        elif not now.snapshot_id and self._source.began_empty_after(newest.point.time, now.position.revision):
+            problem = f"has data that cluster {cluster_id:x} has lost: it has started empty since the last backup"
+        else:
+            return
+        raise ArchiveError(
+            f"the archive {self._archive.location} {problem}. Restore the cluster from it, or use another archive. "
+            "With --adopt this cluster continues the archive, and the old data expires"
+        )
+
+    def _check_encryption(self, index: Index) -> None:
+        kinds = {snapshot.encrypted for snapshot in index.snapshots} | {self._archive.encrypted}
+        if (not self._writer.encrypted) in kinds:
+            problem = "is not encrypted: omit" if self._writer.encrypted else "is encrypted: give"
+            raise ArchiveError(
+                f"the archive {self._archive.location} {problem} --age-recipient, or use another archive"
+            )
+
+    # ---- snapshots and hashes
+
+    def take_snapshot(self) -> bool:
+        """Take a snapshot if one is due. Returns whether it was."""
+        run = self._run
+        if run is None:
+            return False
+        if run.snapshot is not None and not run.snapshot_wanted and (self._due(run) or self._clock() >= run.check_due):
+            self._check_archive(run)
+        reason = run.snapshot_wanted or self._due(run)
+        if not reason:
+            return False
+        log.info("taking a snapshot: %s", reason)
+        start, change_bytes = run.stored, run.change_bytes
+        with self._source.member() as member:
+            before = member.changes(None)  # linearizable, so the member has reached `start`
+            upload = self._writer.upload(run.history, start.position, member.snapshot())
+            position = member.snapshot_position()
+            after = member.changes(None)
+            same = before.position.history == after.position.history == start.resume.history
+            if not (same and position >= start.position and _is_own(member, start.resume)):
+                self._archive.store.delete(upload.name)
+                raise errors.Unavailable("kvorum: the cluster's history changed during the snapshot")
+        point = Point(position, after.complete_ms / 1000)
+        snapshot = self._writer.manifest(upload, point, after.header.cluster_id, start.resume.SerializeToString())
+        run.snapshot, run.snapshot_wanted, run.bytes_at_snapshot = snapshot, "", change_bytes
+        run.now = run.head_due = run.hash_due = 0.0
+        self._metrics.stored("snapshot", snapshot.size)
+        log.info("stored a snapshot of revision %d, %d bytes", point.revision, snapshot.size)
+        return True
+
+    def _due(self, run: _Run) -> str:
+        """The reason for a regular snapshot, or an empty string."""
+        assert run.snapshot is not None
+        if run.now and abs(run.now - run.snapshot.point.time) >= self._policy.snapshot_seconds:
+            return "the interval has passed"
+        if run.change_bytes - run.bytes_at_snapshot > max(run.snapshot.size, CHANGE_BYTES_MIN):
+            return "the changes are larger than the last one"
+        return ""
+
+    def _check_archive(self, run: _Run) -> None:
+        """Notice the snapshots of other agents, and the loss of pieces."""
+        stored, change_bytes = run.stored.position, run.change_bytes
+        index = self._archive.index()
+        self._check_encryption(index)
+        if index.generation > run.history.generation:
+            log.warning("another cluster has continued this archive, and a restore will prefer its data")
+        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
+        if snapshots:
+            (chain,) = self._archive.link(snapshots[-1:], Head(stored, Point(stored, 0.0)))
+            if chain.end.position < stored:
+                run.snapshot_wanted = str(chain.broken)
+            run.snapshot, run.bytes_at_snapshot = chain.snapshot, change_bytes - chain.change_bytes
+        else:
+            run.snapshot_wanted = "the archive has none"
+        run.check_due = self._clock() + CHECK_SECONDS
+
+    def record_hash(self) -> bool:
+        """Record the cluster's hash if that is due. Returns whether it was."""
+        run, began = self._run, self._clock()
+        if run is None or run.snapshot is None or began < run.hash_due:
+            return False
+        with self._source.member() as member:
+            before = member.changes(None)
+            recorded = member.hash()
+            if before.position.history == run.stored.resume.history and _is_own(member, run.stored.resume):
+                self._writer.hash(run.history, recorded)
+        run.hash_due = began + max(HASH_SECONDS, (self._clock() - began) / HASH_SHARE)
+        return True
+
+
+def _is_own(cluster: Source | Member, position: pb.ChangePosition) -> bool:
+    """Whether the position is in the cluster's history, as far as the cluster can tell."""
+    try:
+        cluster.changes(position)
+    except errors.HistoryChanged:
+        return False
+    except errors.ChangesDropped:
+        return True
+    return True
+
+
+def _entry_of(changes: bytes, number: int) -> tuple[int, int] | None:
+    change = pb.ChangeList.FromString(changes).changes[number]
+    return None if change.events else (change.revision, change.index)

@@ -1,0 +1,101 @@
+"""The cluster as the backup agent sees it: connections that move to a working member quickly."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from time import monotonic
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.backup.layout import Position, RecordedHash
+from kvorum.backup.snapshot_scan import SnapshotScan
+from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
+from kvorum.sync.client import Client
+
+POLL_TIMEOUT = 1.5
+"""After this time without a response, another member is tried. It doubles with each failure, for slow links."""
+TIMEOUT = 30.0
+
+
+class ClusterSource:
+    """`connect` returns a client that starts at a working one of the given endpoints, and `connect_one` a client that
+    never leaves its endpoint. The members that the cluster advertises are added to `endpoints`."""
+
+    def __init__(
+        self, endpoints: Sequence[str], connect: Callable[[list[str]], Client], connect_one: Callable[[str], Client]
+    ) -> None:
+        self._given, self._endpoints = list(endpoints), list(endpoints)
+        self._connect, self._connect_one = connect, connect_one
+        self._client: Client | None = None
+        self._timeout = POLL_TIMEOUT
+        self._stopping = threading.Event()
+
+    def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse:
+        try:
+            response = self._connected().changes(position, timeout=self._timeout)
+        except (errors.Unavailable, errors.Ambiguous) as error:
+            slow = isinstance(error, errors.DeadlineExceeded)
+            self._timeout = min(self._timeout * 2, TIMEOUT) if slow else self._timeout
+            self.close()
+            raise
+        if not response.more:
+            self._timeout = POLL_TIMEOUT
+        return response
+
+    def began_empty_after(self, time: float, revision: int) -> bool:
+        (first_write,) = self._connected().revision_times([2], timeout=TIMEOUT)
+        return revision < 2 or (first_write is not None and first_write > time)
+
+    @contextmanager
+    def member(self) -> Iterator[ClusterMember]:
+        with self._connect(self._endpoints) as client:
+            client.hello()
+            endpoint = client.via
+        with self._connect_one(endpoint) as client:
+            yield ClusterMember(client, self._stopping)
+
+    def stop(self) -> None:
+        """End a snapshot that is being read. Thread-safe."""
+        self._stopping.set()
+
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()
+            self._client = None
+
+    def _connected(self) -> Client:
+        if self._client is None:
+            self._client = self._connect(self._endpoints)
+            advertised = [member.native for member in self._client.hello(timeout=self._timeout).members]
+            self._endpoints = self._given + [each for each in advertised if each.startswith("tcp://")]
+        return self._client
+
+
+class ClusterMember:
+    def __init__(self, client: Client, stopping: threading.Event) -> None:
+        self._client, self._stopping = client, stopping
+        self._scan = SnapshotScan()
+
+    def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse:
+        return self._client.changes(position, max_bytes=1, timeout=TIMEOUT)
+
+    def snapshot(self) -> Iterator[bytes]:
+        """The member abandons an unfinished snapshot when the connection is closed."""
+        reader, self._scan = SnapshotReader(TIMEOUT), SnapshotScan()
+        while not reader.done:
+            if self._stopping.is_set():
+                raise errors.Unavailable("kvorum: the backup is stopping")
+            sent_at = monotonic()
+            response = self._client.call(reader.next_request()._replace(timeout=TIMEOUT))
+            if chunk := reader.read(response, monotonic() - sent_at):
+                self._scan.feed(chunk)
+                yield chunk
+
+    def snapshot_position(self) -> Position:
+        return self._scan.position()
+
+    def hash(self) -> RecordedHash:
+        response = self._client.hash_kv(timeout=PREPARE_SECONDS)
+        return RecordedHash(response.hash_revision, response.compact_revision, response.hash)

@@ -1,0 +1,204 @@
+"""The `backup` group, with `backup run` and `backup list`. kvorum/backup/ does the work."""
+
+from __future__ import annotations
+
+import logging
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from kvorum import errors
+from kvorum.backup import agent, encryption, metrics
+from kvorum.backup.archive import Archive, Catalogue, Chain
+from kvorum.backup.service import Service
+from kvorum.backup.source import ClusterSource
+from kvorum.backup.store import open_store
+from kvorum.backup.writer import Writer
+from kvorum.ctl import go_format
+from kvorum.ctl.backup_keygen import keygen
+from kvorum.ctl.backup_options import archive_errors, opened
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
+
+PROBE_SECONDS = 1.0
+"""How long the agent waits for a member that may hang before it tries the next, unless --dial-timeout is shorter."""
+
+
+class Period(Duration):
+    """A duration that can also be given in days, such as 7d."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        if isinstance(value, str) and value.endswith("d") and value[:-1].replace(".", "", 1).isdecimal():
+            return 24 * super().convert(value[:-1] + "h", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+@click.group("backup", cls=Group, short_help="Keeps and inspects a continuous backup")
+def backup() -> None:
+    """Keeps and inspects an archive of snapshots and of all changes between them. ARCHIVE is a directory or
+    s3://BUCKET/PREFIX. `kvorum snapshot restore` restores any moment of it."""
+
+
+@backup.command("run", cls=Command, short_help="Backs up the cluster continuously")
+@click.argument("location", metavar="ARCHIVE")
+@click.option(
+    "--retention", default="7d", type=Period(), help="How far back a restore must be possible.  [default: 7d]"
+)
+@click.option("--snapshot-interval", default="6h", type=Period(), help="The time between snapshots.  [default: 6h]")
+@click.option(
+    "--age-recipient", multiple=True, metavar="KEY|FILE", help="Encrypt to this age public key. Can be repeated."
+)
+@click.option("--metrics-listen", default="", metavar="HOST:PORT", help="Serve Prometheus metrics at this address.")
+@click.option("--adopt", is_flag=True, help="Continue the archive of another cluster, whose data then expires.")
+@with_settings
+def run(
+    settings: Settings,
+    location: str,
+    retention: float,
+    snapshot_interval: float,
+    age_recipient: tuple[str, ...],
+    metrics_listen: str,
+    adopt: bool,
+) -> None:
+    """Keeps ARCHIVE at most 5 seconds behind the cluster, until SIGTERM or SIGINT. It continues where the archive ends,
+    and waits while the cluster or the storage is unavailable. With authentication, it needs the role root."""
+    settings.ignore_format()
+    settings = replace(settings, dial_timeout=min(settings.dial_timeout, PROBE_SECONDS))
+    for endpoint in settings.endpoints:  # checks the flags, and asks for the password
+        settings.client(endpoint).close()
+    counters = metrics.BackupMetrics()
+    with archive_errors(), ExitStack() as stack:
+        signals = stack.enter_context(_stop_signals())
+        stack.enter_context(_logging())
+        recipients = encryption.load_recipients(age_recipient)
+        if metrics_listen:
+            try:
+                stack.enter_context(metrics.serve(counters, metrics_listen))
+            except (OSError, ValueError) as error:
+                raise Failure(Exit.BAD_ARGS, str(error)) from None
+        store = stack.enter_context(open_store(location, create=True))
+        archive = Archive(store)
+        source = ClusterSource(settings.endpoints, settings.working_client, settings.client)
+        policy = agent.Policy(snapshot_interval, adopt)
+        worker = agent.Agent(archive, Writer(store, recipients), source, policy, time.monotonic, counters)
+        try:
+            Service(worker, archive, source, retention, counters).run(lambda: bool(signals))
+        except (errors.PermissionDenied, errors.UserEmpty) as error:
+            raise Failure(Exit.ERROR, f"{error.text} (a backup needs --user with the role root)") from None
+
+
+@contextmanager
+def _stop_signals() -> Iterator[list[int]]:
+    """Collect SIGTERM and SIGINT. A second signal ends the process at once."""
+    received: list[int] = []
+
+    def handle(number: int, _: object) -> None:
+        received.append(number)
+        signal.signal(number, signal.SIG_DFL)
+
+    before = {number: signal.signal(number, handle) for number in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        yield received
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+@contextmanager
+def _logging() -> Iterator[None]:
+    formatter = logging.Formatter("%(asctime)s %(levelname)s %(message)s", "%Y-%m-%dT%H:%M:%SZ")
+    formatter.converter = time.gmtime
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(formatter)
+    agent.log.addHandler(handler)
+    agent.log.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        agent.log.removeHandler(handler)
+
+
+@backup.command("list", cls=Command, short_help="Lists what an archive can restore")
+@click.argument("location", metavar="ARCHIVE")
+@click.option("--age-identity", multiple=True, hidden=True, expose_value=False)
+@with_settings
+def list_chains(settings: Settings, location: str) -> None:
+    """Prints one line for each snapshot in ARCHIVE, with the revisions and times that can be restored from it. Needs
+    neither a cluster nor a private key. Fails if a piece is missing or truncated; `backup verify` also finds altered
+    ones."""
+    printer = settings.printer()
+    printer.refuse("protobuf", "fields")
+    with opened(location) as archive:
+        catalogue = archive.catalogue()
+    if printer.format == "json":
+        print(go_format.dumps(_as_json(catalogue)))
+    elif catalogue.chains:
+        header = ["history", "cluster id", "revisions", "from", "to", "snapshot", "changes", "state"]
+        print(go_format.table(header, [_row(chain) for chain in catalogue.chains]).rstrip("\n"))
+        end = catalogue.chains[-1].end
+        print(f"Newest restorable point: revision {end.revision} at {_time(end.time)}, {_age(end.time)} s ago")
+    for damage in catalogue.damage:
+        good = damage.last_good
+        warn(f"{damage}; the last good point before it is revision {good.revision}" if good else str(damage))
+    if catalogue.damage:
+        raise Failure(Exit.ERROR, f"the archive {archive.location} is damaged")
+
+
+def _row(chain: Chain) -> list[str]:
+    snapshot = chain.snapshot
+    return [
+        str(chain.generation),
+        f"{snapshot.cluster_id:x}",
+        f"{snapshot.point.revision} to {chain.end.revision}",
+        _time(snapshot.point.time),
+        _time(chain.end.time),
+        go_format.size(snapshot.size),
+        go_format.size(chain.change_bytes),
+        ("broken" if chain.broken else "complete") + (", encrypted" if snapshot.encrypted else ""),
+    ]
+
+
+def _as_json(catalogue: Catalogue) -> dict[str, object]:
+    chains = [
+        {
+            "history": chain.generation,
+            "cluster_id": f"{chain.snapshot.cluster_id:x}",
+            "snapshot": chain.snapshot.name,
+            "encrypted": chain.snapshot.encrypted,
+            "first_revision": chain.snapshot.point.revision,
+            "last_revision": chain.end.revision,
+            "first_time": _time(chain.snapshot.point.time),
+            "last_time": _time(chain.end.time),
+            "snapshot_bytes": chain.snapshot.size,
+            "segments": chain.segments,
+            "change_bytes": chain.change_bytes,
+            "broken": chain.broken is not None,
+        }
+        for chain in catalogue.chains
+    ]
+    damage = [
+        {"name": each.name, "problem": each.reason, "last_good_revision": each.last_good and each.last_good.revision}
+        for each in catalogue.damage
+    ]
+    end = catalogue.chains[-1].end if chains else None
+    newest = end and {"revision": end.revision, "time": _time(end.time), "age_seconds": _age(end.time)}
+    return {"newest": newest, "chains": chains, "damage": damage}
+
+
+def _time(seconds: float) -> str:
+    """With milliseconds, so that the ends of a range can be given to --to-time."""
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _age(seconds: float) -> float:
+    return round(time.time() - seconds, 1)
+
+
+backup.add_command(keygen)
