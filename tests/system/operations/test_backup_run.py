@@ -1,0 +1,135 @@
+"""`kvorumctl backup run` and `backup list` beside real members. tests/backup/test_agent_model.py has the random faults."""
+
+from __future__ import annotations
+
+import io
+import json
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Database
+from kvorum.backup import encryption
+from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.store import open_store
+from tests.conftest import environment
+from tests.system.harness.cluster import ROOT, Cluster, eventually
+from tests.system.harness.commands import kvorumctl
+
+WAIT = 60.0
+
+
+def command(endpoint: str, archive: Path, *flags: str) -> list[str]:
+    return [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoint}", "backup", "run", str(archive), *flags]
+
+
+@contextmanager
+def agent(endpoint: str, archive: Path, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
+    """An agent that is killed at the end of the block."""
+    archive.mkdir(exist_ok=True)
+    with subprocess.Popen(command(endpoint, archive, *flags), cwd=ROOT, env=environment()) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def refusal(endpoint: str, archive: Path, *flags: str) -> str:
+    done = subprocess.run(
+        command(endpoint, archive, *flags), cwd=ROOT, env=environment(), capture_output=True, text=True, timeout=WAIT
+    )
+    assert done.returncode == 1, done.stderr
+    return done.stderr
+
+
+def await_backup(archive: Path, revision: int, generation: int = 1) -> None:
+    def reached() -> bool | None:
+        try:
+            chains = Archive(open_store(str(archive))).catalogue().chains
+        except ArchiveError:
+            return None
+        return bool(chains and (chains[-1].generation, chains[-1].end.revision) == (generation, revision)) or None
+
+    eventually(reached, what=f"the backup of revision {revision}")
+
+
+def put(client: kvorum.Client, count: int = 3) -> int:
+    return [client.put("secret-key", "secret-value").header.revision for _ in range(count)][-1]
+
+
+def test_an_encrypted_archive_has_every_change_across_a_kill(tmp_path: Path) -> None:
+    archive, key = tmp_path / "archive", tmp_path / "key"
+    identity, recipient = encryption.generate_key()
+    key.write_text(identity)
+    with Cluster(tmp_path / "cluster", 1) as cluster, kvorum.client(cluster.endpoint(0)) as client:
+        endpoint, flag = cluster.endpoint(0), f"--age-recipient={recipient}"
+        client.put("large", b"v" * 100_000)
+        first = put(client)
+        with agent(endpoint, archive, flag):
+            await_backup(archive, first)
+            await_backup(archive, put(client))
+        missed = put(client)
+        with agent(endpoint, archive, flag) as process:
+            await_backup(archive, missed)
+            last = put(client)
+            process.send_signal(signal.SIGTERM)
+            assert process.wait(WAIT) == 0
+        assert "is encrypted: give --age-recipient" in refusal(endpoint, archive)
+
+    listed = kvorumctl(endpoint, "backup", "list", str(archive), "-w", "json")
+    (row,) = json.loads(listed.out)["chains"]
+    assert (listed.code, row["first_revision"], row["last_revision"]) == (0, first, last)
+    assert f"{first} to {last}" in kvorumctl(endpoint, "backup", "list", str(archive)).out
+    assert not any(b"secret" in path.read_bytes() for path in archive.rglob("*") if path.is_file())
+
+    reader, file = Archive(open_store(str(archive)), encryption.load_identities([key])), io.BytesIO()
+    (chain,) = reader.catalogue().chains
+    reader.copy_snapshot(chain.snapshot, file)
+    index = dict(Database.from_bytes(file.getvalue()).entries(b"meta"))[b"consistent_index"]
+    assert chain.snapshot.point.position.entry == int.from_bytes(index, "big")
+    events = [pb.Event.FromString(event) for change in reader.changes(chain) for event in change.events]
+    assert [event.kv.mod_revision for event in events] == list(range(first + 1, last + 1))
+    assert reader.hashes(chain)
+
+
+@pytest.mark.soak
+def test_the_agent_outlives_its_only_endpoint_and_refuses_other_clusters(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    with Cluster(tmp_path / "first") as cluster, kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+        leader = cluster.leader()
+        with agent(cluster.endpoint(leader), archive):
+            await_backup(archive, put(client))
+            cluster.stop(leader)
+            await_backup(archive, put(client))
+    with Cluster(tmp_path / "second", 1) as cluster, kvorum.client(cluster.endpoint(0)) as client:
+        endpoint, revision = cluster.endpoint(0), put(client)
+        assert "Restore the cluster from it" in refusal(endpoint, archive)
+        for words in ("user add root:pw", "user add app:pw", "user grant-role root root", "auth enable"):
+            assert kvorumctl(endpoint, *words.split()).code == 0
+        assert "role root" in refusal(endpoint, archive, "--adopt")
+        assert "role root" in refusal(endpoint, archive, "--adopt", "--user=app:pw")
+        with agent(endpoint, archive, "--adopt", "--user=root:pw"):
+            await_backup(archive, revision, generation=2)
+
+
+@pytest.mark.soak
+def test_a_cluster_that_started_empty_does_not_continue_its_archive(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    with Cluster(tmp_path / "cluster", 1) as cluster:
+        endpoint = cluster.endpoint(0)
+        with kvorum.client(endpoint) as client, agent(endpoint, archive):
+            await_backup(archive, put(client))
+        cluster.destroy(0)
+        cluster.start(0)
+        cluster.await_ready()
+        assert "has started empty" in refusal(endpoint, archive)
+        with kvorum.client(endpoint) as client:
+            put(client, 10)
+        assert "has started empty" in refusal(endpoint, archive)
