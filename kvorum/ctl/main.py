@@ -10,7 +10,22 @@ import click
 from click import shell_completion
 
 from kvorum import __version__, errors
-from kvorum.ctl import check, cluster, kv, lease, member, migrate, mirror, passwords, snapshot, top, undo, users, watch
+from kvorum.ctl import (
+    backup,
+    check,
+    cluster,
+    kv,
+    lease,
+    member,
+    migrate,
+    mirror,
+    passwords,
+    snapshot,
+    top,
+    undo,
+    users,
+    watch,
+)
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, global_options
 
@@ -77,6 +92,7 @@ for group in (
     cluster.alarm,
     cluster.downgrade,
     snapshot.snapshot,
+    backup.backup,
     check.check,
     users.auth,
     users.user,
