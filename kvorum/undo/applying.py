@@ -14,7 +14,7 @@ Private (docs/python.md).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import islice, takewhile
 
 from kvorum import errors, txn
@@ -22,7 +22,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import batches, leases
-from kvorum.undo.plan_file import Head, PlanFile, Row
+from kvorum.undo.plan_file import UNWRITTEN, Head, PlanFile, Row
 from kvorum.undo.reading import Merge, Stream, newest
 from kvorum.undo.results import Conflict, UndoError, name
 
@@ -41,6 +41,7 @@ class Applier:
         self._file, self._limits, self._skip_conflicts = file, limits, skip_conflicts
         self._start, self._end = txn.prefix_range(bytes.fromhex(self._head.prefix))
         self._checked = self._head.base_revision  # up to this revision, nobody else has changed the range
+        self._ends = leases.Ends(file.leases(), self._head.revision, self._head.base_revision - 1)
         self._seen = 0  # the newest revision that is known to exist
 
     @property
@@ -53,19 +54,25 @@ class Applier:
         self._seen = (yield from newest(self._start)).revision
         yield from self._settle()
         yield from self._check()
-        yield from self._drop_reused_leases()
-        after, done, first = 0, file.count("done"), True
-        total = done + sum(1 for _ in file.unwritten())
-        while batch := self._pending() or next(batches.pack(file.unwritten(after), self._limits), []):
+        after, done, last, check_due = 0, file.count("done"), file.last_unwritten(), False
+        total = done + file.count(UNWRITTEN)
+        while batch := self._next_batch(after):
             if progress is not None:
                 progress(done, total)
-            if not first and next(file.unwritten(batch[-1].id), None) is None:
-                yield from self._check()
-            first = False
-            if (yield from self._write(batch)):
-                after, done = batch[-1].id, done + len(batch)
+            if check_due and batch[-1].id == last:
+                check_due = False
+                yield from self._check()  # it can settle the batch
+            elif (yield from self._write(batch)):
+                after, done, check_due = batch[-1].id, done + len(batch), True
         if progress is not None:
             progress(total, total)
+
+    def _next_batch(self, after: int) -> list[Row]:
+        if pending := self._pending():
+            return pending
+        if self._head.pending is not None:  # all its keys are skipped now
+            self._file.update(pending=None)
+        return next(batches.pack(self._file.unwritten(after), self._limits), [])
 
     def _pending(self) -> list[Row]:
         if self._head.pending is None:
@@ -76,15 +83,25 @@ class Applier:
     def _write(self, batch: list[Row]) -> Steps[bool]:
         """Send one transaction. False if the plan or the limits have been adjusted instead."""
         file, repeated = self._file, self._head.pending is not None
+        if any(row.attached for row in batch):
+            yield from self._ends.update()
+            if repeated and self._ends.found and (yield from self._settle()):
+                return True
+            if self._drop_leases(batch, self._ends.found):
+                return False
         if not repeated:
-            file.update(started=True, pending=(batch[0].id, batch[-1].id, self._seen))
+            file.update(pending=(batch[0].id, batch[-1].id, self._seen))
         operations = [batches.operation(row, file.value(row)) for row in batch]
         request = api.transaction(map(batches.guard, batch), operations)
         try:
             response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
-        except errors.LeaseNotFound:  # the comparisons held, so no earlier attempt has taken effect
+        except errors.LeaseNotFound:
+            if repeated and (yield from self._settle()):
+                return True
             file.update(pending=None)
-            yield from self._drop_ended_leases(batch)
+            for lease in {row.attached for row in batch} - {0}:
+                if (yield from leases.granted_ttl(lease)) is None:
+                    self._ends.found.add(lease)
             return False
         except (errors.TooManyOps, errors.RequestTooLarge, errors.ExaminesTooMuch) as error:
             file.update(pending=None)
@@ -119,24 +136,12 @@ class Applier:
 
     # ---- leases
 
-    def _drop_ended_leases(self, batch: list[Row]) -> Steps[None]:
-        ended = set()
-        for lease in {row.attached for row in batch} - {0}:
-            if (yield from leases.granted_ttl(lease)) is None:
-                ended.add(lease)
-        # If all exist, an ID has been granted again since the transaction, and the history shows which.
-        self._drop(batch, ended)
-        if not ended:
-            yield from self._drop_reused_leases()
-
-    def _drop_reused_leases(self) -> Steps[None]:
-        if self._seen > self._checked or self._file.count("lease AND NOT lease_ended AND NOT done"):
-            ended = yield from leases.ended_since(self._head.base_revision, self._seen)
-            self._drop(self._file.unwritten(), ended)
-
-    def _drop(self, rows: Iterable[Row], ended: set[int]) -> None:
-        if ended:
-            self._file.update(leases.without_lease(row, self._head.detach) for row in rows if row.attached in ended)
+    def _drop_leases(self, batch: list[Row], ended: set[int]) -> bool:
+        """Apply the plan's rule for ended leases to these rows. Returns whether any has changed."""
+        rows = [leases.without_lease(row, self._head.detach) for row in batch if row.attached in ended]
+        if rows:
+            self._file.update(rows)
+        return bool(rows)
 
     # ---- changes by others
 
@@ -166,7 +171,7 @@ class Applier:
                 pb.KeyValue(
                     key=row.key,
                     mod_revision=row.mod_revision,
-                    version=row.action in ("lease-ended", "too-large", "conflict"),
+                    version=int(row.action in ("lease-ended", "too-large", "conflict")),
                     lease=row.attached if row.done else 0,
                 )
                 for row in islice(rows, 1000)
@@ -191,8 +196,6 @@ class Applier:
         """Record the pending transaction as done if it has taken effect. Otherwise it stays pending."""
         batch = self._pending()
         if not batch:
-            if self._head.pending is not None:
-                self._file.update(pending=None)
             return False
         revision = yield from self._revision_of(batch)
         if revision:

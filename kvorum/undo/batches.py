@@ -54,13 +54,13 @@ def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
         yield batch
 
 
-def operations_max(wanted: int) -> Steps[int]:
+def operations_max(key: bytes, wanted: int) -> Steps[int]:
     """The member's --max-txn-ops, or `wanted` if that is less. No response reports the setting, so this tries
-    transactions whose only content is a branch of empty transactions that does not run."""
+    transactions that read `key` in a branch that does not run."""
     fits, too_many, size = 1, wanted + 1, min(wanted, 128)
     while size > fits:
         try:
-            yield api.transaction(failure=[txn.txn()] * size)
+            yield api.transaction(failure=[txn.get(key)] * size)
             fits = size
         except (errors.TooManyOps, errors.RequestTooLarge):
             too_many = size

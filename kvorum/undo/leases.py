@@ -20,27 +20,48 @@ def granted_ttl(lease: int) -> Steps[int | None]:
     return info.grantedTTL if info.TTL >= 0 or info.grantedTTL > 0 else None
 
 
-def regranted(revision: int) -> Steps[set[int]]:
-    """The IDs of the leases that have ended since `revision` and exist again.
+class Ends:
+    """Finds which of `leases` have ended since they had keys at `revision`, even if their IDs were granted again.
 
-    Only the change feed records the end of a lease. The result is empty if the feed is not available: the user is not
-    root, a member is too old, or the revision is compacted.
+    Only the change feed records the end of a lease; it is read after revision `start`. Nothing is found if the feed
+    is not available: the user is not root, a member is too old, or the revision is compacted.
     """
-    found: set[int] = set()
+
+    def __init__(self, leases: set[int], revision: int, start: int) -> None:
+        self.found: set[int] = set()
+        self._leases, self._revision, self._start = leases, revision, start
+        self._position: pb.ChangePosition | None = None
+        self._available = True
+
+    def update(self) -> Steps[None]:
+        """Read the feed up to the present."""
+        if not self._available:
+            return
+        try:
+            now: pb.ChangePosition = (yield changes.changes()).position
+            position, more = self._position or pb.ChangePosition(history=now.history, revision=self._start), True
+            while more and position.revision <= now.revision:
+                response: pb.ChangesResponse = yield changes.changes(position)
+                for change in pb.ChangeList.FromString(response.changes).changes:
+                    # A lease with keys makes a revision when it ends, so an end at `revision` is an earlier lease's.
+                    if change.lease_ended in self._leases and change.revision > self._revision:
+                        self.found.add(change.lease_ended)
+                position, more = response.position, response.more
+            self._position = position
+        except errors.ChangesDropped:
+            self._position = now
+        except (errors.PermissionDenied, errors.Unimplemented, errors.ChangesUnsupported):
+            self._available = False
+
+
+def ended_since(revision: int) -> Steps[set[int]]:
+    """The existing leases whose IDs other leases had at `revision`, as far as Ends can tell."""
     try:
-        existing = set((yield api.leases()))
-        now: pb.ChangesResponse = yield changes.changes()
-        position, more = pb.ChangePosition(history=now.position.history, revision=revision), True
-        while more and position.revision <= now.position.revision:
-            response: pb.ChangesResponse = yield changes.changes(position)
-            for change in pb.ChangeList.FromString(response.changes).changes:
-                # A lease that has keys makes a revision when it ends. One that ends "after" `revision` had none.
-                if change.lease_ended in existing and change.revision > revision:
-                    found.add(change.lease_ended)
-            position, more = response.position, response.more
-    except (errors.PermissionDenied, errors.Unimplemented, errors.ChangesUnsupported, errors.ChangesDropped):
-        pass
-    return found
+        ends = Ends(set((yield api.leases())), revision, revision)
+    except errors.PermissionDenied:
+        return set()
+    yield from ends.update()
+    return ends.found
 
 
 def without_lease(row: Row, detach: bool) -> Row:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from datetime import datetime
 from typing import Literal, TypedDict
 
@@ -16,7 +17,7 @@ from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, planning
 from kvorum.undo.applying import Applier, Progress
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
-from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile
+from kvorum.undo.plan_file import UNCHANGED, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
 from kvorum.undo.reading import check_revision, newest
 from kvorum.undo.results import Change, UndoError
@@ -87,19 +88,17 @@ class BasePlan:
     def _prepare(self, target: Target, restart: bool) -> Steps[None]:
         try:
             file = self._file
-            revision = yield from planning.revision_of(target)
+            revision, use_backup = yield from planning.revision_of(target)
             request_bytes = (yield api.hello()).request_bytes_max or _REQUEST_BYTES_DEFAULT
             if file.head is not None and file.head.started and not restart:
                 yield from self._check_resumable(target, revision)
                 self.resumed = True
             else:
-                yield from planning.make(file, target, revision, request_bytes)
-            operations = yield from batches.operations_max(self.remaining)
+                yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
+            operations = yield from batches.operations_max(txn.prefix_range(target.prefix)[0], self.remaining)
             self._limits = batches.Limits(operations, request_bytes)
-            try:
+            with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
                 yield from batches.check_permissions(batches.pack(file.unwritten(), self._limits))
-            except errors.NoSpace:
-                pass  # the plan can still be shown, and its first put fails for the same reason
             self.transactions = sum(1 for _ in batches.pack(file.unwritten(), self._limits))
         except BaseException:
             self.close()
@@ -164,7 +163,7 @@ class BasePlan:
     @property
     def remaining(self) -> int:
         """The number of keys that are not known to be written yet."""
-        return self._file.count(f"NOT done AND action IN {WRITES}")
+        return self._file.count(UNWRITTEN)
 
     def changes(self) -> Iterator[Change]:
         """Every key that differs from the target, in key order."""

@@ -25,7 +25,8 @@ APPLICATION_ID = 0x6B76_756E
 FORMAT = 1
 WRITES = ("create", "update", "delete")
 UNCHANGED = "unchanged"
-_PAGE_ROWS = 1000
+UNWRITTEN = f"NOT done AND action IN {WRITES}"
+_PAGE_ROWS = 200
 
 _SCHEMA = f"""
 BEGIN;
@@ -147,7 +148,14 @@ class PlanFile:
             after = page[-1][0]
 
     def unwritten(self, after: int = 0) -> Iterator[Row]:
-        return self.rows(f"NOT done AND action IN {WRITES}", after)
+        return self.rows(UNWRITTEN, after)
+
+    def last_unwritten(self) -> int:
+        return self._query(f"SELECT max(id) FROM keys WHERE {UNWRITTEN}")[0][0] or 0
+
+    def leases(self) -> set[int]:
+        """The leases of the unwritten keys."""
+        return {lease for (lease,) in self._query(f"SELECT DISTINCT lease FROM keys WHERE lease AND {UNWRITTEN}")}
 
     def value(self, row: Row) -> bytes:
         found = self._query("SELECT value FROM contents WHERE id = ?", row.id)

@@ -38,10 +38,11 @@ class Target:
     backup: Backup | None
 
 
-def revision_of(target: Target) -> Steps[int]:
+def revision_of(target: Target) -> Steps[tuple[int, bool]]:
+    """The target revision, and whether only the backup vouches for it."""
     if target.time is None:
         assert target.revision is not None
-        return target.revision
+        return target.revision, False
     try:
         revision: int | None = yield changes.revision_at(target.time)
     except errors.Unimplemented:
@@ -49,11 +50,11 @@ def revision_of(target: Target) -> Steps[int]:
     else:
         reason = "the cluster does not know which revision it had at that time"
     if revision is not None:
-        return revision
+        return revision, False
     if target.backup is None:
         raise UndoError(f"{reason}: give a revision (--to-revision), or an archive that covers the time (--archive)")
     with ExitStack() as stack:
-        return (yield from _open(stack, target.backup, b"\0", b"\0\0", None, target.time)).revision
+        return (yield from _open(stack, target.backup, b"\0", b"\0\0", None, target.time)).revision, True
 
 
 def _open(
@@ -65,14 +66,15 @@ def _open(
     return state
 
 
-def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int) -> Steps[None]:
-    """Replace the content of `file` with a new plan."""
+def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, *, use_backup: bool) -> Steps[None]:
+    """Replace the content of `file` with a new plan. `use_backup` reads and checks the backup even if the cluster has
+    the revision."""
     start, end = txn.prefix_range(target.prefix)
     state: State | None = None
     with ExitStack() as stack:
         for _ in range(ATTEMPTS):
             header = yield from newest(start, revision)
-            if state is None and (yield from _is_compacted(start, revision)):
+            if state is None and (use_backup or (yield from _is_compacted(start, revision))):
                 if target.backup is None:
                     raise errors.Compacted(
                         f"{errors.Compacted.text}: read revision {revision} from a backup, with --archive or --snapshot"
@@ -185,7 +187,7 @@ class _Planner:
                 self._ended.clear()
             ttl = yield from leases.granted_ttl(lease)
             if ttl is not None and self._regranted is None:
-                self._regranted = yield from leases.regranted(self._revision)
+                self._regranted = yield from leases.ended_since(self._revision)
             former_ttl = self._state.lease_ttl(lease) if self._state else None
             self._ended[lease] = ttl is None or lease in (self._regranted or ()) or former_ttl not in (None, ttl)
         return self._ended[lease]
@@ -208,7 +210,7 @@ class _Planner:
     def _verify_backup(self, state: State) -> Steps[None]:
         """The range has no old key, so look for one among the first keys of the store."""
         assert self._target.backup is not None
-        if state.cluster_id == self._header.cluster_id:
+        if state.cluster_id and state.cluster_id == self._header.cluster_id:
             self._verified = True
             return
         try:

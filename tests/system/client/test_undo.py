@@ -1,0 +1,285 @@
+"""diff and undo on a real node: the manual's commands, the prompt, permissions, interruptions and backups."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import pty
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import kvorum
+import kvorum.aio
+from kvorum import txn
+from kvorum.undo import Conflict
+from tests import manual
+from tests.releases import trees
+from tests.system.harness.cluster import ROOT, Cluster, eventually
+from tests.system.harness.commands import Printed, kvorumctl
+from tests.system.operations.test_upgrade import EARLIER
+
+OPERATIONS, REQUEST_BYTES = 8, 4000
+
+
+class Node:
+    def __init__(self, cluster: Cluster, client: kvorum.Client) -> None:
+        self.cluster, self.client, self.endpoint = cluster, client, cluster.endpoint(0)
+
+    def ctl(self, line: str) -> Printed:
+        return kvorumctl(self.endpoint, "--command-timeout=30s", *shlex.split(line))
+
+    def command(self, line: str) -> list[str]:
+        return [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={self.endpoint}", *shlex.split(line)]
+
+    def fill_and_delete(self, prefix: str, count: int, step: int = OPERATIONS) -> int:
+        """Returns the revision before the deletion."""
+        for first in range(0, count, step):
+            numbers = range(first, min(first + step, count))
+            self.client.transaction(success=[txn.put(f"{prefix}{number:06}", str(number)) for number in numbers])
+        return self.client.delete_prefix(prefix).header.revision - 1
+
+    def count(self, prefix: str) -> int:
+        return self.client.get_prefix_response(prefix, count_only=True).count
+
+
+@pytest.fixture(autouse=True)
+def state_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state" / "kvorum"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    settings = {"max-txn-ops": str(OPERATIONS), "max-request-bytes": str(REQUEST_BYTES)}
+    with (
+        Cluster(tmp_path_factory.mktemp("undo"), nodes=1, settings=settings, shared=True) as cluster,
+        kvorum.client(cluster.endpoints, timeout=30) as client,
+    ):
+        yield Node(cluster, client)
+
+
+def test_the_commands_of_the_manual(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+        for title in ("What changed", "Undo"):
+            printed = [kvorumctl(cluster.endpoint(0), *shlex.split(line)[1:]) for line in manual.commands(title)]
+            assert {(one.code, one.err) for one in printed} == {(0, "")}
+            assert [printed[-1].out] == manual.blocks(manual.section(title), "text")
+        assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "3") == (0, "", "")
+        assert kvorumctl(cluster.endpoint(0), "undo", "--prefix", "", "--to-revision", "5", "-y").code == 0
+        assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "5") == (0, "", "")
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "text"),
+    [
+        ("undo --prefix a", 128, "either --to-revision or --to-time"),
+        ("undo --to-revision 1", 1, "--prefix"),
+        ("undo --prefix a --to-revision 0", 128, "no revision 0"),
+        ("undo --prefix a --to-revision 999999", 1, "after the newest revision"),
+        ("undo --prefix a --to-time '2999-01-01 00:00'", 128, "in the future"),
+        ("undo --prefix a --to-time 100d", 1, "--archive"),
+        ("undo --prefix a --to-revision 1 --archive a --snapshot b", 128, "not both"),
+        ("undo --prefix a --to-revision 1 -w table", 4, "not supported"),
+        ("diff --prefix a --from 0", 128, "no revision 0"),
+        ("diff --prefix a --from 1 --to 999999", 1, "after the newest revision"),
+    ],
+)
+def test_bad_arguments(node: Node, line: str, code: int, text: str) -> None:
+    printed = node.ctl(line)
+    assert (printed.code, printed.out) == (code, "")
+    assert text in printed.err
+
+
+def test_control_characters_leases_and_json(node: Node) -> None:
+    lease = node.client.lease_grant(600).ID
+    target = node.client.put(b"esc/\x1b[2J\xff", b"\x07\n", lease).header.revision
+    node.client.put(b"esc/\x1b[2J\xff", b"\x07\n")
+    assert f"(lease {lease:016x} -> no lease)" in node.ctl(f"diff --prefix esc/ --from {target}").out
+    for line in ("diff --prefix esc/ --from 1", f"undo --prefix esc/ --to-revision {target} --dry-run"):
+        assert node.ctl(line).out.replace("\n", "").isprintable()
+    (record,) = map(json.loads, node.ctl(f"diff --prefix esc/ --from {target} -w json").out.splitlines())
+    assert (record["kind"], record["old"]["lease"], record["new"]["value"]) == ("changed", lease, "Bwo=")
+    records = map(json.loads, node.ctl(f"undo --prefix esc/ --to-revision {target} -y -w json").out.splitlines())
+    assert [record["type"] for record in records] == ["change", "plan", "result"]
+    node.client.revoke_lease(lease)
+    assert "--ended-leases detach" in node.ctl(f"undo --prefix esc/ --to-revision {target} -y").out
+    assert node.count("esc/") == 0
+    assert "never expires" in node.ctl(f"undo --prefix esc/ --to-revision {target} -y --ended-leases detach").out
+    assert [meta.lease_id for _, meta in node.client.get_prefix("esc/")] == [0]
+
+
+def test_a_reused_lease_id_is_recognized(node: Node) -> None:
+    node.client.lease_grant(600, 77)
+    target = node.client.put("reused/lock", "first owner", 77).header.revision
+    node.client.revoke_lease(77)
+    node.client.lease_grant(600, 77)
+    assert node.client.undo("reused/", to_revision=target) == {"lease-ended": 1}
+
+
+def test_to_time(node: Node) -> None:
+    target = node.client.put("time/k", "good").header.revision
+    moment = time.time() + 0.5
+    eventually(lambda: time.time() > moment + 0.5)
+    node.client.put("time/k", "bad")
+    with node.client.plan_undo("time/", to_time=moment) as plan:
+        assert (plan.revision, plan.counts) == (target, {"update": 1})
+
+
+def test_nothing_changes_without_a_terminal(node: Node, state_home: Path) -> None:
+    printed = node.ctl(f"undo --prefix quiet/ --to-revision {node.fill_and_delete('quiet/', 30)}")
+    assert (printed.code, node.count("quiet/"), list(state_home.iterdir())) == (1, 0, [])
+    assert "--yes" in printed.err
+    assert "10 more" in printed.out
+    assert "in 4 transactions" in printed.out
+
+
+def test_a_change_before_the_answer_stops_the_undo(node: Node) -> None:
+    line = f"undo --prefix ask/ --to-revision {node.fill_and_delete('ask/', 3)}"
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen(node.command(line), cwd=ROOT, stdin=terminal, stderr=subprocess.PIPE) as process:
+        os.close(terminal)
+        with open(keyboard, "wb", buffering=0) as keys:
+            assert process.stderr is not None
+            assert process.stderr.read(16) == b"Apply this plan?"
+            node.client.put("ask/000001", "theirs")
+            keys.write(b"y\n")
+            assert b'created the key "ask/000001"' in process.stderr.read()
+    assert (process.returncode, node.count("ask/")) == (1, 1)
+    assert node.ctl(f"{line} --yes").code == 1
+    assert node.ctl(f"{line} --yes --skip-conflicts").code == 0
+    assert [value for value, _ in node.client.get_prefix("ask/")] == [b"0", b"theirs", b"2"]
+
+
+def test_values_near_the_request_limit(node: Node) -> None:
+    for key, spare in (("big/a", 50), ("big/b", 12), ("big/c", 50)):
+        target = node.client.put(key, b"x" * (REQUEST_BYTES - spare)).header.revision
+    node.client.delete_prefix("big/")
+    printed = node.ctl(f"undo --prefix big/ --to-revision {target} --yes")
+    assert (printed.code, node.count("big/")) == (1, 2)
+    assert "big/b (too large)" in printed.out
+
+
+def test_an_undo_resumes_after_a_nospace_alarm(node: Node, state_home: Path) -> None:
+    line = f"undo --prefix full/ --to-revision {node.fill_and_delete('full/', 20)} --yes"
+    node.client.create_alarm()
+    refused = node.ctl(line)
+    node.client.disarm_alarm()
+    assert refused.code == 1
+    assert "database space exceeded" in refused.err
+    assert node.ctl(line).out.startswith("Resuming")
+    assert (node.count("full/"), list(state_home.iterdir())) == (20, [])
+
+
+def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> None:
+    target = node.fill_and_delete("auth/", 20)
+    for line in (
+        "user add root:r",
+        "role add root",
+        "user grant-role root root",
+        "user add ada:a",
+        "role add some",
+        "user grant-role ada some",
+        "role grant-permission some read auth/ --prefix",
+        "role grant-permission some readwrite auth/000000 auth/000015",
+        "auth enable",
+    ):
+        assert node.ctl(line).code == 0
+    try:
+        assert "permission denied" in node.ctl(f"--user ada:a diff --prefix a --from {target}").err
+        assert 'write "auth/000015"' in node.ctl(f"--user ada:a undo --prefix auth/ --to-revision {target} -y").err
+        assert node.ctl(f"--user ada:a undo --prefix auth/00000 --to-revision {target} -y").code == 0
+    finally:
+        assert node.ctl("--user root:r auth disable").code == 0
+    assert node.count("auth/") == 10
+
+
+def test_asyncio(node: Node) -> None:
+    target = node.fill_and_delete("aio/", 20)
+
+    async def main() -> None:
+        async with kvorum.aio.client(node.endpoint, timeout=30) as client:
+            assert [one.kind async for one in client.diff("aio/", target)] == ["deleted"] * 20
+            with await client.plan_undo("aio/", to_revision=target) as plan:
+                task = asyncio.create_task(plan.apply(progress=lambda done, total: done and task.cancel()))
+                await asyncio.wait([task])
+                assert task.cancelled()
+                assert 0 < plan.remaining < 20
+                await client.put("aio/000019", "theirs")
+                with pytest.raises(Conflict):
+                    await plan.apply()
+            assert (await client.undo("aio/", to_revision=target))["update"] == 1
+            assert [one async for one in client.diff("aio/", target)] == []
+
+    asyncio.run(main())
+
+
+def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path) -> None:
+    node.client.put("a witness", "old")
+    target = node.fill_and_delete("snap/", 20)
+    assert node.ctl(f"snapshot save {tmp_path}/db").code == 0
+    node.client.compact(target + 1)
+    line = f"undo --prefix snap/ --to-revision {target} --yes"
+    assert "--archive or --snapshot" in node.ctl(line).err
+    assert "cannot read the snapshot" in node.ctl(f"{line} --snapshot {tmp_path}/missing").err
+    assert "cannot read the archive" in node.ctl(f"{line} --archive {tmp_path}/missing").err
+    assert node.ctl(f"{line} --snapshot {tmp_path}/db")[::2] == (0, "")
+    assert node.count("snap/") == 20
+
+
+@pytest.mark.soak
+def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    with subprocess.Popen(node.command(f"backup run {archive}"), cwd=ROOT) as agent:
+        try:
+            eventually(lambda: list(archive.glob("snapshots/*.json")))
+            target = node.fill_and_delete("archived/", 20)
+            eventually(lambda: list(archive.glob("changes/*/*.gz")))
+            node.client.compact(target + 1)
+            eventually(
+                lambda: node.ctl(f"undo --prefix archived/ --to-revision {target} -y --archive {archive}").code == 0
+            )
+        finally:
+            agent.terminate()
+    assert node.count("archived/") == 20
+
+
+@pytest.mark.soak
+def test_a_mass_deletion_is_undone_across_kills_and_a_lost_leader(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "cluster") as cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
+        node = Node(cluster, client)
+        node.endpoint = ",".join(cluster.endpoints)
+        target = node.fill_and_delete("mass/", 100_000, 128)
+        line = f"undo --prefix mass/ --to-revision {target} --yes"
+        for count in (10_000, 30_000, 50_000):
+            with subprocess.Popen(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL) as process:
+                try:
+                    eventually(lambda count=count: node.count("mass/") > count, 120)
+                    if count == 30_000:
+                        cluster.destroy(cluster.leader())
+                finally:
+                    process.kill()
+        assert node.ctl(line).code == 0
+        assert list(client.diff("mass/", target)) == []
+        assert {meta.version for _, meta in client.stream_prefix("mass/")} == {1}
+
+
+@pytest.mark.soak
+def test_a_member_of_the_earlier_release(tmp_path: Path) -> None:
+    if not trees.is_in_history(EARLIER):
+        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
+    cluster = trees.Versions(tmp_path / "cluster", nodes=1)
+    cluster.source = trees.built(EARLIER)
+    with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
+        node = Node(cluster, client)
+        client.put("old/leased", "v", client.lease_grant(600).ID)
+        target = node.fill_and_delete("old/", 300)
+        assert "release does not record the times" in node.ctl("undo --prefix old/ --to-time 1s").err
+        assert node.ctl(f"undo --prefix old/ --to-revision {target} --yes").code == 0
+        assert (node.count("old/"), list(client.diff("old/", target))) == (301, [])
