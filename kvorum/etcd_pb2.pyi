@@ -1140,18 +1140,20 @@ class ChangesRequest(_message.Message):
     def __init__(self, position: _Optional[_Union[ChangePosition, _Mapping]] = ..., max_bytes: _Optional[int] = ...) -> None: ...
 
 class ChangesResponse(_message.Message):
-    __slots__ = ("header", "changes", "position", "more", "complete_ms")
+    __slots__ = ("header", "changes", "position", "more", "complete_ms", "snapshot_id")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_MS_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_ID_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     changes: bytes
     position: ChangePosition
     more: bool
     complete_ms: int
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., changes: _Optional[bytes] = ..., position: _Optional[_Union[ChangePosition, _Mapping]] = ..., more: bool = ..., complete_ms: _Optional[int] = ...) -> None: ...
+    snapshot_id: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., changes: _Optional[bytes] = ..., position: _Optional[_Union[ChangePosition, _Mapping]] = ..., more: bool = ..., complete_ms: _Optional[int] = ..., snapshot_id: _Optional[int] = ...) -> None: ...
 
 class ChangeList(_message.Message):
     __slots__ = ("changes",)

@@ -37,6 +37,7 @@ class ChangeFeedCalls:
     def __init__(self, session: Session, reader: Reader, replies: Replies) -> None:
         self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
         self._timeout_ticks, self._reader, self._replies = session.timeout_ticks, reader, replies
+        self._node = session.node
         self._waiting: list[tuple[Caller, bytes, int]] = []
         self._followers: dict[bytes, tuple[float, int]] = {}  # by client: its last call's time and next revision
         self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
@@ -67,6 +68,7 @@ class ChangeFeedCalls:
             response, fetched = feed.after(request.position, request.max_bytes), request.position.revision
         else:
             response, fetched = feed.current(), self._keyspace.revision
+        response.snapshot_id = self._node.snapshot_id
         if response.more:
             response.complete_ms = response.position.time_ms
         else:

@@ -22,7 +22,7 @@ def first_members(config: NodeConfig) -> Membership:
 class Node:
     def __init__(self, config: NodeConfig) -> None:
         self.name = config.name
-        self.member_id = config.member_id
+        self.member_id, self.snapshot_id = config.member_id, config.snapshot_id
         self.version, self.etcd_version = version.KVORUM, version.ETCD
         self._fixed = (
             tags.RESPONSE_HEADER_CLUSTER_ID

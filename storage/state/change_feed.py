@@ -152,19 +152,23 @@ class ChangeFeed:
             self._check(row_keys.revision_key(main, self._event_sub), self._event_crc)
         if self._offset < self._journal.start or revision + 1 < self._oldest:
             raise errors.ChangesDropped
+        if sub and self._engine.get(row_keys.revision_key(main, sub)) is None:
+            raise errors.HistoryChanged
 
     def _check(self, key: bytes, crc: int) -> None:
         if crc and crc32(self._engine.get(key) or b"") != crc:
             raise errors.HistoryChanged
 
     def _seek_entry(self, index: int, revision: int) -> None:
-        """Move past the last row of the entries up to `index`, after which the store had `revision`."""
+        """Move past the last row of the entries up to `index`, after which the store had `revision`. Without an
+        index, move past the last row before the next revision."""
+        column, bound = (0, revision) if not index and revision > 1 else (1, index)
         low, high = self._journal.start, self._journal.end
         before: tuple[int, bytes] | None = None
         while low < high:
             middle = (low + high) // 2
             found = self._engine.first(journal.row_key(middle), journal.row_key(high))
-            if found is None or ROW_HEAD.unpack_from(found[1])[1] > index:
+            if found is None or ROW_HEAD.unpack_from(found[1])[column] > bound:
                 high = middle
             else:
                 before = (journal.row_offset(found[0]), found[1])

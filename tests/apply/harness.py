@@ -32,7 +32,7 @@ class Node:
     """The part of cluster.config.identity.Node that Applyd uses."""
 
     member_id, name, version = 1, "one", "0.1"
-    etcd_version = "3.6.0"
+    etcd_version, snapshot_id = "3.6.0", 0
     endpoint = pb.Endpoint(member_id=1, native="tcp://one:1")
     publication = pb.MemberPublish(member=pb.Member(ID=1), endpoint=endpoint)
 
