@@ -166,7 +166,7 @@ def test_an_operators_alarm_stays(kind: int) -> None:
 def test_an_operator_takes_over_the_quotas_alarm_even_while_its_end_is_in_flight(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(quota_module, "EXCESS_LEVEL", 0)
+    monkeypatch.setattr(quota_module, "JOURNAL", 0)
     member = Member()
     member.fill()
     excess = member.keyspace.alarms.by_quota[1]

@@ -42,6 +42,7 @@ from collections.abc import Callable
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.session.callers import Caller
+from cluster.apply.session.features import JOURNAL
 from cluster.apply.session.raft_client import RaftClient
 from cluster.config.identity import Node
 from cluster.runtime import log
@@ -61,8 +62,6 @@ DISK_MARGIN_BYTES = 16 << 20
 """Hysteresis: the alarm for a full disk ends only when this much more is free."""
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
-EXCESS_LEVEL = 3
-"""The feature level from which members store the QuotaExcess of an alarm."""
 
 
 def operators_alarm(payload: bytes) -> bytes:
@@ -195,7 +194,7 @@ class Quota:
             log.warn(f"the data has reached the quota of {self.quota_bytes} bytes: raising the NOSPACE alarm")
             self._raised_at = self._raft.ticks
             activate = pb.AlarmRequest.ACTIVATE
-            agreed = self._raft.features.level() >= EXCESS_LEVEL
+            agreed = self._raft.features.level() >= JOURNAL  # the same level introduced QuotaExcess
             excess = pb.QuotaExcess(quota=self.quota_bytes, refused=refused, agreed=agreed)
             request = pb.AlarmRequest(action=activate, memberID=self._node.member_id, alarm=pb.NOSPACE, excess=excess)
             self._raft.propose(Method.ALARM, request)
