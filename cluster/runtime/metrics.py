@@ -368,7 +368,8 @@ class ApplyMetrics(MemberMetricSet):
             "kvorum_reclaim_compactions_total", "Compactions that --auto-reclaim made from this member."
         )
         self.reclaimed_bytes = self.counter(
-            "kvorum_reclaim_freed_bytes_total", "Bytes of the quota that this member's --auto-reclaim has freed."
+            "kvorum_reclaim_freed_bytes_total",
+            "Bytes that --auto-reclaim has freed. Members that propose a compaction at once each count it.",
         )
         self.reclaim_alarms = self.counter(
             "kvorum_reclaim_alarms_cleared_total", "NOSPACE alarms that this member's --auto-reclaim has cleared."
