@@ -150,7 +150,7 @@ class LeaseModel:
         except wire.MalformedBatch:
             return
         for record in self._sessions.effective(records):
-            if FIRST_ID <= record.id < LAST_ID:
+            if FIRST_ID <= record.id < LAST_ID and record.method != Method.TIME:
                 self._client_request(record)
             elif record.method in (Method.LEASE_LEAD, Method.LEASE_EXPIRE, Method.LEASE_CHECKPOINT):
                 self._lessor_entry(record.method, record.payload, (origin, incarnation))

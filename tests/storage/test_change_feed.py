@@ -182,8 +182,8 @@ class Trial:
         member = self.chance.choice([self.leader, self.follower])
         if self.chance.random() < 0.3:
             member.keyspace = Keyspace(member.keyspace.engine)
-        member.keyspace.sweep_limit = self.position.revision + 1 if self.chance.random() < 0.85 else None
-        for _ in range(self.chance.randrange(8)):
+        member.keyspace.sweep_limit = self.position.revision + 1 if self.chance.random() < 0.6 else None
+        for _ in range(self.chance.randrange(16)):
             member.keyspace.sweep()
 
     def read(self) -> None:
@@ -228,7 +228,7 @@ class Trial:
             self.seen["checkpoint"] += change.lease.remaining_TTL > 0
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 100), marks=pytest.mark.soak)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.soak)], ids=["few", "many"])
 def test_a_copy_and_the_feed_equal_the_store(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 2)
     monkeypatch.setattr(change_feed, "EVENTS_MAX", 12)

@@ -17,7 +17,7 @@ from tests.system.harness.cluster import Cluster
 @pytest.mark.soak
 def test_positions_and_times_hold_at_every_member_until_the_cluster_is_forced_anew(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster, ExitStack() as stack:
-        clients = [stack.enter_context(kvorum.client([each], discover=False)) for each in cluster.endpoints()]
+        clients = [stack.enter_context(kvorum.client([each], discover=False)) for each in cluster.endpoints]
         position, before = clients[0].changes().position, time.time()
         lease = clients[0].lease(600)
         revisions = [client.put("k", "v" * 50, lease=lease).header.revision for client in clients]
@@ -41,7 +41,7 @@ def test_positions_and_times_hold_at_every_member_until_the_cluster_is_forced_an
         clients[0].grant_role("root", "root")
         clients[0].add_user("other", "secret")
         clients[0].enable_auth()
-        with kvorum.client(cluster.endpoints(), user="other", password="secret") as other:
+        with kvorum.client(cluster.endpoints, user="other", password="secret") as other:
             assert other.revision_times(revisions) == times
             with pytest.raises(errors.PermissionDenied):
                 other.changes(position)
