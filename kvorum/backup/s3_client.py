@@ -135,6 +135,8 @@ class S3Client:
             return Rejected(message, status, code)
         if isinstance(error, exceptions.ReadTimeoutError | exceptions.ConnectTimeoutError):
             return StoreUnavailable(f"{start}: the server did not respond in time")
+        if isinstance(error, exceptions.ConnectionClosedError):
+            return StoreUnavailable(f"{start}: the server closed the connection without a response")
         if isinstance(error, exceptions.EndpointConnectionError):
             cause = str(error.kwargs.get("error", "")).rpartition("] ")[2]
             return StoreUnavailable(f"{start}: cannot connect ({self._harmless(cause)}); check AWS_ENDPOINT_URL")
