@@ -76,7 +76,7 @@ def seaweed(
     if is_new:
         _shared_seaweed.append(Seaweed(tmp_path_factory.mktemp("seaweed")))
         request.node.getparent(pytest.Module).addfinalizer(stop)
-    proxy = FaultyProxy(_shared_seaweed[0].port)
+    proxy = FaultyProxy(_shared_seaweed[0])
     proxy.location = f"s3://{BUCKET}/{secrets.token_hex(4)}/archive"
     proxy.environment = point_at(proxy.endpoint, monkeypatch)
     try:

@@ -87,16 +87,18 @@ class Seaweed:
 
 
 class FaultyProxy(ThreadingHTTPServer):
-    """Forwards HTTP requests to a port. The share `fault_rate` of them gets one of `faults`."""
+    """Forwards HTTP requests to SeaweedFS. The share `fault_rate` of them gets one of `faults`."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, target: Seaweed) -> None:
         super().__init__(("127.0.0.1", 0), Forwarder)
-        self.target_port = port
+        self.target = target
         self.endpoint = f"http://127.0.0.1:{self.server_address[1]}"
         self.location = ""
         self.environment: dict[str, str] = {}
         self.fault_rate = 0.0
         self.faults = ["error", "reset", "lose response", "cut body", "hang"]
+        self.hang_on: str | None = None
+        """Requests hang if their URL contains this."""
         self.injected = Counter[str]()
         self.dice = random.Random(0)
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
@@ -119,6 +121,8 @@ class Forwarder(BaseHTTPRequestHandler):
         proxy, size = self.server, int(self.headers.get("Content-Length", 0))
         body = self.rfile.read(size)
         fault = proxy.dice.choice(proxy.faults) if proxy.dice.random() < proxy.fault_rate else None
+        if proxy.hang_on and proxy.hang_on in self.path:
+            fault = "hang"
         if fault:
             proxy.injected[fault] += 1
         self.close_connection = fault is not None or len(body) < size
@@ -137,7 +141,7 @@ class Forwarder(BaseHTTPRequestHandler):
             self.wfile.write(content[: len(content) // 2] if fault == "cut body" else content)
 
     def forward(self, body: bytes) -> tuple[int, dict[str, str], bytes]:
-        connection = http.client.HTTPConnection("127.0.0.1", self.server.target_port, timeout=120)
+        connection = http.client.HTTPConnection("127.0.0.1", self.server.target.port, timeout=120)
         try:
             headers = {name: value for name, value in self.headers.items() if name.lower() != "expect"}
             connection.request(self.command, self.path, body or None, headers)

@@ -27,6 +27,7 @@ from kvorum.backup.encryption import (
 )
 from kvorum.backup.store import MissingExtra
 from kvorum.backup.streams import CHUNK_BYTES, as_file
+from kvorum.ctl.main import main as kvorumctl
 
 AGE_CHUNK = 1 << 16
 
@@ -171,6 +172,19 @@ def test_bad_keys_are_explained_without_showing_a_secret(tmp_path: Path, key: Ke
         with pytest.raises(EncryptionError, match=message) as caught:
             load([value])
         assert key.secret[20:40] not in str(caught.value)
+
+
+def test_keygen_writes_a_private_file_and_never_overwrites_one(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = tmp_path / "key"
+    assert kvorumctl(["backup", "keygen", str(path)]) == 0
+    (tmp_path / "public").write_text(capsys.readouterr().out)
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert kvorumctl(["backup", "keygen", str(path)]) != 0
+    assert "File exists" in capsys.readouterr().err
+    encrypted = encrypt(b"data", load_recipients([str(tmp_path / "public")]))
+    assert b"".join(decrypt(encrypted, load_identities([path]))) == b"data"
 
 
 def test_without_the_library_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch, key: Key) -> None:

@@ -282,7 +282,7 @@ def test_seaweed_matches_a_dictionary_under_faults(seaweed: FaultyProxy, monkeyp
 
 @pytest.mark.soak
 def test_seaweed_takes_a_large_object_in_bounded_memory(seaweed: FaultyProxy, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
-    point_at(f"http://127.0.0.1:{seaweed.target_port}", monkeypatch)  # the proxy would hold it in this process
+    point_at(f"http://127.0.0.1:{seaweed.target.port}", monkeypatch)  # the proxy would hold it in this process
     chunk, count = random.Random(0).randbytes(1_000_003), 120
     written, read = hashlib.sha256(chunk * count), hashlib.sha256()
     with S3Store(seaweed.location, PATIENT) as store:

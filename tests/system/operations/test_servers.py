@@ -115,6 +115,12 @@ def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
         assert compiled, "the packages have the compiled modules"
         check_manual(machine)
         machine.run("kvorumctl put greeting hello")
+        machine.run("/opt/kvorum/bin/python -c 'import boto3'")
+        recipient = machine.run("kvorumctl backup keygen /var/tmp/backup.key 2> /dev/null").strip()
+        machine.write("/etc/kvorum/continuous-backup.env", f"BACKUP_OPTIONS=--age-recipient {recipient}\n")
+        machine.run(*commands("Run the backup agent under systemd"))
+        listing = "kvorumctl backup list /var/lib/kvorum/archive || true"
+        eventually(lambda: "complete, encrypted" in machine.run(listing), what="the first snapshot in the archive")
         wheels = (
             "cd /var/tmp/kvorum/build/packages && python3.11 $(echo pip-*.whl)/pip install --no-index --find-links ."
         )
@@ -138,7 +144,8 @@ def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
         assert machine.run("kvorumctl get greeting") == "greeting\nhello\n"
         machine.run("/var/tmp/kvorum/ops/install --uninstall")
         assert machine.run("ls /opt /etc/kvorum /var/lib/kvorum").split() == [
-            *("/etc/kvorum:", "kvorum.toml", "/opt:", "/var/lib/kvorum:", "default.kvorum")
+            *("/etc/kvorum:", "continuous-backup.env", "kvorum.toml", "/opt:"),
+            *("/var/lib/kvorum:", "archive", "default.kvorum"),
         ]
         machine.run("/var/tmp/kvorum/ops/install --uninstall --purge")
         left = machine.run(
