@@ -30,6 +30,7 @@ USERS_OF_DEPENDENCIES = [
     *("tests/client/test_ctl.py", "tests/client/test_sync.py", "tests/client/test_aio.py", "tests/client/test_wire.py"),
     *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/storage/test_semantics.py"),
     *("tests/system/operations/test_health.py", "tests/system/operations/test_tracing.py", "tests/test_packages.py"),
+    *("tests/backup/test_encryption.py", "tests/backup/test_s3.py"),
 ]
 
 
@@ -143,7 +144,8 @@ def test_the_client_alone_needs_no_compiler(clone: Path, commands: Path) -> None
 def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     """For a node that was built with the newest versions, for the build of the C parts, and for some tests."""
     setup = runpy.run_path(str(ROOT / "setup.py"))
-    lowest = [need.replace(">=", "==") for need in (*setup["NEEDS"], *setup["EXTRAS"]["compile"]) if ">=" in need]
+    needs = [*setup["NEEDS"], *(need for extra in ("compile", "age", "s3") for need in setup["EXTRAS"][extra])]
+    lowest = [need.replace(">=", "==") for need in needs if ">=" in need]
     run(commands / "pip", "install", f"{clone}[test]", *lowest)
     check_node(commands)
     run(commands / "python", "-m", "native.build", cwd=clone, CFLAGS="-O0")
