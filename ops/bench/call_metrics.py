@@ -21,6 +21,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.call_meter import CallMeter
+from native.call_tracker import CallTracker
 from ops.bench.systems import Kvorum, cpu_seconds, running
 
 REQUESTS = {
@@ -35,7 +36,8 @@ def batch(method: Method, kind: Kind, size: int) -> bytes:
 
 def meter_seconds(method: Method, size: int) -> float:
     """The meter's CPU time for one batch and its responses, as the apply process calls it."""
-    meter = CallMeter(native_calls.open_rows(None), native_calls.BOUNDS_SECONDS, lambda _: "10.0.0.1")
+    tracker = CallTracker(0.3, [method], lambda _: "")
+    meter = CallMeter(native_calls.open_rows(None), native_calls.BOUNDS_SECONDS, lambda _: "10.0.0.1", tracker)
     requests, responses, rounds = batch(method, Kind.CALL, size), batch(method, Kind.REPLY, size), 200_000 // size
     began = time.process_time()
     for _ in itertools.repeat(None, rounds):

@@ -8,8 +8,7 @@ Of a request only the start of its first key is logged, so never a value, a pass
 from __future__ import annotations
 
 from collections.abc import Callable
-
-from google.protobuf.descriptor import Descriptor
+from typing import Any
 
 from cluster.ipc.origins import Origin
 from cluster.runtime import log
@@ -77,7 +76,7 @@ def _quoted(raw: bytes, limit: int) -> str:
     return '"' + printable(raw, limit).replace('"', '\\"') + '"'
 
 
-def first_key(message: Descriptor, head: bytes) -> tuple[bytes, bool]:
+def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
     """The first key in `head`, the first bytes of an encoded message, and whether all of the key is there. b"" if there
     is none. Any bytes are safe. protobuf's parser cannot be used, because it rejects a truncated message."""
     at = 0
@@ -88,7 +87,7 @@ def first_key(message: Descriptor, head: bytes) -> tuple[bytes, bool]:
             continue
         if tag & 7 != _LENGTH_DELIMITED:
             break
-        field = next((each for each in message.fields if each.number == tag >> 3), None)
+        field = next((each for each in descriptor.fields if each.number == tag >> 3), None)
         content, at = head[at : at + number], at + number
         if field is not None and field.name in ("key", "prefix") and field.type == field.TYPE_BYTES:
             return content, len(content) == number

@@ -8,13 +8,26 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import grpc
+import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
 from tests.client.test_ctl import ctl
+from tests.native.tls_files import TlsFiles
+from tests.releases import trees
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.operations.test_upgrade import EARLIER
+from tests.system.security.test_certificate_users import Client as CertificateClient
+from tests.system.security.test_curve import CurveCluster
+from tests.system.security.test_tls import mutual
 
 ADDRESS = "127.0.0.77"
+
+
+def enable_auth(*flags: str) -> None:
+    users = "role add root", "user add root:hush", "user grant-role root root", "user add ada:hush"
+    for command in (*users, "auth enable"):
+        assert ctl(*flags, *command.split())[0] == 0
 
 
 def test_callers_and_slow_requests_of_each_protocol(tmp_path: Path) -> None:
@@ -24,9 +37,7 @@ def test_callers_and_slow_requests_of_each_protocol(tmp_path: Path) -> None:
     cluster.settings["listen-client-urls"] = f"http://{host}:{port},unix://{socket}"
     endpoints = f"--endpoints={cluster.endpoint(0)}"
     with cluster:
-        for command in ("role add root", "user add root:hush", "user grant-role root root", "user add ada:hush"):
-            assert ctl(endpoints, *command.split())[0] == 0
-        assert ctl(endpoints, "auth", "enable")[0] == 0
+        enable_auth(endpoints)
         with (
             kvorum.Client(cluster.endpoint(0), user="root", password="hush") as native,
             grpc.insecure_channel(f"unix:{socket}") as channel,
@@ -74,3 +85,41 @@ def test_callers_and_slow_requests_of_each_protocol(tmp_path: Path) -> None:
             eventually(logged)
         assert "hush" not in cluster.log(0)
         assert token not in cluster.log(0)
+
+
+@pytest.mark.soak
+def test_users_of_certificates_and_curve_keys_are_named(tmp_path: Path) -> None:
+    cluster, files = CurveCluster(tmp_path), TlsFiles(tmp_path / "files")
+    port = int(cluster.gateway(0).rpartition(":")[2])
+    cluster.settings |= {"listen-client-urls": f"https://127.0.0.1:{port}", **mutual(files)}
+    root, carl = cluster.key("root", "root"), cluster.key("carl", "carl")
+    with cluster, cluster.client(root) as admin, cluster.client(carl) as keyed:
+        keys = f"--curve-server-key={cluster.server}", f"--curve-client-key={root}_secret"
+        enable_auth(f"--endpoints={cluster.address('native')}", *keys)
+        certified = CertificateClient(port, files, files.issue_named("ada"))
+
+        def named() -> bool:
+            for _ in range(10):  # all but the first of a connection go through the gateway's C relay
+                certified.result(pb.RangeRequest(key=b"k"))
+                keyed.status()
+            users = {each.name: each.calls for each in admin.busiest_callers().users}
+            return min(users.get(b"ada", 0), users.get(b"carl", 0)) >= 20
+
+        with certified.channel:
+            eventually(named)
+        with pytest.raises(kvorum.errors.UserNotFound):  # the key names a user who does not exist
+            keyed.busiest_callers()
+
+
+@pytest.mark.soak
+def test_top_works_with_a_member_of_the_last_release(tmp_path: Path) -> None:
+    if not trees.is_in_history(EARLIER):
+        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
+    cluster = trees.Versions(tmp_path, nodes=1)
+    cluster.source = trees.built(EARLIER)
+    with cluster:
+        endpoints = f"--endpoints={cluster.endpoint(0)}"
+        enable_auth(endpoints)
+        for user in ("root", "ada"):
+            top = endpoints, f"--user={user}:hush", "top", "--interval=10ms"
+            eventually(lambda top=top: b"it runs an older release" in ctl(*top)[1])  # type: ignore[misc]
