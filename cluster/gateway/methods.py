@@ -18,7 +18,12 @@ TYPES: dict[int, str] = {
 
 STREAMS = [number for number, type in TYPES.items() if type != "unary"]
 
-NATIVE_ONLY = (Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CHANGES, Method.REVISION_TIME)
+NATIVE_ONLY = tuple(
+    method
+    for method, shape in wire.METHODS.items()
+    if shape.path.startswith("/kvorum.Node/") and method is not Method.HELLO
+)
+"""kvorum's own methods, which the gateway does not serve. Hello has a JSON path."""
 
 _READS = frozenset(
     {
