@@ -107,7 +107,9 @@ def _print_difference(out: _Output, difference: Difference) -> None:
 
 
 def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
-    return kv and {name: getattr(kv, name) for name in ("create_revision", "mod_revision", "version", "value", "lease")}
+    if kv is None:
+        return None
+    return {name: getattr(kv, name) for name in ("create_revision", "mod_revision", "version", "value", "lease")}
 
 
 # ---- undo
@@ -155,9 +157,10 @@ def undo(settings: Settings, prefix: bytes, yes: bool, dry_run: bool, skip_confl
             path = None
         elif not options["state_file"]:
             _make_directory(path.parent)
+        options["state_file"] = path
         try:
             with progress.clock("Planning"):
-                plan = client.plan_undo(prefix, **options | {"state_file": path})
+                plan = client.plan_undo(prefix, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
