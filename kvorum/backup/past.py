@@ -1,0 +1,194 @@
+"""A range of keys as it was at some revision, read from a snapshot file or an archive.
+
+A snapshot lists changes by revision, so they are applied to a table that is ordered by key. The table is a temporary
+SQLite database: it keeps a few MiB in memory and the rest in a file without a name, in SQLITE_TMPDIR, TMPDIR or
+/var/tmp. Nothing is left behind, not even after a crash.
+"""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from google.protobuf.message import DecodeError
+
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Damaged, Database
+from kvorum.backup import point, snapshot_file
+from kvorum.backup.archive import Archive
+from kvorum.backup.point import Unavailable
+
+__all__ = ["PastState", "Unavailable", "from_archive", "from_snapshot"]
+
+Progress = Callable[[float, float], None]
+
+_REVISION = struct.Struct(">QcQ")
+_RANGE_TOMBSTONE = b"\x08\x02"
+"""The beginning of an event that deletes a range, or a lease's keys in a range (Change.events in etcd.proto)."""
+_PAGE_KEYS, _PAGE_BYTES = 1000, 1 << 20
+_logger = logging.getLogger("kvorum")
+
+
+class PastState:
+    """The keys of [start, end) at `revision`. `cluster_id` is 0 if the source does not record it."""
+
+    def __init__(self, table: sqlite3.Connection, start: bytes, end: bytes | None) -> None:
+        self._table, self._start, self._end = table, start, end
+        self.revision = self.cluster_id = 0
+        table.executescript(
+            "PRAGMA journal_mode = OFF;"
+            "CREATE TABLE keys (key BLOB PRIMARY KEY, lease INTEGER, kv BLOB);"
+            "CREATE TABLE leases (id INTEGER PRIMARY KEY, ttl INTEGER);"
+        )
+
+    @property
+    def count(self) -> int:
+        return int(self._table.execute("SELECT count(*) FROM keys").fetchone()[0])
+
+    def kvs(self, start: bytes = b"") -> Iterator[pb.KeyValue]:
+        """The keys from `start` on, in order."""
+        while page := self._page(start):
+            yield from page
+            start = page[-1].key + b"\0"
+
+    def get(self, key: bytes) -> pb.KeyValue | None:
+        row = self._table.execute("SELECT kv FROM keys WHERE key = ?", (key,)).fetchone()
+        return None if row is None else pb.KeyValue.FromString(row[0])
+
+    def lease_ttl(self, id: int) -> int | None:
+        """The granted TTL of a lease, if the source has it."""
+        row = self._table.execute("SELECT ttl FROM leases WHERE id = ?", (id,)).fetchone()
+        return None if row is None else int(row[0])
+
+    def _page(self, start: bytes) -> list[pb.KeyValue]:
+        page, size = [], 0
+        query = "SELECT kv FROM keys WHERE key >= ? ORDER BY key LIMIT ?"
+        with closing(self._table.execute(query, (start, _PAGE_KEYS))) as rows:
+            for (kv,) in rows:
+                page.append(pb.KeyValue.FromString(kv))
+                size += len(kv)
+                if size >= _PAGE_BYTES:
+                    break
+        return page
+
+    def _load(self, snapshot: Database, revision: int | None, progress: Progress) -> tuple[int, int]:
+        """Apply a snapshot's changes up to `revision`. Returns the oldest and the newest revision that it has.
+        Raises Damaged."""
+        if b"key" not in snapshot.buckets:
+            raise Damaged("it has no keys: it is not a snapshot of etcd or kvorum")
+        try:
+            meta = dict(snapshot.entries(b"meta"))
+            compactions = [meta[name] for name in (b"scheduledCompactRev", b"finishedCompactRev") if name in meta]
+            oldest = newest = max([1, *(_REVISION.unpack(position)[0] for position in compactions)])
+            for leaf in snapshot.leaves(b"key"):
+                for position, kv in leaf:
+                    main = _REVISION.unpack_from(position)[0]
+                    newest = max(newest, main)
+                    if kv and (revision is None or main <= revision):  # a bumped revision has no key
+                        self._change(pb.KeyValue.FromString(kv), deleted=len(position) > _REVISION.size)
+                progress(snapshot.walked, 1)
+            for _, lease in snapshot.entries(b"lease"):
+                self._grant(pb.LeaseState.FromString(lease))  # it has the fields of etcd's leasepb.Lease
+        except (DecodeError, struct.error) as error:
+            raise Damaged(f"it contains invalid data: {error}") from error
+        return oldest, newest
+
+    def _apply(self, change: pb.Change) -> None:
+        if change.HasField("lease"):
+            self._grant(change.lease)
+        for encoded in change.events:
+            event = pb.Event.FromString(encoded)
+            if encoded.startswith(_RANGE_TOMBSTONE):
+                self._delete_many(event.kv.key, event.kv.value, event.kv.lease)
+            else:
+                self._change(event.kv, deleted=event.type == pb.Event.DELETE)
+
+    def _change(self, kv: pb.KeyValue, *, deleted: bool) -> None:
+        key = kv.key
+        if key < self._start or (self._end is not None and key >= self._end):
+            return
+        if deleted:
+            self._table.execute("DELETE FROM keys WHERE key = ?", (key,))
+        else:
+            self._table.execute("REPLACE INTO keys VALUES (?, ?, ?)", (key, kv.lease, kv.SerializeToString()))
+
+    def _delete_many(self, start: bytes, end: bytes, lease: int) -> None:
+        query = f"DELETE FROM keys WHERE key >= :start {'AND key < :end' if end else ''} AND :lease IN (0, lease)"
+        self._table.execute(query, {"start": start, "end": end, "lease": lease})
+
+    def _grant(self, lease: pb.LeaseState) -> None:
+        self._table.execute("REPLACE INTO leases VALUES (?, ?)", (lease.ID, lease.TTL))
+
+    def _clear(self) -> None:
+        self._table.executescript("DELETE FROM keys; DELETE FROM leases;")
+
+
+@contextmanager
+def _empty(start: bytes, end: bytes | None) -> Iterator[PastState]:
+    with closing(sqlite3.connect("", check_same_thread=False)) as table:
+        try:
+            yield PastState(table, start, end)
+        except sqlite3.OperationalError as error:
+            raise OSError(f"cannot keep the keys in a temporary file (set TMPDIR to move it): {error}") from error
+
+
+@contextmanager
+def from_snapshot(
+    path: str | Path, start: bytes, end: bytes | None, *, revision: int | None = None, progress: Progress | None = None
+) -> Iterator[PastState]:
+    """Read a range from a snapshot file of kvorum or etcd, by default at its newest revision.
+
+    Raises Unavailable and OSError.
+    """
+    with _empty(start, end) as state:
+        try:
+            with open(path, "rb") as file:
+                snapshot = snapshot_file.database(file.fileno())
+                snapshot_file.check(file.fileno())
+                oldest, newest = state._load(snapshot, revision, progress or _ignore)
+        except Damaged as damage:
+            raise point.Broken(f"{path} is damaged: {damage}") from damage
+        if revision is not None and not oldest <= revision <= newest:
+            raise point.Outside(f"{path} does not have revision {revision}, only revisions {oldest} to {newest}")
+        state.revision = newest if revision is None else revision
+        yield state
+
+
+@contextmanager
+def from_archive(
+    archive: Archive,
+    start: bytes,
+    end: bytes | None,
+    *,
+    revision: int | None = None,
+    time: float | None = None,
+    progress: Progress | None = None,
+) -> Iterator[PastState]:
+    """Read a range from an archive: at a revision, at a time in Unix seconds, or by default at its newest state.
+
+    Raises Unavailable, OSError, and the errors of the archive's store and of decryption.
+    """
+    show = progress or _ignore
+    with _empty(start, end) as state:
+
+        def consume(reading: point.Reading) -> None:
+            state._clear()
+            with reading.snapshot() as snapshot:
+                state._load(snapshot, None, lambda done, total: show(min(done, total), 2 * total))
+            first = reading.point.revision
+            changes = max(reading.last_revision - first, 1)
+            for change in reading.changes():
+                state._apply(change)
+                show(changes + reading.point.revision - first, 2 * changes)
+            state.revision, state.cluster_id = reading.point.revision, reading.chain.snapshot.cluster_id
+
+        point.read(archive, point.Target(revision, time), consume, _logger.warning)
+        yield state
+
+
+def _ignore(done: float, total: float) -> None:
+    pass
