@@ -4,7 +4,8 @@
     kvorum local --nodes 3 --data-dir DIR [--base-port P]
     kvorum wal verify|dump DIR
     kvorum export DATA-DIR FILE [--wal-dir DIR]
-    kvorum snapshot restore FILE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
+    kvorum snapshot restore FILE|ARCHIVE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
+    kvorum snapshot verify ARCHIVE
     kvorum keygen FILE
     kvorum version
 
@@ -133,19 +134,37 @@ def _parser() -> argparse.ArgumentParser:
     export.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
     export.set_defaults(run=_export)
 
-    snapshot = commands.add_parser("snapshot", help="work with snapshot files", allow_abbrev=False)
+    snapshot = commands.add_parser("snapshot", help="work with snapshot files and backup archives", allow_abbrev=False)
     snapshot_commands = snapshot.add_subparsers(required=True, metavar="COMMAND", parser_class=_Parser)
     restore = snapshot_commands.add_parser(
         "restore",
-        help="create a member's data directory from a snapshot",
-        description="Create the data directory of a new member from a snapshot of kvorum or etcd (3.4 and later). "
-        "Restore every member of the new cluster from the same file and with the same --initial-cluster, each with "
+        help="create a member's data directory from a snapshot or a backup archive",
+        description="Create the data directory of a new member from a snapshot of kvorum or etcd (3.4 and later), "
+        "or from an archive of `kvorumctl backup run`, by default at its newest state. Restore every member of the "
+        "new cluster from the same file or point and with the same --initial-cluster, each with "
         "its own name and peer URL, and then start them. Settings are also read from the environment and the "
         "configuration file, but a member list from those sources is rejected if the cluster's membership has "
         "changed since it was written.",
         allow_abbrev=False,
     )
-    restore.add_argument("file", metavar="FILE", help="a snapshot file, or member/snap/db from an etcd data directory")
+    restore.add_argument(
+        "file",
+        metavar="SOURCE",
+        help="a snapshot file, member/snap/db from an etcd data directory, or an archive: a directory or "
+        "s3://BUCKET/PREFIX",
+    )
+    points = restore.add_mutually_exclusive_group()
+    points.add_argument("--to-revision", type=_count, metavar="N", help="restore an archive as it was at revision N")
+    points.add_argument(
+        "--to-time",
+        metavar="TIME",
+        help="restore an archive as it was at this time: RFC 3339, a local time such as '2026-12-26 14:05', or an age "
+        "such as 10m",
+    )
+    points.add_argument(
+        "--to-point", metavar="POINT", help="restore exactly the point that the restore of another member has printed"
+    )
+    _add_identity(restore)
     restore.add_argument("--config-file", metavar="FILE", help="the node's configuration file (TOML or YAML)")
     _add_settings(restore, _RESTORE_SETTINGS)
     restore.add_argument(
@@ -169,6 +188,18 @@ def _parser() -> argparse.ArgumentParser:
         help="accepted for compatibility with etcdutl; has no effect",
     )
     restore.set_defaults(run=_restore)
+
+    verify = snapshot_commands.add_parser(
+        "verify",
+        help="check a backup archive, with a report in JSON",
+        description="Restore a backup archive into a temporary directory, compare its hashes, and print a report in "
+        "JSON. `kvorumctl backup verify` runs this command.",
+        allow_abbrev=False,
+    )
+    verify.add_argument("archive", metavar="ARCHIVE", help="a directory or s3://BUCKET/PREFIX")
+    _add_identity(verify)
+    verify.add_argument("--temp-dir", metavar="DIR", help="where to restore (default: $TMPDIR or /tmp)")
+    verify.set_defaults(run=_verify)
 
     keygen = commands.add_parser(
         "keygen",
@@ -194,6 +225,8 @@ _LOCAL_SETTINGS = (
     "heartbeat-interval",
     "election-timeout",
     "quota-backend-bytes",
+    "auto-reclaim",
+    "auto-reclaim-min-age",
     "max-request-bytes",
     "max-txn-ops",
     "gateway-processes",
@@ -219,6 +252,15 @@ def _count(text: str) -> int:
     if number < 0:
         raise ValueError
     return number
+
+
+def _add_identity(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--age-identity",
+        action="append",
+        metavar="FILE",
+        help="decrypt an archive with the private key in this file; can be repeated",
+    )
 
 
 def _add_settings(parser: argparse.ArgumentParser, names: Sequence[str]) -> None:
@@ -290,19 +332,38 @@ def _export(arguments: dict[str, object]) -> int:
     return export(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
 
 
-def _restore(arguments: dict[str, object]) -> int:
+def _restore(arguments: dict[str, Any]) -> int:
     from native import compile
 
     compile.prefer()
     from cluster.cli import restore
     from cluster.cli.restore_members import inherits_members
+    from kvorum.backup.store import is_bucket
 
     if arguments["initial_memory_map_size"] is not None:
         log.warn("--initial-memory-map-size has no effect: it tunes etcd's storage engine")
     settings = _gathered(arguments)
     given = arguments | {"inherits_members": inherits_members(settings, _settings(arguments))}
-    options = restore.Options(**{name: given[name] for name in restore.Options._fields})  # type: ignore[arg-type]
-    return restore.main(settings, str(arguments["file"]), options)
+    options = restore.Options(**{name: given[name] for name in restore.Options._fields})
+    source = arguments["file"]
+    if is_bucket(source) or os.path.isdir(source):
+        from cluster.cli import restore_archive
+
+        target = restore_archive.target_of(arguments["to_revision"], arguments["to_time"], arguments["to_point"])
+        return restore_archive.main(settings, source, arguments["age_identity"] or (), target, options)
+    for name in ("to_revision", "to_time", "to_point", "age_identity"):
+        if arguments[name] is not None and os.path.exists(source):
+            raise ConfigError(f"--{name.replace('_', '-')} needs a backup archive, but {source} is a file")
+    return restore.main(settings, source, options)
+
+
+def _verify(arguments: dict[str, Any]) -> int:
+    from native import compile
+
+    compile.prefer()
+    from cluster.cli.verify_archive import main as verify
+
+    return verify(arguments["archive"], arguments["age_identity"] or (), arguments["temp_dir"])
 
 
 def _keygen(arguments: dict[str, object]) -> int:

@@ -20,7 +20,8 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,14 +33,15 @@ from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from cluster.startup.data_dir import UnusableDataDir
 from kvorum._bbolt import Damaged, Database
+from kvorum.backup import snapshot_file
 from kvorum.ctl import progress
 from storage.engine.rocks import RocksEngine
 from storage.log.entry import RESTORED
 from storage.log.wal import WriteAheadLog
 from storage.snapshot import restore
+from storage.snapshot.export import DELETIONS
 
 CHECKSUM_BYTES = 32
-_READ_BYTES = 1 << 20
 _PEER_URL = "http://localhost:2380"
 
 
@@ -63,12 +65,16 @@ class Refused(Exception):
 
 def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
     """Returns the exit code. Raises ConfigError for invalid settings."""
+    return run(settings, snapshot, options, partial(_restore_file, snapshot, options))
+
+
+def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Callable[[NodeConfig], str]) -> int:
+    """Like `main`, for any source. `create` fills the data directory and returns a summary."""
     advertised = {} if settings.get("listen-peer-urls") else {"initial-advertise-peer-urls": _PEER_URL}
     config = node.resolve(advertised | dict(settings))
     try:
         _check(config, options)
-        with open(snapshot, "rb") as file:
-            found = _restore(config, file.fileno(), options)
+        created = create(config)
     except (Refused, UnusableDataDir) as refused:
         return _failed(str(refused), refused.code)
     except restore_target.Occupied as occupied:
@@ -79,9 +85,12 @@ def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
         return _failed(f"cannot open {missing.filename}: {missing.strerror}", Exit.USAGE)
     except OSError as error:
         return _failed(f"cannot restore {snapshot} to {config.data_dir}: {error}", exit_for(error))
-    summary = f"revision {found.revision}, {found.changes} changes, {found.leases} leases"
-    print(f"{config.data_dir}: member {config.member_id:x} of cluster {config.cluster_id:x}, {summary}")
+    print(f"{config.data_dir}: member {config.member_id:x} of cluster {config.cluster_id:x}, {created}")
     return 0
+
+
+def summary(found: restore.Found) -> str:
+    return f"revision {found.revision}, {found.changes} changes, {found.leases} leases"
 
 
 def _failed(text: str, code: Exit) -> int:
@@ -98,22 +107,33 @@ def _check(config: NodeConfig, options: Options) -> None:
         raise Refused(config.initial_cluster_error)
 
 
-def _restore(config: NodeConfig, file: int, options: Options) -> restore.Found:
-    size, digest = _database(file, options.skip_hash_check)
-    database = Database(lambda at, count: _read(file, at, count), size)
+def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
+    with open(snapshot, "rb") as file:
+        digest = _checksum(file.fileno(), options.skip_hash_check)
+        database = snapshot_file.database(file.fileno())
+        check_members(config, database, options)
+        changed = f"{options.bump_revision}" if options.bump_revision else ""
+        if DELETIONS in database.buckets and not options.mark_compacted:
+            changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
+        snapshot_id = int.from_bytes(hashlib.sha256(digest + changed.encode()).digest()[:8], "big")
+        with restore_target.restoring(config, snapshot_id):
+            found = fill(Path(config.store_dir), database, options)
+            create_log(config)
+    return summary(found)
+
+
+def check_members(config: NodeConfig, database: Database, options: Options) -> None:
     if options.inherits_members and (reason := stale_members(config, database)):
         raise Refused(reason)
-    changed = f"{options.bump_revision}" if options.bump_revision else ""
-    snapshot_id = int.from_bytes(hashlib.sha256(digest + changed.encode()).digest()[:8], "big")
-    with restore_target.restoring(config, snapshot_id):
-        found = _fill(Path(config.store_dir), database, options)
-        ids = {"cluster_id": config.cluster_id, "member_id": config.member_id}
-        WriteAheadLog.open(Path(config.wal_dir), **ids, prev=RESTORED)[0].close()
-    return found
 
 
-def _database(file: int, skip_hash_check: bool) -> tuple[int, bytes]:
-    """The size and the SHA-256 of the database in a snapshot."""
+def create_log(config: NodeConfig) -> None:
+    ids = {"cluster_id": config.cluster_id, "member_id": config.member_id}
+    WriteAheadLog.open(Path(config.wal_dir), **ids, prev=RESTORED)[0].close()
+
+
+def _checksum(file: int, skip_hash_check: bool) -> bytes:
+    """The SHA-256 of the database in a snapshot."""
     size = os.fstat(file).st_size
     if not size:
         raise Damaged("the file is empty")
@@ -122,36 +142,19 @@ def _database(file: int, skip_hash_check: bool) -> tuple[int, bytes]:
         missing = "snapshot missing hash but --skip-hash-check=false"
         if size % 512:
             raise Damaged(f"it is truncated, or is not a snapshot ({missing})")
-        Database(lambda at, count: _read(file, at, count), size)  # raises Damaged if more than the hash is missing
+        snapshot_file.database(file)  # raises Damaged if more than the hash is missing
         raise Refused(
             f"{missing}. Give that flag for etcd's member/snap/db; a saved snapshot without a hash is damaged"
         )
     size -= CHECKSUM_BYTES * has_hash
-    checksum, at = hashlib.sha256(), 0
-    while at < size:
-        piece = _read(file, at, min(_READ_BYTES, size - at))
-        if not piece:
-            raise Damaged("the file became shorter while it was read")
-        checksum.update(piece)
-        at += len(piece)
-    digest = checksum.digest()
-    expected = _read(file, size, CHECKSUM_BYTES)
+    digest = snapshot_file.sha256(file, size)
+    expected = snapshot_file.read(file, size, CHECKSUM_BYTES)
     if not skip_hash_check and expected != digest:
         raise Damaged(f"expected sha256 {expected.hex()}, got {digest.hex()}")
-    return size, digest
+    return digest
 
 
-def _read(file: int, at: int, count: int) -> bytes:
-    data = os.pread(file, count, at)
-    while len(data) < count:
-        more = os.pread(file, count - len(data), at + len(data))
-        if not more:
-            break
-        data += more
-    return data
-
-
-def _fill(store: Path, database: Database, options: Options) -> restore.Found:
+def fill(store: Path, database: Database, options: Options, *, with_alarms: bool = True) -> restore.Found:
     engine = RocksEngine.for_import(store)
     try:
         with progress.bar("Restoring") as show:
@@ -160,6 +163,7 @@ def _fill(store: Path, database: Database, options: Options) -> restore.Found:
                 engine,
                 bump=options.bump_revision,
                 mark_compacted=options.mark_compacted,
+                with_alarms=with_alarms,
                 progress=lambda changes: show(database.walked, 1, f"{changes} changes"),
             )
         engine.flush()

@@ -1,0 +1,158 @@
+"""`kvorum snapshot verify ARCHIVE`: the part of `kvorumctl backup verify` that needs the node's package.
+
+Each snapshot is restored into a temporary directory, with the changes up to the next snapshot or the end of its chain.
+So every piece that a restore can need is read, and the result is compared with the hashes that the agent recorded. The
+report is one JSON object on stdout.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+import tempfile
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, field
+from itertools import groupby, islice
+from pathlib import Path
+
+from cluster.cli import restore_archive
+from cluster.cli.restore import Options, Refused
+from cluster.runtime.exits import Exit
+from cluster.runtime.process import exit_for
+from kvorum._bbolt import Damaged
+from kvorum.backup import point
+from kvorum.backup.archive import READ_AHEAD_SEGMENTS, Archive, Chain, DamagedPiece
+from kvorum.backup.layout import Point, Segment
+from kvorum.backup.point import ExactPoint, Reading, Target
+from storage.snapshot.replay import Replay
+
+HASHES_MAX = 8
+"""How many hashes of a chain are compared, always including the last. Each one reads the whole store."""
+
+
+@dataclass
+class Report:
+    snapshots: int = 0
+    segments: int = 0
+    hashes_compared: int = 0
+    last_hash_revision: int = 0
+    last_good: dict[str, object] | None = None
+    """The newest point that was restored, or read up to a damaged piece, without a wrong hash."""
+    faults: list[str] = field(default_factory=list)
+
+    def fault(self, text: str) -> None:
+        if text not in self.faults:
+            self.faults.append(text)
+
+    def good(self, chain: Chain, last: Point) -> None:
+        exact = ExactPoint(chain.generation, last.revision)
+        self.last_good = {"point": str(exact), "revision": last.revision, "time": point.show_time(last.time)}
+
+
+class _WrongHash(Exception):
+    pass
+
+
+def main(location: str, identities: Sequence[str], directory: str | None) -> int:
+    """Returns the exit code."""
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+        signal.signal(number, _end)
+    try:
+        with restore_archive.opened(location, identities) as archive:
+            report = verify(archive, directory)
+    except Refused as refused:
+        print(f"kvorum: {refused}", file=sys.stderr)
+        return refused.code
+    except OSError as error:
+        print(f"kvorum: cannot restore {location} to {directory or tempfile.gettempdir()}: {error}", file=sys.stderr)
+        return exit_for(error)
+    print(json.dumps(asdict(report)))
+    return Exit.DAMAGED if report.faults else 0
+
+
+def _end(number: int, frame: object) -> None:
+    """Exit through the cleanup, which a second signal must not interrupt."""
+    for each in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+        signal.signal(each, signal.SIG_IGN)
+    sys.exit(128 + number)
+
+
+def verify(archive: Archive, directory: str | None) -> Report:
+    """Raises OSError, and the errors of the archive's store and of decryption."""
+    catalogue, report = archive.catalogue(), Report()
+    for damage in catalogue.damage:
+        report.fault(str(damage))
+    for _, group in groupby(catalogue.chains, lambda chain: chain.snapshot.history):
+        chains = list(group)
+        _check_segments(archive, chains[0], report)
+        # Newest first, so that an older chain takes over the points of a snapshot that is damaged.
+        following: Point | None = None
+        newer_good = False
+        for chain in reversed(chains):
+            last = chain.end if following is None else min(chain.end, following)
+            report.snapshots += 1
+            good = _restore(archive, chain, last, directory, report)
+            if good is not None:
+                following = chain.snapshot.point
+                if not newer_good:
+                    report.good(chain, good)
+                newer_good = True
+    return report
+
+
+def _check_segments(archive: Archive, oldest: Chain, report: Report) -> None:
+    """Check all segments of a history, also those after a gap and the duplicates of a second agent."""
+
+    def damage_of(segment: Segment) -> str:
+        try:
+            archive.body(segment)
+        except DamagedPiece as damage:
+            return str(damage)
+        return ""
+
+    segments = (segment for segment, _ in archive.listed(oldest.snapshot.history, oldest.snapshot.point.position))
+    with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool:
+        while some := list(islice(segments, 100)):
+            report.segments += len(some)
+            for text in filter(None, pool.map(damage_of, some)):
+                report.fault(text)
+
+
+def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None, report: Report) -> Point | None:
+    """Restore a chain up to `last`. Returns the newest good point, or None if the snapshot cannot be trusted."""
+    try:
+        recorded = [each for each in archive.hashes(chain) if each.revision <= last.revision]
+    except DamagedPiece as damage:
+        report.fault(str(damage))
+        recorded = []
+    pending = recorded[:: -(len(recorded) // HASHES_MAX + 1)]  # newest first
+
+    def compare(replay: Replay) -> None:
+        while pending and pending[-1].revision <= replay.revision:
+            expected = pending.pop()
+            found = replay.hash_kv(expected.revision, expected.compact_revision)
+            if found is not None:
+                report.hashes_compared += 1
+                report.last_hash_revision = max(report.last_hash_revision, expected.revision)
+                if found != expected.hash:
+                    raise _WrongHash(
+                        f"revision {expected.revision} has the hash {found} when restored from {chain.snapshot.name}, "
+                        f"but had {expected.hash} in the cluster"
+                    )
+
+    reading = Reading(archive, chain, Target(last.revision), lambda damage: report.fault(str(damage)))
+    with tempfile.TemporaryDirectory(prefix="kvorum-verify-", dir=directory) as scratch:
+        try:
+            restore_archive.build(reading, Path(scratch, "store"), Path(scratch), Options(), between=compare)
+        except DamagedPiece as damage:
+            report.fault(str(damage))
+            return damage.last_good
+        except (point.BadSnapshot, _WrongHash) as error:
+            report.fault(str(error))
+            return None
+        except Damaged as damage:
+            report.fault(f"the changes after {chain.snapshot.name} are damaged: {damage}")
+            return None
+    return last
