@@ -22,7 +22,7 @@ _sent: Final = lib.meter_sent
 
 class CallMeter:
     """Args:
-    rows: the counters, METER_ROW doubles for each of METER_METHODS.
+    rows: a memoryview of the counters, METER_ROW doubles for each of METER_METHODS.
     bounds: the upper bounds of the latency buckets, in seconds.
     address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
       node's own processes are not counted, because a gateway counts its calls itself.
@@ -38,9 +38,13 @@ class CallMeter:
     ) -> None:
         if len(rows) != lib.METER_METHODS * lib.METER_ROW or len(bounds) != lib.METER_BOUNDS:
             raise ValueError("the counters do not have the layout of call_meter.h")
-        self._rows = ffi.from_buffer("double[]", rows, require_writable=True)
+        # The memoryview keeps the memory in place. It must not stay exported to cffi: Python 3.11 crashes when it
+        # collects an exported memoryview that belongs to a reference cycle.
+        self._rows = rows
+        with ffi.from_buffer("double[]", rows, require_writable=True) as exported:
+            cells = ffi.cast("double *", exported)
         known, seed = sum(1 << method for method in wire.METHODS), int.from_bytes(os.urandom(8))
-        self._meter = ffi.new("struct call_meter *", (self._rows, list(bounds), known, seed, wire.BATCH_RECORDS_MAX))
+        self._meter = ffi.new("struct call_meter *", (cells, list(bounds), known, seed, wire.BATCH_RECORDS_MAX))
         if tracker is not None:
             self._meter.tracker = tracker.pointer
         self._address, self._tracker = address, tracker

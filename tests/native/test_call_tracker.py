@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import random
+import weakref
 from collections import Counter
 
 import pytest
@@ -66,6 +68,16 @@ def test_sources_beyond_the_limit_count_only_in_the_total() -> None:
     counts, uncounted = tracked.tracker.take_counts()
     assert (len(counts), counts[0], uncounted) == (SOURCES_MAX, (GATEWAY, 0, 0, 2), 5)
     assert not any(tracked.rows), "a gateway has its own metrics"
+
+
+def test_a_meter_in_a_reference_cycle_can_be_collected() -> None:
+    tracked = Tracked()
+    cycle: list[object] = [tracked]
+    cycle.append(cycle)
+    gone = weakref.ref(tracked)
+    del tracked, cycle
+    gc.collect()
+    assert gone() is None
 
 
 def test_a_response_in_parts_has_its_whole_size() -> None:
