@@ -47,7 +47,7 @@ READS = frozenset(
     (
         *(Method.HELLO, Method.RANGE, Method.RANGE_STREAM, Method.WATCH, Method.LEASE_KEEP_ALIVE, Method.AUTH_STATUS),
         *(Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES, Method.MEMBER_LIST, Method.STATUS),
-        *(Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CALLERS),
+        *(Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CALLERS, Method.CHANGES, Method.REVISION_TIME),
     )
 )
 _RECORDED = frozenset(

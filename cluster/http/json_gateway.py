@@ -21,6 +21,7 @@ from google.protobuf.message import Message
 
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.local_calls import LOCAL, STREAMS
+from cluster.gateway.methods import NATIVE_ONLY
 from cluster.gateway.responses import Responses
 from cluster.http import pages
 from cluster.http.access import Access
@@ -116,9 +117,9 @@ def json_paths(grpc_paths: Iterable[str]) -> dict[str, str]:
     return paths
 
 
-_WITHOUT_PATH = (Method.RANGE_STREAM, Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CHANGES, Method.REVISION_TIME)
+_WITHOUT_PATH = (Method.RANGE_STREAM, *NATIVE_ONLY)
 PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method not in _WITHOUT_PATH)
-"""The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either, and sessions are only native."""
+"""The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either."""
 
 _STREAMS = {Method.WATCH, Method.LEASE_KEEP_ALIVE}
 _NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}

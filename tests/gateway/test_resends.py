@@ -26,6 +26,7 @@ from h2.errors import ErrorCodes
 from cluster.gateway.gateway_link import Disconnected
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.local_calls import LOCAL
+from cluster.gateway.methods import NATIVE_ONLY
 from cluster.gateway.outgoing import UNSENT_TICKS
 from cluster.ipc.messages import Tick
 from kvorum import errors, wire
@@ -43,7 +44,7 @@ READS = {
     *("RoleList", "Leader", "Observe", "Check", "List", "Hello"),
 }
 """Calls that may be repeated. A new method counts as a write until it is listed here."""
-WRITES = sorted(PATHS.keys() - READS - {"SessionOpen", "SessionClose", "Changes", "RevisionTime"})  # only native
+WRITES = sorted(PATHS.keys() - READS - {wire.METHODS[method].path.rpartition("/")[2] for method in NATIVE_ONLY})
 TOKEN_ERRORS = {errors.InvalidAuthToken.text, errors.AuthOldRevision.text}
 
 
