@@ -204,20 +204,17 @@ class Agent:
             return self._begin_anew(index, "the archive has none")
         snapshot = index.snapshots[-1]
         (chain,) = self._archive.link([snapshot], index.heads.get(snapshot.history))
+        self._metrics.restorable(chain.end.revision, chain.end.time)
+        if self._has_diverged(index, snapshot.history):
+            return self._begin_anew(index, "the cluster has a new history")
         try:
-            resume = pb.ChangePosition.FromString(
-                self._archive.body(chain.last).resume if chain.last else snapshot.resume
-            )
+            serialized = self._archive.body(chain.last).resume if chain.last else snapshot.resume
+            resume = pb.ChangePosition.FromString(serialized)
+            self._source.changes(resume)
         except DamagedPiece as damage:
             return self._begin_anew(index, str(damage))
-
-        self._metrics.restorable(chain.end.revision, chain.end.time)
-        try:
-            self._source.changes(resume)
         except errors.ChangesDropped:
             return self._begin_anew(index, "the cluster has dropped changes that the archive lacks")
-        except errors.HistoryChanged:
-            return self._begin_anew(index, "the cluster has a new history")
         if self._archive.encrypted is None:
             self._writer.marker()
         log.info("continuing after revision %d", chain.end.revision)
@@ -250,13 +247,11 @@ class Agent:
         return history
 
     def _has_diverged(self, index: Index, history: History) -> bool:
-        """Whether the cluster lacks something of this history, as after a return to old copies of its directories."""
+        """Whether the cluster may lack something of this history. It can have the same ID nevertheless, after a return
+        to old copies of its data directories."""
         snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
         start = snapshots[-1].point.position if snapshots else Position(0)
-        positions = []
-        if snapshots:
-            positions.append(pb.ChangePosition(history=history.id.to_bytes(16, "big")))
-            positions[0].revision, positions[0].index = start.revision, start.entry
+        positions = [pb.ChangePosition.FromString(snapshot.witness) for snapshot in snapshots[-1:]]
         for segment, _ in deque(self._archive.listed(history, start), maxlen=1):
             try:
                 positions.append(pb.ChangePosition.FromString(self._archive.body(segment).resume))
@@ -312,7 +307,8 @@ class Agent:
                 self._archive.store.delete(upload.name)
                 raise errors.Unavailable("kvorum: the cluster's history changed during the snapshot")
         point = Point(position, after.complete_ms / 1000)
-        snapshot = self._writer.manifest(upload, point, after.header.cluster_id, start.resume.SerializeToString())
+        resume, witness = start.resume.SerializeToString(), after.position.SerializeToString()
+        snapshot = self._writer.manifest(upload, point, after.header.cluster_id, resume, witness)
         run.snapshot, run.snapshot_wanted, run.bytes_at_snapshot = snapshot, "", change_bytes
         run.now = run.head_due = run.hash_due = 0.0
         self._metrics.stored("snapshot", snapshot.size)

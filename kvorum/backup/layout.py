@@ -96,6 +96,8 @@ class Snapshot(NamedTuple):
     sha256: str
     resume: bytes
     """A serialized ChangePosition, at or before `point`, from which the cluster can continue the chain."""
+    witness: bytes
+    """A serialized ChangePosition at or after `point`. A cluster that refuses it may lack the snapshot's changes."""
     recipients: str
     """A fingerprint of the public keys, or empty."""
 
@@ -192,6 +194,7 @@ def encode_manifest(snapshot: Snapshot) -> bytes:
         "encrypted": snapshot.encrypted,
         "recipients": snapshot.recipients,
         "resume": snapshot.resume.hex(),
+        "witness": snapshot.witness.hex(),
     }
     return _seal(snapshot.manifest, fields)
 
@@ -206,6 +209,7 @@ def decode_manifest(name: str, history: History, data: bytes) -> Snapshot:
         fields["size"],
         fields["sha256"],
         bytes.fromhex(fields["resume"]),
+        bytes.fromhex(fields["witness"]),
         fields["recipients"],
     )
 

@@ -11,12 +11,13 @@ import time
 from collections.abc import Callable
 
 from kvorum import errors
+from kvorum.backup import layout
 from kvorum.backup.agent import Agent, log
 from kvorum.backup.archive import Archive
 from kvorum.backup.metrics import BackupMetrics
 from kvorum.backup.retention import Retention
 from kvorum.backup.source import ClusterSource
-from kvorum.backup.store import StoreUnavailable
+from kvorum.backup.store import StoreError, StoreUnavailable
 
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
@@ -102,7 +103,10 @@ class Service:
     def _retention_step(self) -> float:
         if not self._following.is_set():  # the archive may yet turn out to be another cluster's
             return POLL_SECONDS
-        self._store.clean_up()
+        try:
+            self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
+        except StoreError as error:  # listing uploads is a separate permission, which backups can do without
+            log.warning("cannot remove unfinished uploads: %s", error)
         if removed := self._retention.run(time.time(), lambda damage: log.warning("%s", damage)):
             log.info("removed %d old objects", removed)
         return self._retention_pause

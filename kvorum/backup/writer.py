@@ -51,9 +51,11 @@ class Writer:
         size = self._store.put(name, summed(), replace=True)
         return Upload(name, history, size, checksum.hexdigest())
 
-    def manifest(self, upload: Upload, point: Point, cluster_id: int, resume: bytes = b"") -> Snapshot:
+    def manifest(
+        self, upload: Upload, point: Point, cluster_id: int, resume: bytes = b"", witness: bytes = b""
+    ) -> Snapshot:
         name, history, size, sha256 = upload
-        snapshot = Snapshot(name, history, point, cluster_id, size, sha256, resume, self.fingerprint)
+        snapshot = Snapshot(name, history, point, cluster_id, size, sha256, resume, witness, self.fingerprint)
         self._store.put(snapshot.manifest, layout.encode_manifest(snapshot), replace=True)
         return snapshot
 
