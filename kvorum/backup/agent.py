@@ -71,8 +71,8 @@ class Source(Protocol):
 
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse: ...
 
-    def began_empty_after(self, time: float, revision: int) -> bool:
-        """Whether the cluster, which is at `revision`, has no data from before `time` and none from a snapshot."""
+    def began_empty(self, revision: int) -> bool:
+        """Whether the history of the cluster, which is at `revision`, began without data."""
 
     def member(self) -> AbstractContextManager[Member]:
         """A separate connection, for long calls in another thread."""
@@ -107,6 +107,7 @@ class _Run:
     buffered_at: float = 0.0
     open_entry: tuple[int, int] | None = None
     """The revision and the log entry of the last fetched change, if that entry may have more changes there."""
+    head: Head | None = None
     head_due: float = 0.0
     hash_due: float = 0.0
     check_due: float = 0.0
@@ -191,8 +192,11 @@ class Agent:
         if run.snapshot is None or run.buffer or not run.time:
             return
         end = Point(Position.of(run.fetched), run.time)
-        self._writer.head(run.history, Head(run.stored.position, end))
-        run.head_due = self._clock() + HEAD_SECONDS
+        head = Head(run.stored.position, end)
+        if head == run.head:  # the cluster is unreachable
+            return
+        self._writer.head(run.history, head)
+        run.head, run.head_due = head, self._clock() + HEAD_SECONDS
         self._metrics.restorable(end.revision, end.time)
 
     # ---- the start of a run
@@ -239,7 +243,7 @@ class Agent:
         known = {snapshot.history for snapshot in index.snapshots} | index.heads.keys()
         history = History(index.generation, id)
         if history not in known:
-            if index.snapshots and not self._adopt:
+            if index.snapshots and not self._adopt and all(each.id != id for each in known):
                 self._check_related(index, known, now)
             history = History(index.generation + 1, id)
         while self._has_diverged(index, history):
@@ -264,9 +268,10 @@ class Agent:
         newest, cluster_id = index.snapshots[-1], now.header.cluster_id
         if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):
             return
+        had_data = max([newest.point.revision] + [head.end.revision for head in index.heads.values()]) > 1
         if all(snapshot.cluster_id != cluster_id for snapshot in index.snapshots):
             problem = f"belongs to cluster {newest.cluster_id:x}, and cluster {cluster_id:x} was not restored from it"
-        elif not now.snapshot_id and self._source.began_empty_after(newest.point.time, now.position.revision):
+        elif not now.snapshot_id and had_data and self._source.began_empty(now.position.revision):
             problem = f"has data that cluster {cluster_id:x} has lost: it has started empty since the last backup"
         else:
             return

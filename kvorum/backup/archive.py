@@ -110,6 +110,10 @@ class Archive:
                 chains += self.link(snapshots, index.heads.get(history))
             elif history.generation == index.generation:
                 damage.append(DamagedPiece(f"{layout.SNAPSHOTS}{history}-*", "is missing: the history has no snapshot"))
+        if damage or any(chain.broken for chain in chains):  # retention may have been at work meanwhile
+            again = self.index()
+            damage = [each for each in damage if each not in index.damage] + again.damage
+            chains = [chain for chain in chains if not chain.broken or chain.snapshot in again.snapshots]
         damage += {chain.broken.name: chain.broken for chain in chains if chain.broken}.values()
         return Catalogue(chains, damage, index.generation)
 

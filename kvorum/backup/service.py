@@ -22,7 +22,7 @@ from kvorum.backup.store import StoreError, StoreUnavailable
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
 FOLLOW_RETRY_SECONDS_MAX = 0.5
-RETRY_SECONDS_MAX = 60.0
+RETRY_SECONDS_MAX = 15.0
 LOG_SECONDS = 10.0
 """The least time between two reports of the same task's failure."""
 STOP_SECONDS = 3.0

@@ -44,9 +44,10 @@ class ClusterSource:
             self._timeout = POLL_TIMEOUT
         return response
 
-    def began_empty_after(self, time: float, revision: int) -> bool:
+    def began_empty(self, revision: int) -> bool:
+        """A cluster knows the times of exactly the revisions that were made in its current history."""
         (first_write,) = self._connected().revision_times([2], timeout=TIMEOUT)
-        return revision < 2 or (first_write is not None and first_write > time)
+        return revision < 2 or first_write is not None
 
     @contextmanager
     def member(self) -> Iterator[ClusterMember]:

@@ -1,4 +1,4 @@
-"""A cluster and a store in memory, for the backup agent. The cluster keeps every past state, to compare restores with."""
+"""A cluster and a store in memory, for the backup agent. The cluster keeps every past state for comparison."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class ModelCluster:
     def _id_before(self, count: int) -> int | None:
         return None if count > len(self.items) else count and self.items[count - 1].id
 
-    def began_empty_after(self, time: float, revision: int) -> bool:
+    def began_empty(self, revision: int) -> bool:
         return False
 
     @contextmanager

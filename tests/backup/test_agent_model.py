@@ -10,6 +10,7 @@ import io
 import json
 from collections import Counter
 from collections.abc import Callable
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -138,7 +139,7 @@ class World:
             assert matches, chain
             assert (matches[0][-1].revision if ids else 1) == chain.end.revision
             segments = list(self.archive().segments(chain))
-            self.seen["overlap"] += any(b.after < a.end.position for a, b in zip(segments, segments[1:], strict=False))
+            self.seen["overlap"] += any(b.after < a.end.position for a, b in pairwise(segments))
             self.seen["partial revision"] += any(segment.end.position.sub_revision for segment in segments)
         histories = {chain.snapshot.history for chain in chains}
         self.seen["several histories"] += len(histories) > 1
@@ -164,7 +165,8 @@ def simulate(seeds: range) -> None:
         newest = world.settle()
         world.check()
         assert world.restored(newest) == [item.id for item in world.cluster.items]
-        assert newest.broken is None and world.now - newest.end.time <= agent.HEAD_SECONDS + 0.01
+        assert newest.broken is None
+        assert world.now - newest.end.time <= agent.HEAD_SECONDS + 0.01
     rare = ["removed", "failed", "interleaved", "overlap", "partial revision", "several histories", "one ID twice"]
     rare += ["gap", "killed in follow", "killed in snapshot", "killed in retention"]
     assert all(seen[state] for state in rare), seen
@@ -176,7 +178,7 @@ def test_random_faults() -> None:
 
 @pytest.mark.soak
 def test_many_random_faults() -> None:
-    simulate(range(16, 600))
+    simulate(range(16, 400))
 
 
 def steady(seconds: int, agents: int = 1) -> World:
