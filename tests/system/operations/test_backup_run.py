@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import shutil
 import signal
 import subprocess
 import sys
@@ -126,7 +127,8 @@ def test_a_cluster_that_started_empty_does_not_continue_its_archive(tmp_path: Pa
         endpoint = cluster.endpoint(0)
         with kvorum.client(endpoint) as client, agent(endpoint, archive):
             await_backup(archive, put(client))
-        cluster.destroy(0)
+        cluster.stop(0)
+        shutil.rmtree(cluster.data_dir(0))
         cluster.start(0)
         cluster.await_ready()
         assert "has started empty" in refusal(endpoint, archive)
