@@ -24,6 +24,7 @@ from kvorum.backup.writer import Writer
 from kvorum.ctl import go_format
 from kvorum.ctl.backup_keygen import keygen
 from kvorum.ctl.backup_options import archive_errors, opened
+from kvorum.ctl.backup_verify import verify
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
 
@@ -201,4 +202,5 @@ def _age(seconds: float) -> float:
     return round(time.time() - seconds, 1)
 
 
+backup.add_command(verify)
 backup.add_command(keygen)
