@@ -50,7 +50,11 @@ class Ends:
             self._position = position
         except errors.ChangesDropped:
             self._position = now
-        except (errors.PermissionDenied, errors.Unimplemented, errors.ChangesUnsupported):
+        except (errors.PermissionDenied, errors.ChangesUnsupported):
+            self._available = False
+        except errors.Refused as error:
+            if error.code != errors.Code.UNIMPLEMENTED:
+                raise
             self._available = False
 
 

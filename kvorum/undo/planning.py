@@ -45,7 +45,9 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
         return target.revision, False
     try:
         revision: int | None = yield changes.revision_at(target.time)
-    except errors.Unimplemented:
+    except errors.Refused as error:
+        if error.code != errors.Code.UNIMPLEMENTED:
+            raise
         revision, reason = None, "this member's release does not record the times of revisions"
     else:
         reason = "the cluster does not know which revision it had at that time"
