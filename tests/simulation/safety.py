@@ -32,6 +32,7 @@ from storage import row_keys
 from storage.keyspace import Change, WriteTxn
 from storage.log.configuration import Configuration
 from storage.log.entry import Entry
+from storage.state import journal, times
 from tests.simulation.disk import Platter
 from tests.simulation.headers import Headers
 from tests.simulation.lease_model import LeaseModel
@@ -45,6 +46,8 @@ _COMPARED = (
     (b"l", row_keys.STATE),  # leases, and what there is beside the data; sizes depend on the sweep
     (row_keys.SWEEP + b"\0", b"n"),
     (row_keys.SESSIONS, row_keys.SESSIONS_END),
+    (journal.row_key(0), journal.ROWS_END),
+    (times.ROWS, times.ROWS_END),
 )
 
 

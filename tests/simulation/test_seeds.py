@@ -20,7 +20,7 @@ from tests.simulation.plan import Focus
 from tests.simulation.run import Report
 from tests.soak_time import new_seeds
 
-FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4, Focus.SESSIONS: 6}
+FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4, Focus.SESSIONS: 8}
 """How many seeds of each focus `make test` runs: the first ones of SEEDS. `make soak` runs the others."""
 SEEDS = range(100, 400)
 GENERAL_STATES = (
