@@ -7,6 +7,7 @@ import json
 import os
 import pty
 import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -240,7 +241,7 @@ def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path
         try:
             eventually(lambda: list(archive.glob("snapshots/*.json")))
             target = node.fill_and_delete("archived/", 20)
-            eventually(lambda: list(archive.glob("changes/*/*.gz")))
+            eventually(lambda: list(archive.glob("changes/*/*-next-*")))
             node.client.compact(target + 1)
             eventually(
                 lambda: node.ctl(f"undo --prefix archived/ --to-revision {target} -y --archive {archive}").code == 0
@@ -283,3 +284,21 @@ def test_a_member_of_the_earlier_release(tmp_path: Path) -> None:
         assert "release does not record the times" in node.ctl("undo --prefix old/ --to-time 1s").err
         assert node.ctl(f"undo --prefix old/ --to-revision {target} --yes").code == 0
         assert (node.count("old/"), list(client.diff("old/", target))) == (301, [])
+
+
+@pytest.mark.soak
+def test_progress_is_shown_and_ctrl_c_leaves_a_resumable_undo(node: Node) -> None:
+    line = f"undo --prefix stop/ --to-revision {node.fill_and_delete('stop/', 4000)} --yes"
+    screen, terminal = pty.openpty()
+    with subprocess.Popen(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL, stderr=terminal) as process:
+        os.close(terminal)  # so that a read fails once the process has ended
+        shown = b""
+        while b"80 keys" not in shown:
+            shown += os.read(screen, 4096)
+        process.send_signal(signal.SIGINT)
+        while b"To resume it" not in shown:
+            shown += os.read(screen, 4096)
+    os.close(screen)
+    assert process.returncode == 130
+    assert node.ctl(line).out.startswith("Resuming")
+    assert [meta.version for _, meta in node.client.get_prefix("stop/")] == [1] * 4000
