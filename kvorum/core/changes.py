@@ -21,7 +21,8 @@ def changes(
     Raises:
       ChangesDropped: the cluster no longer has the changes.
       HistoryChanged: the position belongs to another cluster, or this one has been restored or forced anew.
-      ChangesUnsupported, Unimplemented: a member runs an older release.
+      ChangesUnsupported: another member runs an older release.
+      Refused: with the code UNIMPLEMENTED, if this member does.
     """
     request = pb.ChangesRequest(position=position, max_bytes=max_bytes).SerializeToString()
     return Request(Method.CHANGES, request, pb.ChangesResponse.FromString, True, timeout)
@@ -31,7 +32,7 @@ def revision_times(revisions: Iterable[int], *, timeout: float | None = None) ->
     """The approximate Unix time of each of up to 10,000 revisions, in seconds, or None if it is unknown.
 
     Raises:
-      Unimplemented: the member runs an older release.
+      Refused: with the code UNIMPLEMENTED, if the member runs an older release.
     """
 
     def read(reply: bytes) -> list[float | None]:
@@ -45,7 +46,7 @@ def revision_at(time: float, *, timeout: float | None = None) -> Request[int | N
     """The last revision that was made at or before a Unix time in seconds, or None if that is unknown.
 
     Raises:
-      Unimplemented: the member runs an older release.
+      Refused: with the code UNIMPLEMENTED, if the member runs an older release.
     """
 
     def read(reply: bytes) -> int | None:
