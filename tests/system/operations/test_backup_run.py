@@ -135,3 +135,23 @@ def test_a_cluster_that_started_empty_does_not_continue_its_archive(tmp_path: Pa
         with kvorum.client(endpoint) as client:
             put(client, 10)
         assert "has started empty" in refusal(endpoint, archive)
+
+
+@pytest.mark.soak
+def test_a_cluster_that_is_restored_elsewhere_continues_the_archive(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    restored = Cluster(tmp_path / "restored", 1)
+    first = Cluster(tmp_path / "first", 1)
+    with first, kvorum.client(first.endpoint(0)) as client, agent(first.endpoint(0), archive):
+        await_backup(archive, put(client))
+        await_backup(archive, put(client, 10))
+    url = f"http://127.0.0.1:{restored.places[0].port + 1}"
+    flags = ["--name=node1", f"--data-dir={restored.data_dir(0)}", "--to-revision=5"]
+    flags += [f"--initial-cluster=node1={url}", f"--initial-advertise-peer-urls={url}"]
+    restore = [sys.executable, "-m", "cluster.cli.main", "snapshot", "restore", str(archive), *flags]
+    subprocess.run(restore, cwd=ROOT, env=environment(), check=True, timeout=WAIT)
+    with restored, kvorum.client(restored.endpoint(0)) as client, agent(restored.endpoint(0), archive):
+        await_backup(archive, put(client), generation=2)
+    old, new = Archive(open_store(str(archive))).catalogue().chains
+    assert (old.end.revision, new.end.revision) == (14, 8)
+    assert old.snapshot.cluster_id != new.snapshot.cluster_id
