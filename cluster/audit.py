@@ -48,10 +48,12 @@ READS = frozenset(
         *(Method.HELLO, Method.RANGE, Method.RANGE_STREAM, Method.WATCH, Method.LEASE_KEEP_ALIVE, Method.AUTH_STATUS),
         *(Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES, Method.MEMBER_LIST, Method.STATUS),
         *(Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CALLERS, Method.CHANGES, Method.REVISION_TIME),
+        *(Method.KEY_HISTORY, Method.LIST, Method.USAGE),
     )
 )
 _RECORDED = frozenset(
     (
+        "prefix",
         *("key", "range_end", "name", "user", "role", "perm", "permType", "ID", "lease", "TTL", "revision", "physical"),
         *("peerURLs", "isLearner", "targetID", "memberID", "action", "alarm", "version", "start_revision"),
         *("success", "failure", "request_put", "request_range", "request_delete_range", "request_txn"),

@@ -1115,6 +1115,98 @@ class SessionCloseResponse(_message.Message):
     header: ResponseHeader
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
+class KeyHistoryRequest(_message.Message):
+    __slots__ = ("key", "revision", "limit")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    revision: int
+    limit: int
+    def __init__(self, key: _Optional[bytes] = ..., revision: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+
+class KeyHistoryResponse(_message.Message):
+    __slots__ = ("header", "events", "next_revision", "compact_revision")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    events: _containers.RepeatedCompositeFieldContainer[Event]
+    next_revision: int
+    compact_revision: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., next_revision: _Optional[int] = ..., compact_revision: _Optional[int] = ...) -> None: ...
+
+class ListRequest(_message.Message):
+    __slots__ = ("prefix", "separator", "folder", "cursor")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    SEPARATOR_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    separator: bytes
+    folder: bool
+    cursor: bytes
+    def __init__(self, prefix: _Optional[bytes] = ..., separator: _Optional[bytes] = ..., folder: bool = ..., cursor: _Optional[bytes] = ...) -> None: ...
+
+class ListResponse(_message.Message):
+    __slots__ = ("header", "names", "cursor", "partial")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    names: _containers.RepeatedScalarFieldContainer[bytes]
+    cursor: bytes
+    partial: bool
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., names: _Optional[_Iterable[bytes]] = ..., cursor: _Optional[bytes] = ..., partial: bool = ...) -> None: ...
+
+class UsageRequest(_message.Message):
+    __slots__ = ("prefix", "separator", "folder", "cursor", "largest")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    SEPARATOR_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    separator: bytes
+    folder: bool
+    cursor: bytes
+    largest: int
+    def __init__(self, prefix: _Optional[bytes] = ..., separator: _Optional[bytes] = ..., folder: bool = ..., cursor: _Optional[bytes] = ..., largest: _Optional[int] = ...) -> None: ...
+
+class KeyUsage(_message.Message):
+    __slots__ = ("name", "keys", "live_bytes", "history_bytes")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    LIVE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    name: bytes
+    keys: int
+    live_bytes: int
+    history_bytes: int
+    def __init__(self, name: _Optional[bytes] = ..., keys: _Optional[int] = ..., live_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ...) -> None: ...
+
+class UsageResponse(_message.Message):
+    __slots__ = ("header", "children", "cursor", "partial", "largest", "expected_keys", "size_in_use", "other_bytes")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_IN_USE_FIELD_NUMBER: _ClassVar[int]
+    OTHER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    header: ResponseHeader
+    children: _containers.RepeatedCompositeFieldContainer[KeyUsage]
+    cursor: bytes
+    partial: bool
+    largest: _containers.RepeatedCompositeFieldContainer[KeyUsage]
+    expected_keys: int
+    size_in_use: int
+    other_bytes: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., children: _Optional[_Iterable[_Union[KeyUsage, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., partial: bool = ..., largest: _Optional[_Iterable[_Union[KeyUsage, _Mapping]]] = ..., expected_keys: _Optional[int] = ..., size_in_use: _Optional[int] = ..., other_bytes: _Optional[int] = ...) -> None: ...
+
 class ChangePosition(_message.Message):
     __slots__ = ("history", "revision", "sub_revision", "index", "time_ms", "cursor")
     HISTORY_FIELD_NUMBER: _ClassVar[int]

@@ -123,6 +123,9 @@ class Method(IntEnum):
     SESSION_CLOSE = 45
     CHANGES = 46
     REVISION_TIME = 47
+    KEY_HISTORY = 48
+    LIST = 49
+    USAGE = 50
     CALLERS = 52
     MEMBER_PUBLISH = 64
     LEASE_EXPIRE = 65
@@ -213,6 +216,9 @@ METHODS: dict[Method, Shape] = {
     Method.SESSION_CLOSE: Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
     Method.CHANGES: Shape("/kvorum.Node/Changes", pb.ChangesRequest, pb.ChangesResponse),
     Method.REVISION_TIME: Shape("/kvorum.Node/RevisionTime", pb.RevisionTimeRequest, pb.RevisionTimeResponse),
+    Method.KEY_HISTORY: Shape("/kvorum.Node/KeyHistory", pb.KeyHistoryRequest, pb.KeyHistoryResponse),
+    Method.LIST: Shape("/kvorum.Node/List", pb.ListRequest, pb.ListResponse),
+    Method.USAGE: Shape("/kvorum.Node/Usage", pb.UsageRequest, pb.UsageResponse),
     Method.CALLERS: Shape("/kvorum.Node/Callers", pb.CallersRequest, pb.CallersResponse),
 }
 """The methods that a client may call."""

@@ -20,6 +20,7 @@ from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
+from cluster.apply.reads.browsing import Browser
 from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.sender import Snapshots
 from cluster.apply.space.builder import Space
@@ -43,6 +44,7 @@ def method_table(
 ) -> Routes:
     """The route of every method that a client may call."""
     guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
+    browser = Browser(reads.keyspace, guard.readable)
     store: Routes = {
         method: Route(row.access, reads_data=row.reads_data)
         for method, row in STORE_METHODS.items()
@@ -83,6 +85,10 @@ def method_table(
         Method.SESSION_OPEN: Route(Access.USER, call=sessions.open),
         Method.CHANGES: Route(Access.ROOT, call=changes.request, read=changes.read_changes, reads_data=True),
         Method.REVISION_TIME: Route(Access.USER, call=changes.request, read=changes.read_times),
+        # These three check permissions while they read.
+        Method.KEY_HISTORY: Route(Access.USER, call=reader.add, read=browser.key_history, reads_data=True),
+        Method.LIST: Route(Access.USER, call=reader.add, read=browser.list_names, reads_data=True),
+        Method.USAGE: Route(Access.USER, call=reader.add, read=browser.usage, reads_data=True),
         # Methods of the store to which the member adds a step.
         Method.SESSION_CLOSE: store[Method.SESSION_CLOSE]._replace(call=sessions.close),
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, TypeVar
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
 from kvorum._lookup import CallTransport
+from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
 from kvorum.aio.watch import Events, Responses, Watcher
@@ -78,7 +79,7 @@ def _pair_stream_method(
     return method
 
 
-class Client:
+class Client(BrowseMethods):
     """A connection to a kvorum cluster, for one event loop. Close it, or use it in an `async with`.
 
     It has the methods of kvorum.sync.Client as coroutines, with the same arguments, results and errors

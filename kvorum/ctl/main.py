@@ -12,6 +12,7 @@ from click import shell_completion
 from kvorum import __version__, errors
 from kvorum.ctl import (
     backup,
+    browse,
     check,
     cluster,
     kv,
@@ -83,7 +84,7 @@ for command in (kv.put, kv.get, kv.delete, kv.txn_command, kv.compaction):
 cli.add_command(kv.compaction, "compact")
 for command in (watch.watch, lease.lock, lease.elect, top.top, cluster.defrag, cluster.move_leader):
     cli.add_command(command)
-for command in (undo.diff, undo.undo, mirror.make_mirror, migrate.migrate):
+for command in (browse.ls, browse.du, browse.history, undo.diff, undo.undo, mirror.make_mirror, migrate.migrate):
     cli.add_command(command)
 for group in (
     lease.lease,

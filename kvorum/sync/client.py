@@ -43,6 +43,7 @@ from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
 from kvorum.keys import Curve
 from kvorum.results import KVMetadata, Member
+from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.lease import Lease, LeaseKeeper
 from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.wakeup import Wakeup
@@ -92,7 +93,7 @@ def _pair_stream_method(
     return method
 
 
-class Client(WatchMethods):
+class Client(WatchMethods, BrowseMethods):
     """A connection to a kvorum cluster. Thread-safe; close it or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the

@@ -1,6 +1,6 @@
 """How long others wait while a million keys are deleted at one revision.
 
-    python -m ops.bench.holdups [range] [txn] [watched] [revoke] [expiry] [compaction] [defragment]
+    python -m ops.bench.holdups [range] [txn] [watched] [revoke] [expiry] [compaction] [defragment] [du] [ls]
                                 [--nodes 3] [--keys 1000000] [--busy 0]
 
 Each experiment starts a new cluster and fills it with keys of 256 bytes. At each member a client goes round: it puts a
@@ -9,7 +9,7 @@ deletion, are printed as JSON, with the time that the deletion took, and whether
 
 `watched`: a client watches the deleted keys, and must receive all events in one response. `compaction`: no deletion,
 but 250 old values of 1 MB are compacted. `defragment`: half of the keys were deleted and compacted before, and one
-member gives their space back.
+member gives their space back. `du`, `ls`: no deletion, but kvorumctl reads the keys, each as a child of its own.
 """
 
 from __future__ import annotations
@@ -169,6 +169,22 @@ def defragment(client: Client, keys: int) -> None:
     client.defragment()
 
 
+def _kvorumctl(client: Client, *words: str) -> bytes:
+    """Run it in another process, so that it does not compete with the measuring threads for the GIL."""
+    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={client.via}", "-w", "json", *words]
+    return subprocess.run(command, stdout=subprocess.PIPE, cwd=ROOT, check=True).stdout
+
+
+def du(client: Client, keys: int) -> None:
+    total = json.loads(_kvorumctl(client, "du", PREFIX.decode()))["total"]
+    assert total["keys"] == keys, total
+
+
+def ls(client: Client, keys: int) -> None:
+    names = _kvorumctl(client, "ls", PREFIX.decode()).count(b'"name"')
+    assert names == keys, names
+
+
 DELETIONS: dict[str, Callable[[Client, int], None]] = {
     "range": delete_range,
     "txn": delete_in_txn,
@@ -177,6 +193,8 @@ DELETIONS: dict[str, Callable[[Client, int], None]] = {
     "expiry": expire,
     "compaction": compact,
     "defragment": defragment,
+    "du": du,
+    "ls": ls,
 }
 
 

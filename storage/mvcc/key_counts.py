@@ -107,6 +107,12 @@ class KeyCounts:
         tail = sizes[last - 1] if end is None else self._scanned(bounds[last - 1], end)
         return head + self._sums.sum_before(last - 1) - self._sums.sum_before(first + 1) + tail
 
+    def estimate(self, start: bytes, end: bytes | None) -> int:
+        """The number of keys in the leaves that lie inside [start, end). It reads nothing."""
+        first = bisect_left(self._bounds, start)
+        last = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
+        return self._sums.sum_before(last) - self._sums.sum_before(first) if first < last else 0
+
     def totals(self) -> list[tuple[bytes | None, int]]:
         """For each leaf, its end (None: no end) and the number of keys below that end."""
         ends = [*self._bounds[1:], self._reached]

@@ -18,7 +18,7 @@ from kvorum.wire import Method
 from storage.keyspace import Keyspace
 from storage.state import methods, requests
 from storage.state.methods import Access
-from storage.state.permissions import Rights, check
+from storage.state.permissions import Ranges, Rights, check
 
 
 class Guard:
@@ -47,6 +47,15 @@ class Guard:
             check_read(rights, payload)
         elif route.access is not Access.USER:
             check(rights, methods.parse(caller.method, payload), self._keyspace.attached)
+
+    def readable(self, caller: Caller) -> Ranges | None:
+        """The keys that the caller may read, or None if it is unrestricted."""
+        if not self._keyspace.auth.on:
+            return None
+        if caller.principal is None:
+            raise errors.UserEmpty
+        rights = self._rights(caller.principal, Access.KEYS)
+        return None if rights is None else rights.read
 
     def _rights(self, principal: Principal, access: Access) -> Rights | None:
         """The permissions that restrict the request, or None for root and for members, which are unrestricted."""

@@ -11,6 +11,7 @@ from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.reads.reader import Reader
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS, Recovery
 from cluster.apply.session.builder import Session
+from storage.keyspace import Keyspace
 
 
 class Reads(NamedTuple):
@@ -18,6 +19,7 @@ class Reads(NamedTuple):
     recovery: Recovery
     reader: Reader
     ranges: RangeStreams
+    keyspace: Keyspace
 
 
 def build_reads(session: Session, calls: Calls, guard: CallHandler) -> Reads:
@@ -27,4 +29,4 @@ def build_reads(session: Session, calls: Calls, guard: CallHandler) -> Reads:
     reader = Reader(
         keyspace, raft, pending, calls.outbox, calls.replies, calls.request_metrics, calls.origins, calls.routes, guard
     )
-    return Reads(pending, recovery, reader, RangeStreams(keyspace, reader, calls.replies, calls.outbox))
+    return Reads(pending, recovery, reader, RangeStreams(keyspace, reader, calls.replies, calls.outbox), keyspace)

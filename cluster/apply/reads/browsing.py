@@ -1,0 +1,88 @@
+"""Serves KeyHistory, List and Usage, the paged reads for browsing the store (storage.mvcc.pages).
+
+List and Usage read only the ranges that the user may read. So their names, sums and cursors do not depend on other
+keys. Permissions are looked up again for each page.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from cluster.apply.calls.requests import parsed
+from cluster.apply.session.callers import Caller
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from storage import row_keys
+from storage.keyspace import Keyspace, Result, Scan
+from storage.mvcc import key_history, listing, pages, usage
+from storage.mvcc.pages import KeyRange
+from storage.mvcc.reads import Steps
+from storage.state.permissions import Ranges
+
+_FIRST_KEY = b"\0"
+
+
+class Browser:
+    """`readable` returns the ranges that a caller may read, or None for all (cluster/apply/auth/guard.py)."""
+
+    def __init__(self, keyspace: Keyspace, readable: Callable[[Caller], Ranges | None]) -> None:
+        self._keyspace, self._readable = keyspace, readable
+
+    def key_history(self, caller: Caller, payload: bytes) -> Result | Scan:
+        store, request, readable = self._keyspace, parsed(pb.KeyHistoryRequest, payload), self._readable(caller)
+        if not request.key:
+            raise errors.EmptyKey
+        if readable is not None and not readable.has(request.key):
+            raise errors.PermissionDenied
+        if request.revision > store.revision:
+            raise errors.FutureRevision
+        revision = request.revision if request.revision > 0 else store.revision
+        page = key_history.page(store.engine, store.tombstones, request.key, revision, store.compacted, request.limit)
+        return store.read_in_slices(_respond(page.SerializeToString()))
+
+    def list_names(self, caller: Caller, payload: bytes) -> Result | Scan:
+        store, request = self._keyspace, parsed(pb.ListRequest, payload)
+        separator = request.separator or b"/"
+        ranges, depth, partial = self._select(caller, request.prefix, separator, request.folder)
+        ranges = pages.clipped(ranges, request.cursor, None)
+        page = listing.page(store.engine, store.tombstones.ending, ranges, depth, separator)
+        page.partial = partial
+        return store.read_in_slices(_respond(page.SerializeToString()))
+
+    def usage(self, caller: Caller, payload: bytes) -> Result | Scan:
+        store, request = self._keyspace, parsed(pb.UsageRequest, payload)
+        if 0 < len(request.cursor) <= row_keys.POSITION_SIZE:
+            raise errors.Malformed
+        separator = request.separator or b"/"
+        ranges, depth, partial = self._select(caller, request.prefix, separator, request.folder)
+        page = usage.page(store.engine, store.tombstones, ranges, depth, separator, request.cursor, request.largest)
+        page.partial = partial
+        if not (partial or request.prefix or request.folder):
+            page.size_in_use = store.size_bytes
+            page.other_bytes = store.size_bytes - store.state.size + row_keys.CHANGE_BYTES * len(store.tombstones.all)
+        if page.cursor and not request.cursor and not store.tombstones.ending:
+            page.expected_keys = store.key_counts.estimate(*ranges[-1])
+        return store.read_in_slices(_respond(page.SerializeToString()))
+
+    def _select(
+        self, caller: Caller, prefix: bytes, separator: bytes, folder: bool
+    ) -> tuple[Sequence[KeyRange], int, bool]:
+        """The requested ranges that the user may read, the length of the parent's name, and whether a part of the
+        parent is unreadable. Raises PermissionDenied if nothing is readable."""
+        parent = prefix + separator if folder else prefix
+        start, end = parent or _FIRST_KEY, pages.prefix_end(parent)
+        wanted: list[KeyRange] = [(prefix, prefix + b"\0"), (start, end)] if folder and prefix else [(start, end)]
+        readable = self._readable(caller)
+        if readable is None:
+            return wanted, len(parent), False
+        ranges = [part for low, high in wanted for part in pages.clipped(readable.pairs, low, high)]
+        if not ranges:
+            raise errors.PermissionDenied
+        return ranges, len(parent), not readable.cover(start, end)
+
+
+def _respond(body: bytes) -> Steps[bytes]:
+    """Respond in the next slice. The client's other reads wait until then, so a batch of many pages takes many
+    turns."""
+    yield
+    return body

@@ -1,0 +1,72 @@
+"""history(), ls() and du() of the asyncio client. kvorum.core.browse has their logic."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import TypeVar
+
+from kvorum.core import browse
+from kvorum.core.api import Request
+from kvorum.core.browse import DiskUsage, History, Plan, Usage
+from kvorum.errors import KvorumError
+from kvorum.txn import Key
+
+T = TypeVar("T")
+
+
+class BrowseMethods(ABC):
+    @abstractmethod
+    async def call(self, request: Request[T]) -> T: ...
+
+    async def history(
+        self, key: Key, *, limit: int = browse.VERSIONS, revision: int = 0, timeout: float | None = None
+    ) -> History:
+        """The versions of a key, newest first. See kvorum.Client.history()."""
+        return browse.joined([page async for page in self._pages(browse.history_pages(key, revision, limit, timeout))])
+
+    async def ls(
+        self, prefix: Key = b"", *, separator: Key = b"/", timeout: float | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Iterate over the keys and folders one level below `prefix`. See kvorum.Client.ls()."""
+        async with aclosing(self._pages(browse.list_pages(prefix, separator, timeout))) as pages:
+            async for page in pages:
+                for name in page.names:
+                    yield name
+
+    async def du(
+        self,
+        prefix: Key = b"",
+        *,
+        separator: Key = b"/",
+        limit: int = browse.CHILDREN,
+        largest: int = browse.LARGEST,
+        on_child: Callable[[Usage], None] | None = None,
+        progress: Callable[[int, int], None] | None = None,
+        timeout: float | None = None,
+    ) -> DiskUsage:
+        """The space that the children of `prefix` occupy. See kvorum.Client.du()."""
+        totals = browse.UsageTotals(prefix, limit, largest, on_child, progress)
+        async with aclosing(self._pages(browse.usage_pages(prefix, separator, largest, timeout))) as pages:
+            async for page in pages:
+                totals.add(page)
+        return totals.finish()
+
+    async def _pages(self, plan: Plan[T]) -> AsyncGenerator[T, None]:
+        """Send the plan's requests, and yield its pages."""
+        try:
+            step = next(plan)
+            while True:
+                if not isinstance(step, Request):
+                    yield step
+                    step = next(plan)
+                    continue
+                try:
+                    response = await self.call(step)
+                except KvorumError as error:
+                    step = plan.throw(error)
+                else:
+                    step = plan.send(response)
+        except StopIteration:
+            return

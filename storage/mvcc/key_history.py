@@ -1,0 +1,70 @@
+"""The versions of one key, newest first, in pages (storage.mvcc.pages).
+
+They are the key's changes from the compaction revision on. If it has none at that revision, the value that it had then
+follows. These rows survive the sweep, so the result does not depend on its progress. A range tombstone has no `h` row:
+it is a deletion of the key if it is the first thing that happened to the key after a put. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvorum import etcd_pb2 as pb
+from storage import row_keys
+from storage.engine.base import Engine
+from storage.mvcc import pages
+from storage.mvcc.history import HistoricalState
+from storage.mvcc.range_tombstones import RangeTombstones, is_uncovered
+
+
+def page(
+    engine: Engine, tombstones: RangeTombstones, key: bytes, revision: int, compacted: int, limit: int
+) -> pb.KeyHistoryResponse:
+    """The versions up to `revision`. A page has whole revisions, so it can exceed `limit` (0: none)."""
+    response = pb.KeyHistoryResponse(compact_revision=max(compacted, 0))
+    if revision < compacted:
+        return response
+    state = HistoricalState(engine, tombstones, revision)
+    cost = previous = 0
+    for main, handle in _changes(engine, tombstones, key, revision, compacted):
+        if previous and main != previous and (cost >= pages.PAGE_COST or 0 < limit <= len(response.events)):
+            response.next_revision = previous - 1
+            break
+        previous = main
+        if handle is None:
+            response.events.add(type=pb.Event.DELETE, kv=pb.KeyValue(key=key, mod_revision=main))
+            cost += pages.ROW_COST + len(key)
+        else:
+            kv = state.load([handle])[0]
+            response.events.add().kv.MergeFromString(kv)
+            cost += pages.SEEK_COST + len(kv)
+    return response
+
+
+def _changes(
+    engine: Engine, tombstones: RangeTombstones, key: bytes, revision: int, compacted: int
+) -> Iterator[tuple[int, bytes | None]]:
+    """Yield the revision of each version, and the handle of its value or None for a deletion."""
+    start = row_keys.history_start(key)
+    covering = [one for one in tombstones.upto(revision, row_keys.SUB_MAX) if one.low <= start < one.high]
+    oldest = revision + 1  # the revision of the last version
+    for row, head in engine.scan(row_keys.history_key(key, revision, row_keys.SUB_MAX), row_keys.history_end(key)):
+        if is_uncovered(tombstones.uncovered, row):
+            return
+        main, sub = row_keys.history_position(row)
+        deleted = 0
+        while covering and (covering[-1].main, covering[-1].sub) > (main, sub):  # between this row and the previous
+            tombstone = covering.pop()
+            if head and tombstone.ended(row, head):
+                deleted = tombstone.main
+        if deleted:
+            if deleted < compacted:
+                return
+            oldest = deleted
+            yield deleted, None
+        if main < compacted and (oldest == compacted or not head):
+            return
+        oldest = main
+        yield main, row_keys.revision_key(main, sub) if head else None
+        if main < compacted:
+            return

@@ -1,0 +1,51 @@
+"""One level of the current keys, in pages (storage.mvcc.pages).
+
+The first key of a folder proves that the folder exists, and one seek skips its other keys. Only the keys of a large
+lease that has just ended are visited one by one, until storage.state.cleaning has deleted their rows. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvorum import etcd_pb2 as pb
+from storage.engine.base import Engine
+from storage.mvcc import pages
+from storage.mvcc.pages import KeyRange
+from storage.mvcc.range_tombstones import is_ended
+from storage.mvcc.reads import LatestState
+
+
+def page(
+    engine: Engine, ending: dict[int, int], ranges: Sequence[KeyRange], depth: int, separator: bytes
+) -> pb.ListResponse:
+    """The names (pages.child) of the keys in `ranges`, which are sorted and disjoint."""
+    response = pb.ListResponse()
+    rows = LatestState(engine, {})  # includes the keys of ended leases, since a page can end among them
+    cost, cursor = 0, b""  # the keys below the cursor are done
+    for start, end in ranges:
+        cursor = max(cursor, start)
+        while end is None or cursor < end:
+            if cost >= pages.PAGE_COST:
+                response.cursor = cursor
+                return response
+            cost += pages.SEEK_COST
+            for entry in rows.entries(cursor, end):
+                assert entry is not None
+                key, kv = entry[0][1:], entry[1]
+                cost += pages.ROW_COST + len(kv)
+                cursor = key + b"\0"
+                if not (ending and is_ended(ending, kv)):
+                    name, is_folder = pages.child(key, depth, separator)
+                    response.names.append(name)
+                    if is_folder:
+                        after = pages.prefix_end(name)
+                        if after is None:
+                            return response
+                        cursor = after
+                        break
+                if cost >= pages.PAGE_COST:
+                    break
+            else:
+                break
+    return response

@@ -1,0 +1,44 @@
+"""What the paged reads share: storage.mvcc.key_history, storage.mvcc.listing and storage.mvcc.usage.
+
+A page is the work of one slice, a few milliseconds, whether or not it finds anything. It ends with a cursor, and the
+node keeps nothing for the next page. So writes, compactions and a change of member cannot invalidate a listing. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+PAGE_COST = 2 << 20
+"""The work of one page. A byte that is read costs 1."""
+ROW_COST: Final = 1 << 10
+SEEK_COST: Final = 8 << 10
+
+KeyRange = tuple[bytes, bytes | None]
+"""[start, end); an end of None means unbounded."""
+
+
+def prefix_end(prefix: bytes) -> bytes | None:
+    """The smallest key above all keys with this prefix, or None if there is none."""
+    cut = prefix.rstrip(b"\xff")
+    return cut[:-1] + bytes([cut[-1] + 1]) if cut else None
+
+
+def clipped(ranges: Sequence[KeyRange], start: bytes, end: bytes | None) -> list[KeyRange]:
+    """The parts of `ranges` within [start, end)."""
+    found: list[KeyRange] = []
+    for low, high in ranges:
+        first = max(low, start)
+        last = high if end is None else end if high is None else min(high, end)
+        if last is None or first < last:
+            found.append((first, last))
+    return found
+
+
+def child(key: bytes, depth: int, separator: bytes) -> tuple[bytes, bool]:
+    """The name under which a key is listed, and whether that is a folder. `depth` is the length of the parent's name.
+
+    A folder's name is the key up to and including the next separator. All keys with that prefix are in the folder.
+    """
+    at = key.find(separator, depth)
+    return (key, False) if at < 0 else (key[: at + len(separator)], True)

@@ -1,0 +1,125 @@
+"""The space that keys occupy, for each child of a folder, in pages (storage.mvcc.pages).
+
+Only `h` rows are read. Each has the size of its change, as store_state.State.size counts it. A key's first row is
+*live* unless the key is deleted. All other rows are *history*, including the compacted ones that the sweep has not yet
+freed. So all rows together, plus CHANGE_BYTES for each range tombstone, add up to State.size.
+
+A page can end among the rows of one key. The cursor is the position of the next row, or zeros to begin with the key's
+newest row, followed by the key. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvorum import etcd_pb2 as pb
+from storage import row_keys
+from storage.engine.base import Engine
+from storage.mvcc import pages
+from storage.mvcc.pages import KeyRange
+from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered
+
+LARGEST_MAX: Final = 1000
+_NEWEST: Final = bytes(row_keys.POSITION_SIZE)
+_CHECK_COST: Final = pages.ROW_COST // 8
+"""The cost of testing a key against one range tombstone."""
+
+
+class _Sum:
+    __slots__ = ("history", "keys", "live", "name")
+
+    def __init__(self, name: bytes) -> None:
+        self.name = name
+        self.keys = self.live = self.history = 0
+
+
+class _Covering:
+    """Finds the range tombstones that cover each of a series of ascending `h` keys."""
+
+    def __init__(self, tombstones: Sequence[RangeTombstone]) -> None:
+        self._ahead = sorted(tombstones, key=lambda one: one.low, reverse=True)
+        self._current: list[RangeTombstone] = []
+
+    def at(self, row: bytes) -> list[RangeTombstone]:
+        while self._ahead and self._ahead[-1].low <= row:
+            self._current.append(self._ahead.pop())
+        if self._current:
+            self._current = [one for one in self._current if row < one.high]
+        return self._current
+
+
+def page(
+    engine: Engine,
+    tombstones: RangeTombstones,
+    ranges: Sequence[KeyRange],
+    depth: int,
+    separator: bytes,
+    cursor: bytes,
+    largest: int,
+) -> pb.UsageResponse:
+    """The sums for the children (pages.child) and the `largest` keys in `ranges`, which are sorted and disjoint."""
+    keys, following = _measure(engine, tombstones, ranges, cursor)
+    response = pb.UsageResponse(cursor=following)
+    for total in _children(keys, depth, separator):
+        response.children.add(name=total.name, keys=total.keys, live_bytes=total.live, history_bytes=total.history)
+    if largest > 0 and keys:
+        sizes = [key.live + key.history for key in keys]
+        ranked = sorted(range(len(keys)), key=sizes.__getitem__, reverse=True)[: min(largest, LARGEST_MAX)]
+        for at in sorted({0, *ranked, len(keys) - 1}):  # other pages can have more rows of the first and the last key
+            key = keys[at]
+            response.largest.add(name=key.name, keys=key.keys, live_bytes=key.live, history_bytes=key.history)
+    return response
+
+
+def _measure(
+    engine: Engine, tombstones: RangeTombstones, ranges: Sequence[KeyRange], cursor: bytes
+) -> tuple[list[_Sum], bytes]:
+    """The sum of each key in the page, and the next cursor."""
+    position, first = cursor[: row_keys.POSITION_SIZE], cursor[row_keys.POSITION_SIZE :]
+    covering, uncovered = _Covering(tombstones.all), tombstones.uncovered
+    keys: list[_Sum] = []
+    cost = 0
+    for start, end in pages.clipped(ranges, first, None):
+        if cost >= pages.PAGE_COST:
+            return keys, _NEWEST + start
+        low, high = row_keys.history_start(start), row_keys.HISTORY_END if end is None else row_keys.history_start(end)
+        owner, total = b"", _Sum(start)  # the current key, as its `h` rows begin
+        if cursor and start == first and position != _NEWEST:
+            owner, low = low, low + position
+            keys.append(total)
+        rows = 0
+        for row, head in engine.scan(low, high):
+            same = row[:-12] == owner
+            if rows and cost >= pages.PAGE_COST:
+                return keys, (row[-12:] if same else _NEWEST) + row_keys.history_user_key(row)
+            rows += 1
+            cost += pages.ROW_COST + len(row)
+            size = row_keys.size_in_history(head)
+            if not same:
+                owner, total = row[:-12], _Sum(row_keys.history_user_key(row))
+                keys.append(total)
+                live = bool(head) and not (uncovered and is_uncovered(uncovered, row))
+                for tombstone in covering.at(row):
+                    cost += _CHECK_COST
+                    live = live and not tombstone.ended(row, head)
+                if live:
+                    total.keys, total.live = 1, size
+                    continue
+            total.history += size
+        cost += pages.SEEK_COST
+    return keys, b""
+
+
+def _children(keys: list[_Sum], depth: int, separator: bytes) -> list[_Sum]:
+    children: list[_Sum] = []
+    total, is_folder = _Sum(b""), False
+    for key in keys:
+        if not (is_folder and key.name.startswith(total.name)):
+            name, is_folder = pages.child(key.name, depth, separator)
+            total = _Sum(name)
+            children.append(total)
+        total.keys += key.keys
+        total.live += key.live
+        total.history += key.history
+    return children
