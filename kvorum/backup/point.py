@@ -60,7 +60,7 @@ class ExactPoint(NamedTuple):
     def parse(cls, text: str) -> ExactPoint:
         """The inverse of str(). Raises ValueError."""
         if not re.fullmatch(r"[0-9]{1,19}(:[0-9]{1,20}){1,2}", text):
-            raise ValueError(f"{text!r} is not a point: expected GENERATION:REVISION or GENERATION:REVISION:INDEX")
+            raise ValueError(f"{text!r} is not a point: expected HISTORY:REVISION or HISTORY:REVISION:INDEX")
         return cls(*map(int, text.split(":")))
 
     def __str__(self) -> str:
@@ -255,7 +255,7 @@ def _chains_before(archive: Archive, catalogue: Catalogue, target: Target, warn:
     if not found and not catalogue.damage:
         raise _outside(archive, catalogue, target)
     if found and found[0].generation < catalogue.generation and target.generation is None:
-        warn(f"{target} is from before the cluster was restored or replaced (generation {found[0].generation})")
+        warn(f"{target} is from before the cluster was restored or replaced (history {found[0].generation})")
     for other in covering:
         if other is not found and target.revision is not None:
             point = ExactPoint(other[0].generation, target.revision)
@@ -292,7 +292,7 @@ def _ranges(chains: list[Chain]) -> str:
         ranges.append((chain.generation, start, chain.end))
     return "".join(
         f"\nAvailable: revisions {start.revision} to {end.revision}, "
-        f"{show_time(start.time)} to {show_time(end.time)} (generation {generation})"
+        f"{show_time(start.time)} to {show_time(end.time)} (history {generation})"
         for generation, start, end in ranges
     )
 

@@ -30,12 +30,12 @@ from tests.storage.trial import scale_down, swept
 REQUESTS, POINTS = 120, 8
 COMMON = (
     "the changes have the tombstone of a range",
-    "a revision is split between segments",
     "a compaction is replayed",
     "two chains lead to the point",
 )
 RARE = (
     *COMMON,
+    "a revision is split between segments",
     "a snapshot has a range tombstone",
     "a snapshot is taken during a sweep",
     "a snapshot has an alarm",
