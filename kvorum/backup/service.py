@@ -27,7 +27,7 @@ LOG_SECONDS = 10.0
 """The least time between two reports of the same task's failure."""
 STOP_SECONDS = 3.0
 
-_FINAL = (errors.PermissionDenied, errors.AuthFailed, errors.UserEmpty, errors.Unimplemented, errors.ChangesUnsupported)
+_FINAL = (errors.PermissionDenied, errors.AuthFailed, errors.UserEmpty, errors.VersionMismatch)
 
 
 class Service:
@@ -121,8 +121,10 @@ class Service:
             except (StoreUnavailable, errors.KvorumError) as error:
                 if self._stopping.is_set():
                     return
-                if self._is_final(error):
+                if isinstance(error, _FINAL):
                     raise
+                if _is_older_release(error) and not self._following.is_set():  # later, it may be a member that returns
+                    raise errors.ChangesUnsupported from error
                 self._metrics.failed("store" if isinstance(error, StoreUnavailable) else "cluster")
                 if time.monotonic() - logged_at >= LOG_SECONDS:
                     log.warning("cannot %s, and will retry: %s", purpose, error)
@@ -133,7 +135,7 @@ class Service:
                     log.info("can %s again", purpose)
                 retry_seconds, reported = 0.0, False
 
-    def _is_final(self, error: Exception) -> bool:
-        """An older member is an error at the start, but later it is a stage of an upgrade or a downgrade."""
-        older = isinstance(error, errors.Unimplemented | errors.ChangesUnsupported)
-        return isinstance(error, _FINAL) and not (older and self._following.is_set())
+
+def _is_older_release(error: Exception) -> bool:
+    unknown = isinstance(error, errors.Refused) and error.code == errors.Code.UNIMPLEMENTED
+    return unknown or isinstance(error, errors.ChangesUnsupported)
