@@ -1,4 +1,4 @@
-"""history(), ls() and du() of the asyncio client. kvorum.core.browse has their logic."""
+"""history(), ls() and du() of the asyncio client. kvorum.core.browse has their logic. Private."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
 from kvorum.errors import KvorumError
 from kvorum.txn import Key
+
+__all__: list[str] = []
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""history(), ls() and du() of the synchronous client. kvorum.core.browse has their logic."""
+"""history(), ls() and du() of the synchronous client. kvorum.core.browse has their logic. Private."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
 from kvorum.errors import KvorumError
 from kvorum.txn import Key
+
+__all__: list[str] = []
 
 T = TypeVar("T")
 
