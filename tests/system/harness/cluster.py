@@ -37,6 +37,7 @@ from kvorum import wire
 from kvorum.errors import from_wire
 from tests.conftest import OUTLIVING, PortBlock, slowness
 from tests.conftest import environment as clean_environment
+from tests.system.harness.batches import next_batch
 
 ROOT = Path(__file__).parents[3]
 PROCESSES = ("supervisor", "forkserver", "raft", "apply", "watch", "gateway")
@@ -310,7 +311,7 @@ class Cluster:
             socket.send(wire.encode(method, wire.Kind.CALL, 0, 1, message.SerializeToString()))
             if not socket.poll(int(timeout * slowness() * 1000)):
                 raise TimeoutError(f"{method.name} at node {node}")
-            (record,) = wire.decode(socket.recv())
+            (record,) = next_batch(socket)
         finally:
             socket.close()
         if record.status:

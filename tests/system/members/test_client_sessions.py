@@ -11,6 +11,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.system.faults.test_kill import kill_cluster
+from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.verdict import head
 from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, fill, received, shorten_logs
@@ -28,7 +29,7 @@ def write(cluster: Cluster, node: int, session: bytes, id: int) -> tuple[int, by
             socket.send(frame)
             if not socket.poll(3000):
                 return None
-            (reply,) = wire.decode(socket.recv())
+            (reply,) = next_batch(socket)
         if reply.status == errors.Code.UNAVAILABLE:
             return None
         assert reply.status == 0, reply

@@ -28,6 +28,7 @@ from kvorum.errors import KvorumError
 from kvorum.wire import METHODS, Kind, Method
 from tests.conftest import slowness
 from tests.storage.support import put_op, range_op, txn_op
+from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster
 
 SECRET = "a secret that nobody else writes"
@@ -70,7 +71,7 @@ def refusal(node: Cluster, request: Message, token: str) -> set[str]:
         call = wire.encode(method, Kind.CALL, 1 if token else 0, 5, request.SerializeToString())
         socket.send(wire.encode(0, Kind.TOKEN, 0, 1, token.encode()) + call)
         assert socket.poll(int(10_000 * slowness()))
-        (answer,) = wire.decode(socket.recv())
+        (answer,) = next_batch(socket)
     natively = answer.payload.decode() if answer.status else ""
     with grpc.insecure_channel(node.gateway(0)) as channel:
         shape = METHODS[method]

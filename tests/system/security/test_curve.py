@@ -21,6 +21,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.conftest import environment
 from tests.system.harness import zmtp
+from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.security.test_peer_tls import Relay
 
@@ -129,12 +130,12 @@ def test_every_libzmq_connects_with_its_own_options(cluster: CurveCluster) -> No
             wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, stream, b"")
             + wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream, request)
         )
-        (record,) = wire.decode(watches.recv())
+        (record,) = next_batch(watches)
         created = pb.WatchResponse.FromString(record.payload)
     broadcasts.subscribe(created.topic)
     assert broadcasts.recv().startswith(created.topic)  # it says where the broadcast stands
     calls.send(wire.encode(Method.PUT, Kind.CALL, 0, 7, pb.PutRequest(key=b"libzmq", value=b"x").SerializeToString()))
-    (record,) = wire.decode(calls.recv())
+    (record,) = next_batch(calls)
     assert (record.id, record.status) == (7, 0)
     while b"libzmq" not in broadcasts.recv():
         pass
