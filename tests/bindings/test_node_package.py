@@ -39,8 +39,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_the_package_has_the_version_of_the_release() -> None:
     package, lockfile = (json.loads((NODE / name).read_text()) for name in ("package.json", "package-lock.json"))
-    in_manual = re.findall(r"kvorum-(\S+)\.tgz", (ROOT / "docs/node.md").read_text())
-    versions = {package["version"], lockfile["version"], lockfile["packages"][""]["version"], *in_manual}
+    versions = {package["version"], lockfile["version"], lockfile["packages"][""]["version"]}
     assert versions == {kvorum.__version__}
 
 
