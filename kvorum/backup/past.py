@@ -22,8 +22,6 @@ from kvorum.backup import point, snapshot_file
 from kvorum.backup.archive import Archive
 from kvorum.backup.point import Unavailable
 
-__all__ = ["PastState", "Unavailable", "from_archive", "from_snapshot"]
-
 Progress = Callable[[float, float], None]
 
 _REVISION = struct.Struct(">QcQ")

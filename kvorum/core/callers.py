@@ -6,8 +6,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.wire import Method
 
-__all__ = ["busiest_callers"]
-
 
 def busiest_callers(*, timeout: float | None = None) -> Request[pb.CallersResponse]:
     """The users and addresses that made the most calls to the connected node in the last 5 to 10 seconds. Works without

@@ -162,7 +162,12 @@ def _signature(function: typing.Any) -> str:
     parameters = []
     for parameter in inspect.signature(function).parameters.values():
         if options := re.fullmatch(r"Unpack\[(\w+)\]", str(parameter.annotation)):
-            keys = inspect.unwrap(function).__globals__[options[1]].__annotations__
+            # The clients import kvorum.undo only for the type checker, because it imports them.
+            names = inspect.unwrap(function).__globals__
+            kind = names.get(options[1]) or getattr(importlib.import_module("kvorum.undo"), options[1])
+            keys = kind.__annotations__
+                names.get(options[1]) or getattr(importlib.import_module("kvorum.undo"), options[1])
+            ).__annotations__
             parameters += [inspect.Parameter(key, parameter.KEYWORD_ONLY, default=...) for key in sorted(keys)]
         elif parameter.name != "self":
             parameters.append(parameter.replace(annotation=parameter.empty))

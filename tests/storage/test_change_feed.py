@@ -228,7 +228,9 @@ class Trial:
             self.seen["checkpoint"] += change.lease.remaining_TTL > 0
 
 
-@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.soak)], ids=["few", "many"])
+@pytest.mark.parametrize(
+    "seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.soak)], ids=["few", "many"]
+)
 def test_a_copy_and_the_feed_equal_the_store(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 2)
     monkeypatch.setattr(change_feed, "EVENTS_MAX", 12)
