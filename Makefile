@@ -77,6 +77,7 @@ bench: binding-tools
 	$(PYTHON) -m ops.bench.kubernetes
 	$(PYTHON) -m ops.bench.bindings
 	$(PYTHON) -m ops.bench.exactly_once
+	$(PYTHON) -m ops.bench.backup
 
 wheel deb:
 	@ops/package.sh $@
