@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
@@ -72,6 +73,19 @@ class Row(NamedTuple):
         return 0 if self.lease_ended or self.action == "delete" else self.lease
 
 
+def _make_private(path: str) -> None:
+    """Create the file, or restrict an empty one, for its owner alone: values may be secret. SQLite gives its journal
+    the same mode."""
+    if not os.path.exists(path):
+        os.close(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
+        return
+    status = os.stat(path)
+    if not stat.S_ISREG(status.st_mode):  # a finished undo removes its file
+        raise UndoError(f"cannot use the state file {path}: it is not a regular file")
+    if not status.st_size and status.st_mode & 0o077:
+        os.chmod(path, 0o600)
+
+
 class PlanFile:
     """`head` is None until a plan is complete. Without a `path`, the file is temporary.
 
@@ -83,8 +97,8 @@ class PlanFile:
         self.path = "" if path is None else os.path.abspath(path)
         self.head: Head | None = None
         with self._errors():
-            if self.path and not os.path.exists(self.path):
-                os.close(os.open(self.path, os.O_CREAT | os.O_RDWR, 0o600))  # values may be secret
+            if self.path:
+                _make_private(self.path)
             self._db = sqlite3.connect(self.path, timeout=0, check_same_thread=False)
             try:
                 self._load()
