@@ -169,7 +169,7 @@ def undo(settings: Settings, prefix: bytes, yes: bool, dry_run: bool, skip_confl
                 return
             if plan.remaining and not yes:
                 _confirm()
-            _apply(plan, skip_conflicts)
+            _apply(plan, skip_conflicts, by_time=options["to_time"] is not None)
             _print_result(out, plan)
 
 
@@ -249,12 +249,12 @@ def _confirm() -> None:
         raise Failure(Exit.ERROR, "nothing was changed: the plan was not confirmed")
 
 
-def _apply(plan: Plan, skip_conflicts: bool) -> None:
+def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool) -> None:
     def status() -> str:
         total = sum(count for action, count in plan.counts.items() if action not in _LEFT_ALONE)
         return f"The undo has stopped after {total - plan.remaining} of {_keys(total)}"
 
-    resume = f"To resume it, repeat the command with --to-revision {plan.revision}"
+    resume = f"To resume it, repeat the command with --to-revision {plan.revision}{' instead of --to-time' * by_time}"
     try:
         with progress.bar("Undoing") as update:
             plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
