@@ -41,7 +41,9 @@ class _Output:
         self.items = 0
 
     def text(self, raw: bytes, limit: int | None = None) -> str:
-        return go_format.hexed(raw) if self._hex else printable(raw, limit)
+        if self._hex:
+            return go_format.hexed(raw[:limit]) + ("\\..." if raw[:limit] != raw else "")
+        return printable(raw, limit)
 
     def line(self, text: str) -> None:
         sys.stdout.buffer.write(text.encode() + b"\n")
