@@ -97,12 +97,14 @@ def run(
 
 @contextmanager
 def _stop_signals() -> Iterator[list[int]]:
-    """Collect SIGTERM and SIGINT. A second signal ends the process at once."""
+    """Collect SIGTERM and SIGINT. A second SIGINT ends the process at once. A second SIGTERM does not, because
+    `timeout` and other supervisors send it both to the process and to its group."""
     received: list[int] = []
 
     def handle(number: int, _: object) -> None:
         received.append(number)
-        signal.signal(number, signal.SIG_DFL)
+        if number == signal.SIGINT:
+            signal.signal(number, signal.SIG_DFL)
 
     before = {number: signal.signal(number, handle) for number in (signal.SIGTERM, signal.SIGINT)}
     try:

@@ -54,7 +54,8 @@ def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
         # Both processes remove the decrypted data, so that it goes even if one of them is killed.
         with tempfile.TemporaryDirectory(prefix="kvorum-verify-", dir=temp_dir) as scratch:
             command = [program, "snapshot", "verify", f"--temp-dir={scratch}", *arguments]
-            with subprocess.Popen(command, stdout=subprocess.PIPE) as child:
+            # An identity file can be an inherited descriptor, such as the /dev/fd/63 of <(age --decrypt FILE).
+            with subprocess.Popen(command, stdout=subprocess.PIPE, close_fds=False) as child:
                 try:
                     output = child.communicate()[0]
                 finally:

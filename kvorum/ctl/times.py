@@ -11,6 +11,8 @@ import click
 
 HELP = "RFC 3339, a local time such as '2026-12-26 14:05', or an age such as 10m or 2d12h"
 
+_YEAR_9999 = 253_370_764_800
+"""Any earlier time can be shown in every time zone."""
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _PART = r"([0-9]+(?:\.[0-9]+)?)(ms|[smhd])"
 _DATE_AND_TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]+)?)? ?(Z|[+-][0-9]{2}:?[0-9]{2})?"
@@ -20,7 +22,8 @@ def parse(text: str, now: float | None = None) -> float:
     """The time that `text` names. An age counts back from `now`, by default from the present.
 
     Raises:
-      ValueError: `text` has another form, is before 1970, or is a local time that a clock change repeats or skips.
+      ValueError: `text` has another form, is before 1970 or after 9998, or is a local time that a clock change repeats
+        or skips.
     """
     text = text.strip()
     if re.fullmatch(f"(?:{_PART})+", text):
@@ -38,6 +41,8 @@ def parse(text: str, now: float | None = None) -> float:
         raise ValueError(f"{text!r} is not a time: expected {HELP}")
     if seconds <= 0:
         raise ValueError(f"{text!r} is before 1970")
+    if seconds >= _YEAR_9999:
+        raise ValueError(f"{text!r} is after the year 9998")
     return seconds
 
 
