@@ -20,7 +20,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
 from kvorum.backup import point, snapshot_file
 from kvorum.backup.archive import Archive
-from kvorum.backup.point import Unavailable
 
 Progress = Callable[[float, float], None]
 
@@ -140,7 +139,7 @@ def from_snapshot(
 ) -> Iterator[PastState]:
     """Read a range from a snapshot file of kvorum or etcd, by default at its newest revision.
 
-    Raises Unavailable and OSError.
+    Raises point.Unavailable and OSError.
     """
     with _empty(start, end) as state:
         try:
@@ -168,7 +167,7 @@ def from_archive(
 ) -> Iterator[PastState]:
     """Read a range from an archive: at a revision, at a time in Unix seconds, or by default at its newest state.
 
-    Raises Unavailable, OSError, and the errors of the archive's store and of decryption.
+    Raises point.Unavailable, OSError, and the errors of the archive's store and of decryption.
     """
     show = progress or _ignore
     with _empty(start, end) as state:

@@ -48,14 +48,20 @@ class ArchiveBackup:
 
     @contextmanager
     def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[State]:
-        from kvorum.backup import archive, encryption, past, store  # imported lazily: most undos need no backup
+        from kvorum.backup import archive, encryption, past, point, store  # lazily: most undos need no backup
 
         try:
             with store.open_store(self.location) as opened:
                 source = archive.Archive(opened, encryption.load_identities(self._identities))
                 with past.from_archive(source, start, end, revision=revision, time=time) as state:
                     yield state
-        except (past.Unavailable, archive.ArchiveError, store.StoreError, encryption.EncryptionError, OSError) as error:
+        except (
+            point.Unavailable,
+            archive.ArchiveError,
+            store.StoreError,
+            encryption.EncryptionError,
+            OSError,
+        ) as error:
             raise UndoError(f"cannot read the archive: {error}") from error
 
 
@@ -65,12 +71,12 @@ class SnapshotBackup:
 
     @contextmanager
     def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[State]:
-        from kvorum.backup import past
+        from kvorum.backup import past, point
 
         if revision is None:
             raise UndoError("neither the cluster nor a snapshot file knows the revision of that time: give a revision")
         try:
             with past.from_snapshot(self.location, start, end, revision=revision) as state:
                 yield state
-        except (past.Unavailable, OSError) as error:
+        except (point.Unavailable, OSError) as error:
             raise UndoError(f"cannot read the snapshot: {error}") from error

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.backup import past
+from kvorum.backup import past, point
 from storage.snapshot import export
 from tests.storage.support import Store
 from tests.storage.test_restore import random_writes
@@ -42,7 +42,7 @@ def test_a_range_is_read_as_of_a_revision(saved: tuple[Store, Path], revision: i
 @pytest.mark.parametrize("revision", [99, 10_000])
 def test_another_revision_gets_the_range(saved: tuple[Store, Path], revision: int) -> None:
     store, path = saved
-    with pytest.raises(past.Unavailable, match=f"only revisions 100 to {store.keyspace.revision}"):
+    with pytest.raises(point.Unavailable, match=f"only revisions 100 to {store.keyspace.revision}"):
         past.from_snapshot(path, b"", None, revision=revision).__enter__()
 
 
@@ -51,7 +51,7 @@ def test_only_a_file_without_a_checksum_is_read_unchecked(saved: tuple[Store, Pa
     data = path.read_bytes()
     for damaged in (b"", data[:-1], data[:-4128], data[:-1] + bytes([data[-1] ^ 1])):
         path.write_bytes(damaged)
-        with pytest.raises(past.Unavailable, match="is damaged"):
+        with pytest.raises(point.Unavailable, match="is damaged"):
             past.from_snapshot(path, b"", None).__enter__()
     path.write_bytes(data[:-32])
     with past.from_snapshot(path, b"", None) as state:

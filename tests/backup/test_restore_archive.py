@@ -168,7 +168,7 @@ def test_a_damaged_segment_is_named_and_the_last_good_point_offered(site: Site, 
     assert name in report.faults[0]
     assert report.last_good is not None
     assert report.last_good["point"] == offered(error)[1]
-    with pytest.raises(past.Unavailable, match=name):
+    with pytest.raises(point.Unavailable, match=name):
         past.from_archive(site.original.archive(encryption.load_identities([site.key])), b"", None).__enter__()
 
 

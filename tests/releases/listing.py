@@ -166,8 +166,6 @@ def _signature(function: typing.Any) -> str:
             names = inspect.unwrap(function).__globals__
             kind = names.get(options[1]) or getattr(importlib.import_module("kvorum.undo"), options[1])
             keys = kind.__annotations__
-                names.get(options[1]) or getattr(importlib.import_module("kvorum.undo"), options[1])
-            ).__annotations__
             parameters += [inspect.Parameter(key, parameter.KEYWORD_ONLY, default=...) for key in sorted(keys)]
         elif parameter.name != "self":
             parameters.append(parameter.replace(annotation=parameter.empty))
