@@ -219,8 +219,7 @@ class Agent:
             return self._begin_anew(index, str(damage))
         except errors.ChangesDropped:
             return self._begin_anew(index, "the cluster has dropped changes that the archive lacks")
-        if self._archive.encrypted is None:
-            self._writer.marker()
+        self._mark()
         log.info("continuing after revision %d", chain.end.revision)
         run = _Run(snapshot.history, _Stored(Position.of(resume), resume), resume, snapshot)
         run.change_bytes = chain.change_bytes
@@ -231,8 +230,7 @@ class Agent:
     def _begin_anew(self, index: Index, reason: str) -> _Run:
         now = self._source.changes(None)
         history = self._history(index, now)
-        if self._archive.encrypted is None:
-            self._writer.marker()
+        self._mark()
         start = Point(Position.of(now.position), now.complete_ms / 1000)
         self._writer.segment(history, start.position, start, b"", now.position.SerializeToString(), first=True)
         return _Run(history, _Stored(start.position, now.position), now.position, None, snapshot_wanted=reason)
@@ -283,10 +281,16 @@ class Agent:
     def _check_encryption(self, index: Index) -> None:
         kinds = {snapshot.encrypted for snapshot in index.snapshots} | {self._archive.encrypted}
         if (not self._writer.encrypted) in kinds:
-            problem = "is not encrypted: omit" if self._writer.encrypted else "is encrypted: give"
-            raise ArchiveError(
-                f"the archive {self._archive.location} {problem} --age-recipient, or use another archive"
-            )
+            raise self._wrong_encryption()
+
+    def _mark(self) -> None:
+        """Of the agents that have found no marker, the first to write decides whether it is encrypted."""
+        if self._archive.encrypted is None and self._writer.marker() != self._writer.encrypted:
+            raise self._wrong_encryption()
+
+    def _wrong_encryption(self) -> ArchiveError:
+        problem = "is not encrypted: omit" if self._writer.encrypted else "is encrypted: give"
+        return ArchiveError(f"the archive {self._archive.location} {problem} --age-recipient, or use another archive")
 
     # ---- snapshots and hashes
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from kvorum.backup import encryption, layout
 from kvorum.backup.layout import Head, History, Point, Position, RecordedHash, SegmentBody, Snapshot
-from kvorum.backup.store import Store
+from kvorum.backup.store import ObjectExists, Store
 
 
 class Upload(NamedTuple):
@@ -35,8 +35,17 @@ class Writer:
         keys = "\n".join(sorted(texts))
         self.fingerprint = hashlib.sha256(keys.encode()).hexdigest()[:16] if recipients else ""
 
-    def marker(self) -> None:
-        self._store.put(layout.MARKER, layout.encode_marker(self.encrypted), replace=True)
+    def marker(self) -> bool:
+        """Store archive.json unless an intact one exists. Returns whether the archive is encrypted."""
+        content = layout.encode_marker(self.encrypted)
+        try:
+            self._store.put(layout.MARKER, content)
+        except ObjectExists:
+            try:
+                return layout.decode_marker(self._store.read(layout.MARKER))
+            except layout.DamagedPiece:
+                self._store.put(layout.MARKER, content, replace=True)
+        return self.encrypted
 
     def upload(self, history: History, start: Position, chunks: Iterable[bytes]) -> Upload:
         """Store a snapshot file whose position is at or after `start`."""

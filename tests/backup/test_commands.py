@@ -1,4 +1,4 @@
-"""The backup commands in a shell's environment: repeated signals, keys from a pipe, a missing program, bad times."""
+"""Operating the backup commands: repeated signals, keys from a pipe, a missing program, bad times, unequal agents."""
 
 from __future__ import annotations
 
@@ -6,12 +6,21 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from cluster.cli import main
 from cluster.runtime.exits import Exit
+from kvorum import etcd_pb2 as pb
+from kvorum.backup import encryption, layout
+from kvorum.backup.agent import Agent, Policy
+from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.metrics import BackupMetrics
+from kvorum.backup.store import open_store
+from kvorum.backup.writer import Writer
 from kvorum.ctl import backup_verify
 from kvorum.ctl.errors import Failure
 from tests.conftest import environment, slowness
@@ -62,3 +71,26 @@ def test_a_time_that_cannot_be_shown_is_refused(
     flags = [f"--data-dir={tmp_path}", "--to-time=9999-12-31T23:59:59-01:00"]
     assert main.main(["snapshot", "restore", str(RECORDED / "plain"), *flags]) == Exit.USAGE
     assert "is after the year 9998" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+@pytest.mark.parametrize("damaged_marker", [False, True])
+def test_the_first_agent_decides_whether_an_archive_is_encrypted(
+    tmp_path: Path, encrypted: bool, damaged_marker: bool
+) -> None:
+    store, recipients = open_store(str(tmp_path)), encryption.load_recipients([encryption.generate_key()[1]])
+    if damaged_marker:
+        store.put(layout.MARKER, b"{")
+    source = Mock(changes=lambda _: pb.ChangesResponse(position=pb.ChangePosition(history=b"h" * 16, revision=1)))
+
+    def agent(encrypts: bool) -> Agent:
+        writer = Writer(store, recipients if encrypts else ())
+        return Agent(Archive(store), writer, source, Policy(60), time.monotonic, BackupMetrics())
+
+    first, equal, other = agent(encrypted), agent(encrypted), agent(not encrypted)
+    first.follow()
+    equal.follow()
+    before = list(store.list())
+    with pytest.raises(ArchiveError, match="is encrypted: give" if encrypted else "is not encrypted: omit"):
+        other.follow()
+    assert (Archive(store).encrypted, list(store.list())) == (encrypted, before)
