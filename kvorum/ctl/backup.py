@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import signal
 import sys
 import time
@@ -33,11 +34,11 @@ PROBE_SECONDS = 1.0
 
 
 class Period(Duration):
-    """A duration that can also be given in days, such as 7d."""
+    """A duration that can also begin with days, such as 7d or 1d12h."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if isinstance(value, str) and value.endswith("d") and value[:-1].replace(".", "", 1).isdecimal():
-            return 24 * super().convert(value[:-1] + "h", param, ctx)
+        if isinstance(value, str) and (days := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)d(.*)", value)):
+            return super().convert(f"{24 * float(days[1]):f}h{days[2]}", param, ctx)
         return super().convert(value, param, ctx)
 
 

@@ -22,6 +22,7 @@ from kvorum.backup.metrics import BackupMetrics
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
 from kvorum.ctl import backup_verify
+from kvorum.ctl.backup import Period
 from kvorum.ctl.errors import Failure
 from tests.conftest import environment, slowness
 
@@ -94,3 +95,8 @@ def test_the_first_agent_decides_whether_an_archive_is_encrypted(
     with pytest.raises(ArchiveError, match="is encrypted: give" if encrypted else "is not encrypted: omit"):
         other.follow()
     assert (Archive(store).encrypted, list(store.list())) == (encrypted, before)
+
+
+@pytest.mark.parametrize(("text", "hours"), [("7d", 168), ("1d12h", 36), ("0.5d", 12), ("90m", 1.5)])
+def test_a_period_can_begin_with_days(text: str, hours: float) -> None:
+    assert Period().convert(text, None, None) == hours * 3600
