@@ -9,7 +9,7 @@ import os
 import sys
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import click
 
@@ -139,7 +139,16 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 )
 @click.option("--restart", is_flag=True, help="Discard an unfinished undo, and make a new plan.")
 @with_settings
-def undo(settings: Settings, prefix: bytes, yes: bool, dry_run: bool, skip_conflicts: bool, **options: Any) -> None:
+def undo(
+    settings: Settings,
+    prefix: bytes,
+    yes: bool,
+    dry_run: bool,
+    skip_conflicts: bool,
+    ended_leases: Literal["skip", "detach"],
+    snapshot: str | None,
+    **options: Any,
+) -> None:
     """Puts the keys under a prefix back as they were, with new writes that watchers see. Shows the plan and asks first.
 
     It stops if somebody else changes a key of the range meanwhile. An undo that needs several transactions can be
@@ -160,7 +169,7 @@ def undo(settings: Settings, prefix: bytes, yes: bool, dry_run: bool, skip_confl
         options["state_file"] = path
         try:
             with progress.clock("Planning"):
-                plan = client.plan_undo(prefix, **options)
+                plan = client.plan_undo(prefix, ended_leases=ended_leases, snapshot=snapshot, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
