@@ -13,6 +13,7 @@ from kvorum import errors, transport, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core import backlog
 from kvorum.errors import Code, KvorumError
+from kvorum.undo import UndoError
 from kvorum.wire import Kind, Method
 from tests.client.fake import FakeNode
 
@@ -58,7 +59,7 @@ def families() -> list[tuple[type[KvorumError], str]]:
     found = []
     for family in (errors.Refused, errors.Unavailable, errors.Ambiguous):
         found += [(cls, family.__name__.lower()) for cls in family.__subclasses__()]
-    own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost)  # the client's, never on the wire
+    own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost, UndoError)  # never on the wire
     return [(cls, family) for cls, family in found if cls not in own]
 
 
