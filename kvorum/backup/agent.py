@@ -42,7 +42,7 @@ FLUSH_SECONDS = 2.0
 """How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""
 HEAD_SECONDS = 5.0
 SEGMENT_BYTES = 4 << 20
-CHANGE_BYTES_MIN = 64 << 20
+CHANGE_BYTES_MIN = 1 << 30
 """Changes of less than this size never cause a snapshot, however small the last one was."""
 HASH_SECONDS = 3600.0
 HASH_SHARE = 0.005

@@ -16,6 +16,8 @@ from kvorum.backup import encryption, layout
 from kvorum.backup.layout import Head, History, Point, Position, RecordedHash, SegmentBody, Snapshot
 from kvorum.backup.store import ObjectExists, Store
 
+SAMPLE_BYTES = 16 << 10
+
 
 class Upload(NamedTuple):
     """A stored snapshot file. It is not part of the archive until it has a manifest."""
@@ -76,7 +78,7 @@ class Writer:
         self, history: History, after: Position, end: Point, changes: bytes, resume: bytes = b"", *, first: bool = False
     ) -> int:
         """Store a serialized ChangeList. Returns the size of the object."""
-        payload = gzip.compress(changes, compresslevel=1, mtime=0)
+        payload = gzipped(changes)
         if self.encrypted:
             payload = b"".join(encryption.encrypt(payload, self._recipients))
         name, data = layout.encode_segment(history, after, end, first, SegmentBody(resume, self.encrypted, payload))
@@ -87,3 +89,13 @@ class Writer:
 
     def hash(self, history: History, recorded: RecordedHash) -> None:
         self._store.put(*layout.encode_hash(history, recorded), replace=True)
+
+
+def gzipped(data: bytes) -> bytes:
+    """Stores `data` without compression if a sample shrinks by less than a quarter. Compressing random or encrypted
+    values would be most of the agent's work."""
+    sample = data[:SAMPLE_BYTES]
+    packed = gzip.compress(sample, compresslevel=1, mtime=0)
+    if len(sample) == len(data):
+        return packed
+    return gzip.compress(data, compresslevel=int(len(packed) < 0.75 * len(sample)), mtime=0)
