@@ -1,4 +1,4 @@
-"""Who makes calls, and which calls were slow (native/src/fast_path/call_tracker.h).
+"""Counts calls by caller, and records the slow ones (native/src/fast_path/call_tracker.h).
 
 The call meter fills the tracker in C, from the batches that pass through a socket. No Python runs for a call unless it
 is slow. The tracker knows connections and token slots; cluster/apply/activity.py maps them to addresses and users.

@@ -20,7 +20,8 @@ def changes(
 
     Raises:
       ChangesDropped: the cluster no longer has the changes.
-      HistoryChanged: the position belongs to another cluster, or this one has been restored or forced anew.
+      HistoryChanged: the position belongs to another cluster, or this one was restored or started with
+        --force-new-cluster.
       ChangesUnsupported: another member runs an older release.
       Refused: with the code UNIMPLEMENTED, if this member does.
     """

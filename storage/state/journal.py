@@ -8,7 +8,7 @@ nothing, apart from a time every times.STEP_MS.
 
 A *history* is an unbroken journal. It begins with the first entry that has a time (storage.proposal_format), and
 members add times only once all of them keep a journal. Its ID is a hash of that entry's origin and time, so every
-restore gets another. It ends, and its rows and times are deleted, when the cluster is forced anew, or when a member
+restore gets another. It ends, and its rows and times are deleted, at --force-new-cluster, or when a member
 turns out to have run a release without a journal, whose store therefore has a gap.
 
 The rows depend only on the log, and are in the same batch as the changes and the applied index. A crash or a peer's

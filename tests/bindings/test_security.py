@@ -125,7 +125,7 @@ def test_curve_hides_calls_and_watches(connect: Connect, encrypted: CurveCluster
 
 
 def test_curve_admits_only_allowed_keys(connect: Connect, encrypted: CurveCluster, language: str) -> None:
-    stranger = curve_options(encrypted, encrypted.key(f"{language}-stranger", allowed=False))
-    clients = [connect(language, encrypted.endpoints, timeout_ms=300, **options) for options in (stranger, {})]
+    unlisted = curve_options(encrypted, encrypted.key(f"{language}-unlisted", allowed=False))
+    clients = [connect(language, encrypted.endpoints, timeout_ms=300, **options) for options in (unlisted, {})]
     for put in [client.start("put", key=b"k", value=b"") for client in clients]:
         assert put.failure().kind in ("refused", "unavailable")

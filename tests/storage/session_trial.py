@@ -256,8 +256,8 @@ class Trial:
 
     def check(self, write: Write, result: Result, *, old_login: bool) -> None:
         session, user, acknowledged, id = write
-        stranger = self.auth_on and user != session.owner
-        if old_login or session.ended or stranger:
+        other_user = self.auth_on and user != session.owner
+        if old_login or session.ended or other_user:
             assert is_error(result, errors.AuthOldRevision if old_login else errors.SessionNotFound)
             assert not isinstance(result, RecordedError)
             self.seen["old login" if old_login else session.ended or "other user"] += 1
