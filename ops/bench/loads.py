@@ -26,6 +26,8 @@ Measure again on a quiet machine before you quote a number. With one client ther
 @dataclass(frozen=True)
 class Measured:
     operations_per_second: float
+    answered: int
+    """Successful calls, also those outside the window. Only etcdload counts them."""
     p50_ms: float
     p90_ms: float
     p99_ms: float
@@ -73,6 +75,8 @@ def specification(
         "rate": workload.rate,
         "puts": workload.puts,
         "lag": workload.lag,
+        "compaction_seconds": workload.compaction_seconds,
+        "shuffled": workload.shuffled,
     }
 
 
@@ -101,6 +105,7 @@ def measure(
     same = ("p50_ms", "p90_ms", "p99_ms", "max_ms", "per_endpoint", "errors", "read_back", "lost")
     return Measured(
         operations_per_second=result["operations"] / seconds,
+        answered=result.get("answered", 0),
         server_cpu_us=used.servers / operations * 1e6,
         client_cpu_us=used.generator / operations * 1e6,
         cpus_used=(used.servers + used.generator) / seconds,

@@ -22,7 +22,7 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -33,7 +33,9 @@ ROOT = Path(__file__).resolve().parents[2]
 REPORTS = ROOT / "build" / "bench"
 READY_SECONDS_MAX = 60.0
 QUIET_CPUS, QUIET_SECONDS, QUIET_SECONDS_MAX = 0.15, 0.25, 120.0
+QUIET_BYTES = 1 << 19
 STOP_SECONDS_MAX = 15.0
+LARGE_QUOTA = {"quota-backend-bytes": str(8 << 30)}
 _TICK = os.sysconf("SC_CLK_TCK")
 
 
@@ -75,14 +77,14 @@ class Cluster:
             time.sleep(0.05)
 
     def wait_quiet(self) -> None:
-        """Wait until the work that a load has left is done: the nodes take less than QUIET_CPUS together. Raises
-        RuntimeError if they never do."""
+        """Wait until the work that a load has left is done: the nodes take less than QUIET_CPUS together, and
+        write less than QUIET_BYTES in QUIET_SECONDS. Raises RuntimeError if they never do."""
         pids = [pid for node in self.processes() for pid in node]
         deadline = time.monotonic() + QUIET_SECONDS_MAX
         while time.monotonic() < deadline:
-            before = cpu_seconds(pids)
+            cpu, written = cpu_seconds(pids), written_bytes(pids)
             time.sleep(QUIET_SECONDS)
-            if cpu_seconds(pids) - before < QUIET_CPUS * QUIET_SECONDS:
+            if cpu_seconds(pids) - cpu < QUIET_CPUS * QUIET_SECONDS and written_bytes(pids) - written < QUIET_BYTES:
                 return
         raise RuntimeError(f"still busy {QUIET_SECONDS_MAX:.0f} s after the load")
 
@@ -129,11 +131,13 @@ def running(system: System, nodes: int, under: Path) -> Iterator[Cluster]:
 
 
 class Etcd:
-    """The newest release (ops/bench/etcd), with default settings except for names, addresses and directories."""
+    """The newest release (ops/bench/etcd), with default settings except for names, addresses, directories and
+    `settings` (flags without their dashes)."""
 
     name = "etcd"
 
-    def __init__(self) -> None:
+    def __init__(self, *, settings: Mapping[str, str] | None = None) -> None:
+        self._settings = dict(settings or {})
         self.binary = program("etcd")
 
     def version(self) -> str:
@@ -155,6 +159,7 @@ class Etcd:
                 "listen-peer-urls": peers[i],
                 "initial-advertise-peer-urls": peers[i],
                 "initial-cluster": initial,
+                **self._settings,
             }
             roots.append(spawn([str(self.binary), *(f"--{k}={v}" for k, v in arguments.items())], log))
         health = [f"{url}/health" for url in clients]
@@ -162,12 +167,14 @@ class Etcd:
 
 
 class Kvorum:
-    """`kvorum local` from the clone `root`, with default settings."""
+    """`kvorum local` from the clone `root`, with default settings except for `settings` (flags of a member without
+    their dashes)."""
 
     name = "kvorum"
 
-    def __init__(self, root: Path = ROOT) -> None:
+    def __init__(self, root: Path = ROOT, *, settings: Mapping[str, str] | None = None) -> None:
         self._root = root.resolve()
+        self._variables = {f"KVORUM_{k.upper().replace('-', '_')}": v for k, v in (settings or {}).items()}
 
     def version(self) -> str:
         git = ["git", "-C", str(self._root)]
@@ -180,7 +187,8 @@ class Kvorum:
         base = free_block(20 * nodes)
         log = data / "log"
         command = [sys.executable, "-m", "cluster.cli.main", "local", "--nodes", str(nodes)]
-        root = spawn([*command, "--data-dir", str(data / "nodes"), "--base-port", str(base)], log, self._root)
+        command += ["--data-dir", str(data / "nodes"), "--base-port", str(base)]
+        root = spawn(command, log, self._root, self._variables)
         endpoints = [f"tcp://127.0.0.1:{base + 20 * i + 2}" for i in range(nodes)]
         health = [f"http://127.0.0.1:{base + 20 * i + 5}/health" for i in range(nodes)]
         return Cluster(endpoints, health, [root], log, per_node=False)
@@ -198,9 +206,11 @@ class Gateway(Kvorum):
         return cluster
 
 
-def spawn(command: list[str], log: Path, root: Path = ROOT) -> subprocess.Popen[bytes]:
+def spawn(
+    command: list[str], log: Path, root: Path = ROOT, variables: Mapping[str, str] | None = None
+) -> subprocess.Popen[bytes]:
     """Start a process that imports from the clone `root`."""
-    environment = {**os.environ, "PYTHONPATH": str(root)}
+    environment = {**os.environ, **(variables or {}), "PYTHONPATH": str(root)}
     with log.open("ab") as out:
         return subprocess.Popen(
             command, cwd=root, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
@@ -280,6 +290,17 @@ def cpu_seconds(pids: list[int]) -> float:
         with contextlib.suppress(OSError):
             # The clock of clock_getcpuclockid(3), which Python lacks. /proc/PID/stat counts in steps of 10 ms.
             total += time.clock_gettime(~pid << 3 | 2)
+    return total
+
+
+def written_bytes(pids: list[int]) -> int:
+    """Bytes that the processes have written to disk so far, or have left for the kernel to write. Pages that were
+    deleted before they reached the disk, and processes that have ended, are not counted."""
+    total = 0
+    for pid in pids:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+            total += int(counters["write_bytes"]) - int(counters["cancelled_write_bytes"])
     return total
 
 

@@ -1,4 +1,5 @@
-"""The workloads. Both load generators know these names and do the same for each.
+"""The workloads. Both load generators know the names in WORKLOADS and do the same for each. etcdload has more, in
+lists.go and transactions.go.
 
 Keys are `key-%08d`, 12 bytes, chosen evenly from a key space that was filled before. A value begins with its key, so
 that a wrong answer is noticed. The rest are random bytes that differ from call to call, so that they cannot be
@@ -32,6 +33,11 @@ class Workload:
     lag: int = 0
     """How many revisions the slowest watcher may be behind when a call begins; 0: any. A limit makes the workload
     measure how much can be delivered, not how much can be written."""
+
+    compaction_seconds: float = 0.0
+    """All history is compacted at this interval, counted from the start of the warm-up; 0: never. Only in etcdload."""
+    shuffled: bool = False
+    """The workload "fill" writes the keys in random order. Only in etcdload."""
 
     long: bool = False
     """It is measured for Plan.long_window_seconds."""

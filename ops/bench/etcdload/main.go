@@ -17,10 +17,13 @@ package main
 import (
 	"bytes"
 	"context"
+	cryptorand "crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"math/rand"
+	randv2 "math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -28,7 +31,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
 type specification struct {
@@ -47,11 +52,15 @@ type specification struct {
 	Rate        float64  `json:"rate"`     // calls a second; 0: as many as possible
 	Puts        int      `json:"puts"`     // puts in each transaction of the workload "puts"
 	Lag         int64    `json:"lag"`      // revisions that the slowest watcher may be behind when a call begins; 0: any
+
+	Compaction float64 `json:"compaction_seconds"` // time between two compactions of all history; 0: none
+	Shuffled   bool    `json:"shuffled"`           // "fill" writes the keys in random order
 }
 
 type result struct {
 	Event       string   `json:"event"`
 	Operations  int      `json:"operations"`
+	Answered    int      `json:"answered"` // successful calls, also those outside the window
 	Seconds     float64  `json:"seconds"`
 	P50         float64  `json:"p50_ms"`
 	P90         float64  `json:"p90_ms"`
@@ -81,7 +90,6 @@ type written struct {
 type load struct {
 	spec    specification
 	clients []*clientv3.Client // one per connection
-	padding []byte
 
 	begin, end time.Time // the window
 	leases     []int64
@@ -100,12 +108,16 @@ type worker struct {
 	*load
 	number    int
 	calls     int
+	answered  int
 	random    *rand.Rand
+	noise     *randv2.ChaCha8 // the bytes of values
 	latencies []time.Duration
 	endpoints []int
 	last      int64 // revision of its last put
 	replies   []moment
 	stream    pb.Lease_LeaseKeepAliveClient
+	session   *concurrency.Session
+	owned     owned
 }
 
 func main() {
@@ -116,11 +128,6 @@ func main() {
 	}
 	if err := json.Unmarshal([]byte(os.Args[1]), &l.spec); err != nil {
 		log.Fatal(err)
-	}
-	random := rand.New(rand.NewSource(l.spec.Seed))
-	l.padding = make([]byte, 1<<18)
-	for i := range l.padding {
-		l.padding[i] = byte(random.Intn(256)) // random, so that values cannot be compressed
 	}
 	for i := range l.spec.Connections {
 		c := l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
@@ -148,12 +155,11 @@ func emit(event any) {
 
 func key(i int) string { return fmt.Sprintf("key-%08d", i) }
 
-// value returns the key, followed by bytes that differ from call to call, so that a wrong answer is noticed.
+// value returns the key, followed by new random bytes, so that a wrong answer is noticed and nothing can be compressed.
 func (w *worker) value(key string) []byte {
-	v := make([]byte, 0, w.spec.ValueBytes)
-	v = append(v, key...)
-	from := w.random.Intn(len(w.padding) - w.spec.ValueBytes)
-	return append(v, w.padding[from:from+w.spec.ValueBytes-len(key)]...)
+	v := make([]byte, w.spec.ValueBytes)
+	w.noise.Read(v[copy(v, key):])
+	return v
 }
 
 // fill writes every key once.
@@ -161,6 +167,11 @@ func (l *load) fill() {
 	started := time.Now()
 	starts := make(chan int)
 	step := max(1, min(putsPerFill, (1<<20)/l.spec.ValueBytes)) // within the limit of a request
+	name := key
+	if l.spec.Shuffled {
+		order := rand.New(rand.NewSource(l.spec.Seed)).Perm(l.spec.Keys)
+		name = func(i int) string { return key(order[i]) }
+	}
 	var group sync.WaitGroup
 	for n := range l.spec.Clients {
 		group.Add(1)
@@ -170,7 +181,7 @@ func (l *load) fill() {
 			for start := range starts {
 				var puts []clientv3.Op
 				for i := start; i < min(start+step, l.spec.Keys); i++ {
-					puts = append(puts, clientv3.OpPut(key(i), string(w.value(key(i)))))
+					puts = append(puts, clientv3.OpPut(name(i), string(w.value(name(i)))))
 				}
 				if _, err := l.clients[n%len(l.clients)].Txn(context.Background()).Then(puts...).Commit(); err != nil {
 					log.Fatal(err)
@@ -187,9 +198,11 @@ func (l *load) fill() {
 }
 
 func (l *load) worker(n int) *worker {
+	var seed [32]byte // not from the specification: no two workers or runs may write the same bytes
+	cryptorand.Read(seed[:])
 	return &worker{
 		load: l, number: n, random: rand.New(rand.NewSource(l.spec.Seed + int64(n))),
-		endpoints: make([]int, len(l.spec.Endpoints)),
+		noise: randv2.NewChaCha8(seed), endpoints: make([]int, len(l.spec.Endpoints)),
 	}
 }
 
@@ -198,15 +211,23 @@ func (l *load) run() {
 		l.grant()
 	}
 	watchers := l.watch()
+	workers := make([]*worker, l.spec.Clients)
+	for n := range workers {
+		workers[n] = l.worker(n)
+		if l.spec.Workload == "mutex" || l.spec.Workload == "patroni" {
+			defer workers[n].openSession().Close()
+		}
+	}
 	l.begin = time.Now().Add(seconds(l.spec.Warmup))
 	l.end = l.begin.Add(seconds(l.spec.Window))
 	if l.spec.Lag > 0 {
 		go l.followSlowest(watchers)
 	}
 	var group sync.WaitGroup
-	workers := make([]*worker, l.spec.Clients)
+	if l.spec.Compaction > 0 {
+		group.Go(l.compact)
+	}
 	for n := range workers {
-		workers[n] = l.worker(n)
 		group.Add(1)
 		go func() {
 			defer group.Done()
@@ -224,6 +245,7 @@ func (l *load) run() {
 	replies := map[int64]time.Time{}
 	for _, w := range workers {
 		all = append(all, w.latencies...)
+		r.Answered += w.answered
 		for _, m := range w.replies {
 			replies[m.revision] = m.at
 		}
@@ -247,8 +269,29 @@ func (l *load) run() {
 	slices.Sort(all)
 	r.P50, r.P90, r.P99, r.Max = rank(all, 0.5), rank(all, 0.9), rank(all, 0.99), rank(all, 1)
 	r.ReadBack, r.Lost = l.readBack()
+	if l.spec.Workload == "stm" {
+		l.checkBalances()
+	}
 	r.Errors, r.FirstErrors = l.errors, l.first
 	emit(r)
+}
+
+// compact discards all history at fixed intervals, counted from the start of the warm-up.
+func (l *load) compact() {
+	interval := seconds(l.spec.Compaction)
+	for due := l.begin.Add(interval - seconds(l.spec.Warmup)); due.Before(l.end); due = due.Add(interval) {
+		time.Sleep(time.Until(due))
+		ctx, cancel := context.WithTimeout(context.Background(), seconds(l.spec.Timeout))
+		r, err := l.clients[0].Get(ctx, "connected")
+		if err == nil {
+			_, err = l.clients[0].Compact(ctx, r.Header.Revision)
+		}
+		cancel()
+		// If nothing was written since the last compaction, there is nothing to discard.
+		if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+			l.failed(fmt.Errorf("compaction: %w", err))
+		}
+	}
 }
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
@@ -287,7 +330,10 @@ func (w *worker) loop() {
 		if err != nil {
 			w.failed(err)
 			time.Sleep(10 * time.Millisecond)
-		} else if !now.Before(w.begin) && now.Before(w.end) {
+			continue
+		}
+		w.answered++
+		if !now.Before(w.begin) && now.Before(w.end) {
 			w.latencies = append(w.latencies, now.Sub(started))
 			w.endpoints[connection%len(w.endpoints)]++
 			if w.spec.Rate > 0 {
@@ -309,8 +355,20 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.keepAlive(c)
 	case "puts":
 		return w.puts(ctx, c)
-	case "txn":
+	case "txn", "txn-version", "txn-previous":
 		return w.txn(ctx, c, i, k)
+	case "mutex":
+		return w.mutex(ctx, k)
+	case "stm":
+		return w.transfer(ctx, c, i)
+	case "kubernetes":
+		return w.kubernetes(ctx, c)
+	case "patroni":
+		return w.patroni(ctx, c)
+	case "list":
+		return w.list(ctx, c, 0)
+	case "list-pages":
+		return w.list(ctx, c, pageKeys)
 	case "get":
 		return w.get(ctx, c, k)
 	case "get-serializable":
@@ -360,14 +418,19 @@ func (w *worker) wrote(revision int64) {
 	}
 }
 
-// txn puts and reads a key if it exists (it always does).
+// txn puts and reads a key if it exists (it always does). The workloads differ in the compare, the failure branch and
+// the put's options.
 func (w *worker) txn(ctx context.Context, c *clientv3.Client, i int, k string) error {
 	v := w.value(k)
-	r, err := c.Txn(ctx).
-		If(clientv3.Compare(clientv3.CreateRevision(k), ">", 0)).
-		Then(clientv3.OpPut(k, string(v)), clientv3.OpGet(k)).
-		Else(clientv3.OpGet(k)).
-		Commit()
+	exists, otherwise := clientv3.Compare(clientv3.Version(k), ">", 0), []clientv3.Op(nil)
+	var options []clientv3.OpOption
+	switch w.spec.Workload {
+	case "txn":
+		exists, otherwise = clientv3.Compare(clientv3.CreateRevision(k), ">", 0), []clientv3.Op{clientv3.OpGet(k)}
+	case "txn-previous":
+		options = append(options, clientv3.WithPrevKV())
+	}
+	r, err := c.Txn(ctx).If(exists).Then(clientv3.OpPut(k, string(v), options...), clientv3.OpGet(k)).Else(otherwise...).Commit()
 	if err != nil {
 		return err
 	}
@@ -376,6 +439,10 @@ func (w *worker) txn(ctx context.Context, c *clientv3.Client, i int, k string) e
 	}
 	if kvs := r.Responses[1].GetResponseRange().GetKvs(); len(kvs) != 1 || !bytes.Equal(kvs[0].Value, v) {
 		return fmt.Errorf("txn on %s did not read what it put", k)
+	}
+	previous := r.Responses[0].GetResponsePut().GetPrevKv()
+	if len(options) > 0 && (previous == nil || !bytes.HasPrefix(previous.Value, []byte(k))) {
+		return fmt.Errorf("txn on %s did not return the previous value", k)
 	}
 	w.remember(i, r.Header.Revision, v)
 	return nil
