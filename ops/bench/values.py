@@ -1,0 +1,88 @@
+"""The section `values`: puts, gets and lists of large values on three members."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from ops.bench import rounds
+from ops.bench.figures import Options, Row, Table
+from ops.bench.workloads import Plan, Workload
+
+METHOD = (
+    "Three members: 20,000 keys of 4 KB with 64 requests in flight and a compaction every 8 s, and 1,000 keys of "
+    "100 KB with 32 in flight and a compaction every 5 s; keys are written in random order and overwritten before they "
+    "are read, and one client lists them. CPU time and bytes (`write_bytes` minus `cancelled_write_bytes` in "
+    "`/proc/PID/io`) are those of all members' processes, from before the puts until the members are at rest again."
+)
+
+
+class Size(NamedTuple):
+    value_bytes: int
+    keys: int
+    in_flight: int
+    compaction_seconds: float
+    rate_goal: float
+    p99_goal: float | None
+    listed: bool
+
+
+SIZES = {
+    "4 KB": Size(4096, 20_000, 64, 8.0, rate_goal=1.8, p99_goal=None, listed=True),
+    "100 KB": Size(102_400, 1000, 32, 5.0, rate_goal=1.3, p99_goal=1.0, listed=False),
+}
+BYTES_GOAL, READ_GOAL = 1.2, 1.0
+LISTS = {"list": "in one response", "list-pages": "in pages of 500"}
+
+
+def run(options: Options) -> list[Table]:
+    return [Table("large values", METHOD, [row for name in SIZES for row in _rows(name, options)])]
+
+
+def measure(
+    under: Path,
+    size: str = "4 KB",
+    workloads: Sequence[str] = ("put",),
+    *,
+    seconds: float | None = None,
+    turns: int = 1,
+    systems: Sequence[str] = rounds.BOTH,
+    keys: int | None = None,
+) -> dict[str, rounds.Rounds]:
+    """Run workloads ("put", "get", "list", "list-pages") in this order on new clusters. By default, the window of the
+    puts has two compactions."""
+    sized = SIZES[size]
+    plan = Plan(rounds=turns, keys=keys or sized.keys, value_bytes=sized.value_bytes, timeout_seconds=60.0)
+    found = {}
+    with rounds.filled(plan, under, systems) as clusters:
+        for name in workloads:
+            workload = Workload(name, 1 if name in LISTS else sized.in_flight, f"{name}, {size}")
+            warmup, window = 0.3, seconds or (1.5 if name in LISTS else 1.0)
+            if name == "put":
+                window = seconds or 2 * sized.compaction_seconds
+                warmup = min(1.5, window / 2)
+                workload = replace(workload, compaction_seconds=min(sized.compaction_seconds, window))
+            timed = replace(plan, warmup_seconds=warmup, window_seconds=window)
+            found[name] = rounds.alternate(timed, workload, clusters)
+    return found
+
+
+def _rows(size: str, options: Options) -> list[Row]:
+    sized = SIZES[size]
+    lists = LISTS if sized.listed else {}
+    keys, seconds, turns = (sized.keys // 10, 1.0, 1) if options.quick else (sized.keys, None, 3)
+    found = measure(options.directory, size, ["put", "get", *lists], seconds=seconds, turns=turns, keys=keys)
+    puts = found["put"]
+    return [
+        puts.row(f"puts/s, {size}", "/s", lambda turn: turn.per_second, sized.rate_goal),
+        puts.row(f"put, {size}, p99", "ms", lambda turn: turn.p99_ms, sized.p99_goal),
+        puts.row(f"put, {size}, server CPU time", "µs", lambda turn: turn.cpu_us),
+        puts.row(f"put, {size}, written to disk", "KB", lambda turn: turn.written_kb, BYTES_GOAL),
+        found["get"].row(f"gets/s, {size}", "/s", lambda turn: turn.per_second, READ_GOAL),
+        *(
+            found[name].row(f"list {keys:,} keys of {size} {how}", "ms", lambda turn: turn.p50_ms, READ_GOAL)
+            for name, how in lists.items()
+        ),
+    ]
