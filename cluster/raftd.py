@@ -283,10 +283,10 @@ class Raftd:
             case ReadIndex(session, context):
                 if self._check_session(session):
                     self.core.read_index(self._ids.id_of(context))
-            case Applied(session, index, durable, has_old_members, has_sessions):
+            case Applied(session, index, durable, has_old_members, is_upgraded):
                 if self._check_session(session):
                     self._has_old_members = bool(has_old_members)
-                    if has_sessions:
+                    if is_upgraded:
                         self.link.require_sessions()
                     self._applied(index, durable)
             case Tick():

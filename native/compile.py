@@ -84,6 +84,7 @@ MODULES = {
         "storage.log.configuration",
         "storage.state.costs",
         "storage.engine.cursors",
+        "storage.engine.references",
         "storage.mvcc.ended_rows",
         "storage.engine.base",
         "storage.log.entry",

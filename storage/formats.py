@@ -10,9 +10,10 @@ from typing import Final
 STORE: Final = 4
 """The rows of the store (storage/row_keys.py). It is the first byte of the state row in every format."""
 
-STORE_WITH_SESSIONS: Final = 5
-"""The same rows, once a client session has been opened. Release 89e0005 refuses such a store, and a snapshot of it,
-because it would apply resent writes twice."""
+STORE_SHARED: Final = 5
+"""The format from the first client session or large value on, once all members support it. It can have references
+(storage/engine/references.py) and blob files. Release 89e0005 refuses such a store, and a snapshot of it: it cannot
+read those, and would apply resent writes twice."""
 
 WAL: Final = 2
 """The segments of the WAL: WAL_VERSION in native/src/wal/wal.h."""

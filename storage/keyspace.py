@@ -227,6 +227,8 @@ class Keyspace:
                 members = membership.after(members, index, data)
                 txn.batch.put(membership.ROW, membership.pack(members))
             self.engine.write(txn.batch)
+            if state.is_upgraded and not before.is_upgraded:
+                self.engine.share_values()
             self.state, self.membership = state, members
             self._update_memory(txn)
         self._committed = True
@@ -344,8 +346,8 @@ class Keyspace:
             self.engine.write(batch)
 
     def sweep(self) -> bool:
-        """Run one bounded step of background work: clean up after a range tombstone, free compacted space, or count
-        keys. Returns False if nothing is left to do."""
+        """Run one bounded step of background work: clean up after a range tombstone, free compacted space, count keys,
+        or convert large values. Returns False if nothing is left to do."""
         batch = Batch()
         if self.tombstones.unclean:
             tombstone = self.tombstones.unclean[0]
@@ -359,7 +361,7 @@ class Keyspace:
         step = compaction.step(self.engine, batch, self._sweep, self._sweep_goal, self.tombstones.all)
         if step is None:
             self.key_counts.extend()
-            return self.sweep_held or not self.key_counts.complete
+            return self.sweep_held or not self.key_counts.complete or self.engine.convert_values()
         self.swept_changes += len([row for row in batch.rows if row.startswith(row_keys.REVISIONS)])
         compaction.save(batch, step.after, in_order=not self.tombstones.uncovered)
         state = replace(self.state, size=self.state.size - step.freed)

@@ -50,11 +50,17 @@ SWEEP_IN_ORDER = b"\xffsweep"
 """A copy of SWEEP, present if the sweep so far has deleted each key's changes oldest first
 (storage.mvcc.compaction)."""
 KEY_COUNTS = b"\xffcounts"
+SHARING = b"\xffsharing"
+"""The cursor of storage.engine.references.convert."""
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"
 AUTH = {b"auth": (b"as", b"at"), b"authRoles": (b"ar", b"as"), b"authUsers": (b"au", b"av")}
 """For each of etcd's auth buckets: the prefix of its rows in this store, and their exclusive upper bound."""
+
+LARGE_BYTES = 1024
+"""The size from which an event's value is stored once (storage.engine.references). The first such event changes the
+store's format, so all members must use the same value."""
 
 PADDED_ENTRY_BYTES: Final = 64 << 10
 BLOCK_BYTES = 8 << 10

@@ -56,6 +56,7 @@ IMPURE_IN_THEM = {
     "storage/migrations/wal_1.py",
     "storage/snapshot/replacement.py",
     "storage/engine/rocks.py",
+    "storage/engine/rocks_options.py",
     "storage/snapshot/store_dir.py",
 }
 FORBIDDEN_IN_PURE = {
@@ -63,7 +64,7 @@ FORBIDDEN_IN_PURE = {
     *("os", "io", "pathlib", "tempfile", "shutil", "mmap", "fcntl"),  # files
     *("socket", "select", "selectors", "ssl", "zmq", "asyncio", "urllib", "http"),  # the network
     *("threading", "multiprocessing", "concurrent", "queue", "subprocess", "signal"),  # other threads and processes
-    *("logging", "sys", "prometheus_client", "ctypes", "rocksdict"),
+    *("logging", "sys", "prometheus_client", "ctypes", "rocksdict", "storage.engine.rocks_options"),
     *("cluster.runtime.log", "cluster.runtime.metrics", "storage.failpoint", "storage.engine.rocks", "storage.log.wal"),
 }
 FORBIDDEN_CALLS_IN_PURE = {"open", "print", "input", "id", "hash"}
@@ -213,12 +214,12 @@ def test_pure_modules_are_pure() -> None:
     assert not faulty(pure_modules(), lambda path: impurities(tree(path)))
 
 
-def test_sockets_and_rocksdb_have_one_file_each() -> None:
+def test_only_their_adapters_import_sockets_and_rocksdb() -> None:
     """So one file shows the limits of all sockets, and one file must change for another storage engine."""
     node = modules("cluster", "storage", "native")
     assert list(faulty(node, lambda path: sockets_made(tree(path)))) == ["cluster/ipc/sockets.py"]
     users = faulty(node, lambda path: [name for name in imported(tree(path)) if is_within(name, "rocksdict")])
-    assert list(users) == ["storage/engine/rocks.py"]
+    assert list(users) == ["storage/engine/rocks.py", "storage/engine/rocks_options.py"]
 
 
 def test_only_the_fork_server_forks() -> None:

@@ -192,14 +192,14 @@ class Applied(NamedTuple):
     """The store has applied all entries up to `upto`, and is on disk up to `durable`. Sent on progress, and at least
     every REPORT_TICKS ticks as a heartbeat.
 
-    `has_old_members` is 1 while another member runs a release without client sessions. `has_sessions` is 1 once a
-    client session has been opened."""
+    `has_old_members` is 1 while another member runs a release without client sessions. `is_upgraded` is 1 once the
+    store has a format that such a release cannot read."""
 
     session: int
     upto: int
     durable: int
     has_old_members: int = 0
-    has_sessions: int = 0
+    is_upgraded: int = 0
 
 
 class MoveLeader(NamedTuple):

@@ -121,6 +121,16 @@ class Engine(Protocol):
         """Write all of `batch` or nothing. It is visible at once, and durable when a later flush covers it."""
         ...
 
+    def share_values(self) -> None:
+        """Allow the layout that stores a large value once, which changes no visible row. The caller has written a state
+        of format formats.STORE_SHARED, or fills a store that is unusable until it does."""
+        ...
+
+    def convert_values(self) -> bool:
+        """Do one step of converting the values that were written before `share_values`. Returns False if none are
+        left."""
+        ...
+
     def begin_flush(self, mark: int) -> None:
         """Start to make everything written so far durable, and return at once. `mark` identifies this point.
 

@@ -6,7 +6,8 @@ end early. A cursor that hits a damaged block only looks exhausted, so every ite
 rocksdict's value iterator is slightly faster, but it cannot report a disk error and would end a scan silently.
 
 An iterator advances only when the next row is requested, because very many tombstones can follow the last row that is
-needed. Pure.
+needed. `targets` looks up the target of a reference (storage.engine.references), as of the cursor's creation. Without
+it, values are returned as they are stored. Pure.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
+from storage.engine.references import SIZE, Lookup, resolved
 from storage.engine.rocks_errors import translated
 
 
@@ -37,8 +39,8 @@ def check(cursor: Cursor) -> None:
 class Pairs:
     """The rows from the cursor's position on."""
 
-    def __init__(self, cursor: Cursor, bound: object) -> None:
-        self._cursor, self._bound = cursor, bound
+    def __init__(self, cursor: Cursor, bound: object, targets: Lookup | None) -> None:
+        self._cursor, self._bound, self._targets = cursor, bound, targets
         self._key, self._value, self._step = cursor.key, cursor.value, cursor.next
         self._consumed = False  # whether the row at the cursor was returned already
 
@@ -56,7 +58,7 @@ class Pairs:
             raise StopIteration
         key = self._key()
         assert key is not None
-        return key, value
+        return key, value if self._targets is None else resolved(key, value, self._targets)
 
 
 class Keys:
@@ -85,8 +87,8 @@ class Keys:
 class RowValues:
     """storage.engine.base.Values of the rows from the cursor's position on."""
 
-    def __init__(self, cursor: Cursor, bound: object) -> None:
-        self._cursor, self._bound = cursor, bound
+    def __init__(self, cursor: Cursor, bound: object, targets: Lookup | None) -> None:
+        self._cursor, self._bound, self._targets = cursor, bound, targets
         self._value, self._step = cursor.value, cursor.next
         self._consumed = False
 
@@ -103,6 +105,8 @@ class RowValues:
                 self._consumed = False
                 check(self._cursor)
                 break
+            if len(value) == SIZE and self._targets is not None:
+                value = resolved(self._cursor.key(), value, self._targets)
             found.append(value)
             size += len(value)
         return found

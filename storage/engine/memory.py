@@ -69,6 +69,12 @@ class MemoryEngine:
     def write(self, batch: Batch) -> None:
         _replay(self._map, batch)
 
+    def share_values(self) -> None:
+        pass  # memory has one layout
+
+    def convert_values(self) -> bool:
+        return False
+
     def begin_flush(self, mark: int) -> None:
         assert mark >= self._flushed, (mark, self._flushed)
         self._flushed = mark

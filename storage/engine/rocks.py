@@ -53,37 +53,25 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar, cast
 
-from rocksdict import (
-    AccessType,
-    BlockBasedIndexType,
-    BlockBasedOptions,
-    Cache,
-    CompactOptions,
-    DBCompressionType,
-    MemtableFactory,
-    Options,
-    Rdict,
-    RdictIter,
-    ReadOptions,
-    WriteBatch,
-    WriteOptions,
-)
+from rocksdict import AccessType, CompactOptions, Options, Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
 
+from storage import formats, row_keys
+from storage.engine import references
 from storage.engine.base import Batch
 from storage.engine.cursors import Keys, Pairs, RowValues, check
+from storage.engine.references import Lookup
 from storage.engine.rocks_errors import StoreDamaged, translated
-from storage.row_keys import BLOCK_BYTES
+from storage.engine.rocks_options import (
+    BLOCK_CACHE_BYTES,
+    MEMTABLE_BYTES,
+    MEMTABLES_MAX,
+    import_options,
+    store_options,
+)
 
 T = TypeVar("T")
 
-FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
-"""A directory with the options that rocksdict can't set, in the form in which RocksDB keeps them."""
-MEMTABLE_BYTES = 16 << 20
-MEMTABLES_MAX = 2
-IMPORT_MEMTABLE_BYTES = 64 << 20
-BLOCK_CACHE_BYTES = 16 << 20
 READAHEAD_BYTES = 256 << 10
-OPEN_FILES_MAX = 256
 COMPACTION_BYTES = 512 << 20
 """The output of a compaction of level 0, with a margin."""
 FLUSHES_BYTES = 2 * MEMTABLES_MAX * MEMTABLE_BYTES
@@ -94,56 +82,6 @@ VIEW_TRIES, VIEW_PAUSE_SECONDS = 20, 0.02
 
 class NotOurStore(ValueError):
     """The directory holds a RocksDB store with another layout than this engine's."""
-
-
-def _options() -> Options:
-    table = BlockBasedOptions()
-    table.set_block_cache(Cache(BLOCK_CACHE_BYTES))
-    # Range scans are faster with blocks of 8 KB than of 4 KB. A get that misses the cache then reads more, so a short
-    # restart interval limits the rows that it decodes.
-    table.set_block_size(BLOCK_BYTES)
-    table.set_block_restart_interval(4)
-    table.set_cache_index_and_filter_blocks(True)
-    # Partition indexes and filters: reloading a whole one into the cache would add 30 us to a get.
-    table.set_index_type(BlockBasedIndexType.two_level_index_search())
-    table.set_partition_filters(True)
-    table.set_pin_top_level_index_and_filter(True)
-    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    table.set_bloom_filter(10, False)
-    table.set_format_version(5)
-    options, _ = Options.load_latest(str(FIRST_OPTIONS))
-    options.create_if_missing(True)
-    options.set_block_based_table_factory(table)
-    options.set_write_buffer_size(MEMTABLE_BYTES)
-    options.set_max_write_buffer_number(MEMTABLES_MAX)
-    # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
-    options.set_memtable_prefix_bloom_ratio(0.01)
-    options.set_memtable_whole_key_filtering(True)
-    options.set_max_open_files(OPEN_FILES_MAX)
-    options.set_max_background_jobs(2)
-    options.set_level_compaction_dynamic_level_bytes(True)
-    # Every flush covers the whole range of keys, so compacting level 0 rewrites all of level 1. Compacting eight files
-    # at a time into a level of the same size writes half as much as compacting four.
-    options.set_level_zero_file_num_compaction_trigger(8)
-    options.set_max_bytes_for_level_base(128 << 20)
-    # No compression in the first two levels: recent data is soon rewritten, and compressing it would take 40 % of the
-    # time of flushes and compactions. Most of a large store is in deeper levels. The quota counts uncompressed data,
-    # and without compression the files would need about twice the disk space for the same quota.
-    options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.none(), DBCompressionType.lz4()])
-    # Sync large files incrementally. Otherwise the kernel writes a whole table at once, and WAL syncs, which puts wait
-    # for, queue behind it.
-    options.set_bytes_per_sync(1 << 20)
-    # Reclaim the space of very large deletions soon. The window is large so that the deletions of ordinary MVCC
-    # compactions do not trigger this, which would multiply the bytes written.
-    options.add_compact_on_deletion_collector_factory(262_144, 200_000, 0.9)
-    # Free memtables and files in the background. Otherwise the last user does it, perhaps a read in the middle of a
-    # turn.
-    options.set_avoid_unnecessary_blocking_io(True)
-    options.set_stats_dump_period_sec(0)
-    options.set_stats_persist_period_sec(0)
-    options.set_keep_log_file_num(2)
-    options.set_max_log_file_size(1 << 20)
-    return options
 
 
 class RocksEngine:
@@ -157,7 +95,7 @@ class RocksEngine:
         """Open a read-only view of what is on disk now. Uses a file descriptor for each file of the store. One try is
         enough if no process has the store open for writing. Raises OSError: StoreDamaged only if all tries found the
         same damage."""
-        options = _options()
+        options = store_options()
         options.create_if_missing(False)
         options.set_max_open_files(-1)
         texts = set()
@@ -177,20 +115,23 @@ class RocksEngine:
     def for_import(cls, path: Path) -> RocksEngine:
         """A new store that is filled by many batches and hardly read meanwhile. Writes take half of the normal time.
         The memtables take up to MEMTABLES_MAX * IMPORT_MEMTABLE_BYTES."""
-        options = _options()
-        options.set_memtable_factory(MemtableFactory.vector())  # sorted once, when it is flushed
-        options.set_allow_concurrent_memtable_write(False)  # not supported by a vector
-        options.set_write_buffer_size(IMPORT_MEMTABLE_BYTES)
-        return cls(path, options)
+        return cls(path, import_options())
 
-    def __init__(self, path: Path, options: Options | None = None, access: AccessType | None = None) -> None:
+    def __init__(
+        self,
+        path: Path,
+        options: Options | None = None,
+        access: AccessType | None = None,
+        *,
+        cache_bytes: int = BLOCK_CACHE_BYTES,
+    ) -> None:
         if (path / "CURRENT").exists():
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
             if families != ["default"]:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
         elif any(path.glob("*.sst")):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
-        wanted = options or _options()
+        wanted = options or store_options(cache_bytes)
         # Without `column_families`, rocksdict would open a store with the options with which it was created.
         self._db: Rdict = _opened(
             path,
@@ -213,19 +154,55 @@ class RocksEngine:
         self._suspended = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
+        self._shares = False
+        try:
+            if (self._stored(row_keys.STATE) or b"")[:1] == bytes([formats.STORE_SHARED]):
+                self._shares = True
+                if access is None:
+                    self._set_options({"enable_blob_files": "true"})
+        except OSError:
+            self._flusher.close()
+            raise
 
-    def get(self, key: bytes) -> bytes | None:
+    def _stored(self, key: bytes) -> bytes | None:
+        """Like `get`, without resolving a reference."""
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
             raise translated(error) from error
         return value
 
+    def get(self, key: bytes) -> bytes | None:
+        value = self._stored(key)
+        if value is not None and len(value) == references.SIZE and self._shares:
+            return references.resolved(key, value, self._stored)
+        return value
+
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         try:
-            return cast(list[bytes | None], self._db.get(list(keys)))
+            values = cast(list[bytes | None], self._db.get(list(keys)))
         except Exception as error:
             raise translated(error) from error
+        if self._shares:
+            references.resolve_all(keys, values, self._stored)
+        return values
+
+    def _targets(self, start: bytes, end: bytes) -> Lookup | None:
+        """Looks up the targets of the references in [start, end) as of this call. None if there cannot be any."""
+        if not self._shares or end <= row_keys.LATEST or start >= row_keys.LATEST_END:
+            return None
+        snapshot = self._db.snapshot()
+
+        def get(key: bytes) -> bytes | None:
+            try:
+                value: bytes = snapshot[key]
+            except Exception as error:
+                if str(error) == "key not found":
+                    return None
+                raise translated(error) from error
+            return value
+
+        return get
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
@@ -234,9 +211,9 @@ class RocksEngine:
         cursor = self._db.iter(bound)  # sees the store as it is now
         if reverse:
             cursor.seek_to_last()
-            return _backwards(cursor, start, bound)
+            return _backwards(cursor, start, bound, self._targets(start, end))
         cursor.seek(start)
-        return Pairs(cursor, bound)
+        return Pairs(cursor, bound, self._targets(start, end))
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         if start >= end:
@@ -253,15 +230,40 @@ class RocksEngine:
             bound.set_readahead_size(READAHEAD_BYTES)
         cursor = self._db.iter(bound)
         cursor.seek(start)
-        return RowValues(cursor, bound)
+        return RowValues(cursor, bound, self._targets(start, end))
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return next(self.scan(start, end), None)
 
     def write(self, batch: Batch) -> None:
         began = time.perf_counter()
-        self._write(batch)
+        self._write(references.shared(batch) if self._shares else batch)
         self.on_write(len(batch.rows), time.perf_counter() - began)
+
+    def share_values(self) -> None:
+        """Begin to write references and blob files. The flush comes first, so that after any crash a store that has
+        either also has the format that says so. Raises OSError."""
+        if not self._shares:
+            self.flush()
+            self._set_options({"enable_blob_files": "true"})
+            self._shares = True
+
+    def convert_values(self) -> bool:
+        start = self._stored(row_keys.SHARING) if self._shares else references.CONVERTED
+        if start == references.CONVERTED:
+            return False
+        bound = _bound(row_keys.LATEST_END)
+        cursor = self._db.iter(bound)
+        cursor.seek(start or row_keys.LATEST)
+        self._write(references.convert(Pairs(cursor, bound, None), self.first, self._stored))
+        return True
+
+    def _set_options(self, options: dict[str, str]) -> None:
+        try:
+            _translated(lambda: self._db.set_options(options))
+        except OSError as error:  # on a full disk the options are in effect, and only their file is not written
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
 
     def _write(self, batch: Batch) -> None:
         """Wait out a write stop here and not inside RocksDB. If the flush that a writer waits for there runs out of
@@ -319,11 +321,7 @@ class RocksEngine:
         )
         if short != self._suspended:
             self._suspended = short
-            try:
-                _translated(lambda: self._db.set_options({"disable_auto_compactions": str(short).lower()}))
-            except OSError as error:  # on a full disk the option is in effect, and only its file is not written
-                if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                    raise
+            self._set_options({"disable_auto_compactions": str(short).lower()})
 
     def begin_defragment(self) -> None:
         assert self._defragment is None or self._defragment.done()
@@ -368,7 +366,7 @@ class RocksEngine:
         options.set_readahead_size(READAHEAD_BYTES)
         cursor = self._db.iter(options)
         cursor.seek_to_first()
-        rows = RowValues(cursor, options)
+        rows = RowValues(cursor, options, None)
         while rows.next_batch(slice_bytes // 64, slice_bytes):
             yield
 
@@ -401,9 +399,11 @@ def _bound(end: bytes) -> ReadOptions:
     return options
 
 
-def _backwards(cursor: RdictIter, start: bytes, bound: ReadOptions) -> Iterator[tuple[bytes, bytes]]:
+def _backwards(
+    cursor: RdictIter, start: bytes, bound: ReadOptions, targets: Lookup | None
+) -> Iterator[tuple[bytes, bytes]]:
     while cursor.valid() and (key := cursor.key()) >= start:
-        yield key, cursor.value()
+        yield key, cursor.value() if targets is None else references.resolved(key, cursor.value(), targets)
         cursor.prev()
     check(cursor)
     del bound

@@ -69,6 +69,12 @@ class WriteBuffer:
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return self._drained().first(start, end)
 
+    def share_values(self) -> None:
+        self._drained().share_values()
+
+    def convert_values(self) -> bool:
+        return self._engine.convert_values()
+
     def begin_flush(self, mark: int) -> None:
         self._drained().begin_flush(mark)
 

@@ -143,7 +143,7 @@ def _inspect(member: Member) -> Outdated:
         if wal is not None:
             raise
         return Outdated(None, None)  # the apply process gets the same error, and replaces a damaged store
-    if store in (None, formats.STORE, formats.STORE_WITH_SESSIONS):
+    if store in (None, formats.STORE, formats.STORE_SHARED):
         return Outdated(wal, None)
     if store not in [step.source for step in steps.STORE_STEPS]:
         raise _unreadable(f"the store in {member.store}", store, formats.STORE)

@@ -29,6 +29,8 @@ class ChangeRows:
         self.count = 0
         self.size = 0
         """What the changes add to store_state.State.size."""
+        self.is_upgraded = False
+        """A value was large, so the store's state must have the format that allows references."""
 
     @property
     def full(self) -> bool:
@@ -37,6 +39,9 @@ class ChangeRows:
 
     def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:
         event = protobuf.put_event(kv)
+        if len(event) >= row_keys.LARGE_BYTES and not self.is_upgraded:
+            self.is_upgraded = True
+            self._engine.share_values()
         self._batch.put(b"k" + key, kv)
         self.size += len(kv)
         self._change(main, sub, key, row_keys.history_head(event[: len(event) - len(kv)], lease), event, version > 1)

@@ -29,6 +29,8 @@ class Commit:
         self.range_tombstones: list[RangeTombstone] = txn.tombstones
         self.compacted: bool = state.compacted != before.compacted
         """The compaction revision has advanced."""
+        self.upgraded: bool = state.is_upgraded != before.is_upgraded
+        """The store has changed its format."""
         self.leases: LeaseChanges = txn.leases
         self.auth_changed: bool = txn.auth is not auth_before
         self.tokens: list[Token] = txn.tokens

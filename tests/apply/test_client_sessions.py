@@ -100,14 +100,14 @@ def test_raft_and_the_store_are_marked_so_that_earlier_releases_stay_out() -> No
         member.send(put(2))
         member.turn(Tick())
         last = [each for each in member.raft if isinstance(each, Applied)][-1]
-        return last.has_old_members, last.has_sessions, (member.keyspace.engine.get(row_keys.STATE) or b"")[0]
+        return last.has_old_members, last.is_upgraded, (member.keyspace.engine.get(row_keys.STATE) or b"")[0]
 
     member = Member(2, 2, 0)
     assert marks(member) == (1, 0, formats.STORE)
     member.publish(3, 2)
     assert marks(member) == (0, 0, formats.STORE)
     member.send(call(8, Method.SESSION_CLOSE, pb.SessionCloseRequest(session=member.open())))
-    assert marks(member) == (0, 1, formats.STORE_WITH_SESSIONS)
+    assert marks(member) == (0, 1, formats.STORE_SHARED)
 
 
 def test_errors_of_the_store_are_recorded_and_others_are_not() -> None:

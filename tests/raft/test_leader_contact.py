@@ -93,5 +93,5 @@ def test_members_of_an_earlier_release_get_no_report_of_silence() -> None:
     tick(harness, Applied(session, 0, 0))
     assert harness.quorum_silences
     assert not harness.requires_sessions
-    tick(harness, Applied(session, 0, 0, has_sessions=1))
+    tick(harness, Applied(session, 0, 0, is_upgraded=1))
     assert harness.requires_sessions

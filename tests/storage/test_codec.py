@@ -110,7 +110,7 @@ def test_proposals_come_back_as_they_went() -> None:
 def test_a_store_of_another_format_is_refused() -> None:
     state = store_state.State(5, 2, 9, -1)
     assert store_state.unpack_state(store_state.pack_state(state)) == state
-    marked = store_state.State(5, 2, 9, -1, has_sessions=True)
+    marked = store_state.State(5, 2, 9, -1, is_upgraded=True)
     assert store_state.unpack_state(store_state.pack_state(marked)) == marked
     packed = store_state.pack_state(state)
     for stored, text in (

@@ -24,7 +24,7 @@ from rocksdict import Rdict
 
 from kvorum import etcd_pb2 as pb
 from storage import row_keys, store_state
-from storage.engine import rocks
+from storage.engine import rocks_options
 from storage.engine.base import Batch
 from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
@@ -189,6 +189,6 @@ def test_the_checker_notices(tmp_path: Path, damage: str) -> None:
 
 
 if __name__ == "__main__":
-    rocks.MEMTABLE_BYTES = 64 << 10
+    rocks_options.MEMTABLE_BYTES = 64 << 10
     sys.stdout = os.fdopen(sys.stdout.fileno(), "w", buffering=1)
     child(sys.argv[1])

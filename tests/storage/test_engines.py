@@ -12,8 +12,9 @@ from rocksdict import Options, Rdict
 
 from storage.engine.base import Batch, Engine
 from storage.engine.memory import LossyEngine
-from storage.engine.rocks import MEMTABLE_BYTES, NotOurStore, RocksEngine
+from storage.engine.rocks import NotOurStore, RocksEngine
 from storage.engine.rocks_errors import StoreInUse
+from storage.engine.rocks_options import MEMTABLE_BYTES
 
 
 def written(engine: Engine, *pairs: tuple[bytes, bytes | None]) -> None:

@@ -17,7 +17,8 @@ WRITER = """
 import os, sys
 from pathlib import Path
 from storage.engine.base import Batch
-from storage.engine.rocks import MEMTABLE_BYTES, RocksEngine
+from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_options import MEMTABLE_BYTES
 
 engine = RocksEngine(Path(sys.argv[1]))
 Path(sys.argv[2]).write_text("block .sst")

@@ -148,8 +148,8 @@ class RaftClient:
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
             self._reported, self._reported_at = now, self.ticks
-            has_old_members, has_sessions = self.features.others_level() < SESSIONS, self._keyspace.state.has_sessions
-            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(has_sessions)))
+            has_old_members, is_upgraded = self.features.others_level() < SESSIONS, self._keyspace.state.is_upgraded
+            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
         """Propose a request that no client waits for. Returns the number of its batch

@@ -55,7 +55,7 @@ class Sweeper:
         return self.sweeping and not self.busy
 
     def on_commit(self, commit: Commit) -> None:
-        if commit.range_tombstones or commit.compacted:
+        if commit.range_tombstones or commit.compacted or commit.upgraded:
             self.sweeping = True
         self._changes += len(commit.changes)  # a later compaction might have to visit each of them
 

@@ -1,0 +1,91 @@
+"""Stores a large value once: its `k` row holds the key of its `r` row, a *reference*, instead of a second copy.
+
+    written    k key -> KeyValue       r position -> head, KeyValue
+    stored     k key -> r position     r position -> head, KeyValue
+
+The engine on disk resolves a reference on every read. So the keyspace, the hashes and the backups see the same rows
+either way, and members need not agree on which rows are references. A KeyValue never begins with the byte `r`.
+
+A reference never dangles. It is written in the same batch as its target or after it, and only if the target ends with
+exactly the bytes that it replaces. An `r` row never changes, and the sweep deletes it only after the `k` row has been
+replaced or deleted (Keyspace.sweep cleans first). A crash leaves a prefix of the batches, which keeps this order. A
+scan resolves references in a snapshot that is as old as its cursor. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from storage import protobuf, row_keys
+from storage.engine.base import Batch
+from storage.engine.rocks_errors import StoreDamaged
+
+SIZE: Final = 13
+"""The length of a reference."""
+STEP_ROWS, STEP_BYTES = 2000, 1 << 20
+"""The limits of one step of `convert`."""
+CONVERTED: Final = b""
+"""The value of row_keys.SHARING once all rows are converted."""
+
+_LATEST: Final = ord("k")
+_REVISION: Final = ord("r")
+
+Lookup = Callable[[bytes], bytes | None]
+
+
+def resolved(row: bytes | None, stored: bytes, get: Lookup) -> bytes:
+    """The value of a row. Raises StoreDamaged if it is a reference without a target."""
+    if len(stored) != SIZE or stored[0] != _REVISION or not row or row[0] != _LATEST:
+        return stored
+    event = get(stored)
+    if event is None:
+        main, sub = row_keys.revision_position(stored)
+        raise StoreDamaged(f"the value of a key is missing: revision {main}, sub-revision {sub}")
+    return protobuf.event_kv(event)
+
+
+def resolve_all(rows: Sequence[bytes], values: list[bytes | None], get: Lookup) -> None:
+    """Like `resolved`, in place."""
+    for at, stored in enumerate(values):
+        if stored is not None and len(stored) == SIZE:
+            values[at] = resolved(rows[at], stored, get)
+
+
+def shared(batch: Batch) -> Batch:
+    """The batch with a reference in each `k` row that repeats one of its large `r` rows. `batch` is not modified."""
+    rows, large = batch.rows, row_keys.LARGE_BYTES
+    found: dict[bytes, bytes | None] = {}
+    for row, event in rows.items():
+        if event is not None and len(event) >= large and len(row) == SIZE and row[0] == _REVISION:
+            latest = row_keys.LATEST + protobuf.event_key(event)
+            kv = rows.get(latest)
+            if kv is not None and kv == protobuf.event_kv(event):
+                found[latest] = row
+    if not found:
+        return batch
+    result = Batch()
+    result.ranges, result.rows = batch.ranges, rows | found
+    return result
+
+
+def convert(
+    stored: Iterator[tuple[bytes, bytes]], first: Callable[[bytes, bytes], tuple[bytes, bytes] | None], get: Lookup
+) -> Batch:
+    """One step of replacing the large `k` rows that were written before references were allowed. `stored` are the
+    unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible row."""
+    batch, size = Batch(), 0
+    for count, (row, kv) in enumerate(stored):
+        if count >= STEP_ROWS or size >= STEP_BYTES:
+            batch.put(row_keys.SHARING, row)
+            return batch
+        size += len(row) + len(kv)
+        if len(kv) > SIZE and len(protobuf.put_event(kv)) >= row_keys.LARGE_BYTES:
+            key = row[1:]
+            newest = first(row_keys.history_start(key), row_keys.history_end(key))
+            if newest is not None:
+                target = row_keys.revision_key(*row_keys.history_position(newest[0]))
+                if get(target) == protobuf.put_event(kv):
+                    batch.put(row, target)
+    batch.put(row_keys.SHARING, CONVERTED)
+    return batch

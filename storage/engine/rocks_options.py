@@ -1,0 +1,78 @@
+"""How RocksDB is tuned for the store's rows (storage/row_keys.py)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, MemtableFactory, Options
+
+from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
+
+FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
+"""A directory with the options that rocksdict can't set, in the form in which RocksDB keeps them."""
+MEMTABLE_BYTES = 16 << 20
+MEMTABLES_MAX = 2
+IMPORT_MEMTABLE_BYTES = 64 << 20
+BLOCK_CACHE_BYTES = 16 << 20
+OPEN_FILES_MAX = 256
+
+
+def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
+    table = BlockBasedOptions()
+    table.set_block_cache(Cache(cache_bytes))
+    # Range scans are faster with blocks of 8 KB than of 4 KB. A get that misses the cache then reads more, so a short
+    # restart interval limits the rows that it decodes.
+    table.set_block_size(BLOCK_BYTES)
+    table.set_block_restart_interval(4)
+    table.set_cache_index_and_filter_blocks(True)
+    # Partition indexes and filters: reloading a whole one into the cache would add 30 us to a get.
+    table.set_index_type(BlockBasedIndexType.two_level_index_search())
+    table.set_partition_filters(True)
+    table.set_pin_top_level_index_and_filter(True)
+    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    table.set_bloom_filter(10, False)
+    table.set_format_version(5)
+    options, _ = Options.load_latest(str(FIRST_OPTIONS))
+    options.create_if_missing(True)
+    options.set_block_based_table_factory(table)
+    options.set_write_buffer_size(MEMTABLE_BYTES)
+    options.set_max_write_buffer_number(MEMTABLES_MAX)
+    # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
+    options.set_memtable_prefix_bloom_ratio(0.01)
+    options.set_memtable_whole_key_filtering(True)
+    options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_max_background_jobs(2)
+    options.set_level_compaction_dynamic_level_bytes(True)
+    # Every flush covers the whole range of keys, so compacting level 0 rewrites all of level 1. Compacting eight files
+    # at a time into a level of the same size writes half as much as compacting four.
+    options.set_level_zero_file_num_compaction_trigger(8)
+    options.set_max_bytes_for_level_base(128 << 20)
+    # No compression in the first two levels: recent data is soon rewritten, and compressing it would take 40 % of the
+    # time of flushes and compactions. Most of a large store is in deeper levels. The quota counts uncompressed data,
+    # and without compression the files would need about twice the disk space for the same quota.
+    options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.none(), DBCompressionType.lz4()])
+    # Sync large files incrementally. Otherwise the kernel writes a whole table at once, and WAL syncs, which puts wait
+    # for, queue behind it.
+    options.set_bytes_per_sync(1 << 20)
+    # Reclaim the space of very large deletions soon. The window is large so that the deletions of ordinary MVCC
+    # compactions do not trigger this, which would multiply the bytes written.
+    options.add_compact_on_deletion_collector_factory(262_144, 200_000, 0.9)
+    # Free memtables and files in the background. Otherwise the last user does it, perhaps a read in the middle of a
+    # turn.
+    options.set_avoid_unnecessary_blocking_io(True)
+    # For blob files, which RocksEngine.share_values enables.
+    options.set_min_blob_size(LARGE_BYTES)
+    options.set_stats_dump_period_sec(0)
+    options.set_stats_persist_period_sec(0)
+    options.set_keep_log_file_num(2)
+    options.set_max_log_file_size(1 << 20)
+    return options
+
+
+def import_options() -> Options:
+    """For a store that is filled by many batches and hardly read meanwhile."""
+    options = store_options()
+    options.set_memtable_factory(MemtableFactory.vector())  # sorted once, when it is flushed
+    options.set_allow_concurrent_memtable_write(False)  # not supported by a vector
+    options.set_write_buffer_size(IMPORT_MEMTABLE_BYTES)
+    return options
