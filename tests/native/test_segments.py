@@ -14,6 +14,7 @@ from native._wal import lib
 from storage.log.entry import Entry, HardState
 from storage.log.wal import Damaged
 
+from .disk import RENAME, SYNC, WRITE, Disk, watched
 from .logs import CLUSTER, MEMBER, Expected, build, open_journal, peek, random_calls, recover
 
 WAL = lib.WAL_HEADER_BYTES
@@ -183,6 +184,19 @@ def test_spares_that_are_not_whole_are_removed_and_good_ones_used(tmp_path: Path
     assert segments.listing(directory).spares == good
     assert not (directory / "spare.tmp").exists()
     assert (directory / "notes.txt").exists()
+
+
+def test_a_spare_takes_one_sync_between_its_last_write_and_its_name(tmp_path: Path) -> None:
+    """Appends wait for these syncs, which are slow on some disks."""
+    with watched(Disk(keep_data=False)) as disk:
+        journal, _ = open_journal(tmp_path / "wal", segment_bytes=(3 << 20) + 4096)
+        journal.wait_idle()
+        prepared = journal.stats().prepared
+        journal.close()
+    kinds = [op.kind for op in disk.ops if op.name == "spare.tmp"]
+    syncs = [at for at, kind in enumerate(kinds) if kind == SYNC]
+    assert [kinds[at - 1 : at + 2] for at in syncs] == [[WRITE, SYNC, RENAME]] * prepared
+    assert prepared == 2
 
 
 def test_verify_says_what_is_sound_and_what_is_not(log: Path) -> None:

@@ -65,6 +65,14 @@ int wal_io_sync(const struct wal_file *file) {
     return error;
 }
 
+int wal_io_write_back(const struct wal_file *file) {
+    int error;
+    do {
+        error = sync_file_range(file->fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) ? errno : 0;
+    } while (error == EINTR);
+    return error == ENOSYS || error == EOPNOTSUPP || error == EPERM ? wal_io_sync(file) : error; /* in a sandbox */
+}
+
 int wal_io_rename(int dir, const char *from, const char *to) {
     int error = ask(WAL_OP_RENAME, from, to, 0, 0, NULL);
     if (!error && renameat(dir, from, dir, to) != 0) error = errno;

@@ -24,6 +24,10 @@ int wal_io_allocate(const struct wal_file *file, uint64_t size);
 
 int wal_io_write(const struct wal_file *file, const void *data, uint64_t length, uint64_t offset);
 int wal_io_sync(const struct wal_file *file);
+
+/* Wait for the writeback that the last call has started, and start that of newer data. Nothing becomes durable. */
+int wal_io_write_back(const struct wal_file *file);
+
 int wal_io_rename(int dir, const char *from, const char *to);
 int wal_io_remove(int dir, const char *name);
 int wal_io_sync_dir(int dir);

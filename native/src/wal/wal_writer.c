@@ -192,7 +192,9 @@ static int has_room(const struct wal *w) {
 
 /* Do one step of preparing the next spare. Zeros are really written: syncing into space that is only allocated makes
  * the file system write its own records, too, and takes nearly twice as long. A file becomes a spare only when all of
- * it is allocated and synced. Returns 0 or an errno. If that is wal_is_no_space(), nothing has changed. */
+ * it is allocated and synced. Only the last step syncs, because groups wait for each step. The others start the
+ * writeback, so that zeros do not pile up ahead of a group.
+ * Returns 0 or an errno. If that is wal_is_no_space(), nothing has changed. */
 int wal_prepare_step(struct wal *w) {
     int error = 0;
     if (w->draft.fd < 0) {
@@ -205,7 +207,7 @@ int wal_prepare_step(struct wal *w) {
     uint32_t left = w->capacity - w->drafted, step = left < WAL_ZERO_BYTES ? left : WAL_ZERO_BYTES;
     for (uint32_t at = 0; !error && at < step; at += PIECE_BYTES)
         error = wal_io_write(&w->draft, wal_zeros, step - at < PIECE_BYTES ? step - at : PIECE_BYTES, w->drafted + at);
-    if (!error) error = wal_io_sync(&w->draft);
+    if (!error) error = step < left ? wal_io_write_back(&w->draft) : wal_io_sync(&w->draft);
     w->drafted += step;
     w->prepare_debt -= step < w->prepare_debt ? step : w->prepare_debt;
     if (!error && w->drafted < w->capacity) return 0;
