@@ -2,16 +2,16 @@
 
     page 0, 1   meta: the newer one (by txid) is used; it points to the root, the free list and the end of the file
     page 2      free list, empty: nothing here was ever freed
-    page 3 ..   per bucket: leaves in key order, then the branches over them, level by level
+    page 3 ..   per bucket: leaves in key order, and each branch after its children
     last        the root: a leaf that maps each bucket's name to the page of its tree
 
-A page is 4096 bytes, or a multiple of that where one element is larger.
+A page is 4096 bytes, or a multiple of that. A leaf grows until little of it is padding: with one element in each,
+values of 4 KB would take 8 KB.
 
-Entries come in key order, so a tree is built bottom up. Each full leaf is yielded at once; only its first key and its
-number are kept (about 100 bytes a leaf). The metas come first in the file and point to the root, so there are two
-passes: `plan` finds the root and the size and keeps nothing else, `pages` yields the pages in the order of the file.
-Both must find the same entries. So a database can be sent while it is generated, and its size is known from the
-beginning.
+Entries come in key order, so a tree is built bottom up. Each full page is yielded at once, so memory holds one page for
+each level. The metas come first in the file and point to the root, so there are two passes: `plan` finds the root and
+the size and keeps nothing else, `pages` yields the pages in the order of the file. Both must find the same entries. So
+a database can be sent while it is generated, and its size is known from the beginning.
 
 kvorum/_bbolt.py defines the layout of a page and reads such files. Pure.
 """
@@ -44,7 +44,8 @@ PAGE_BYTES = 4096
 
 _FIRST = 3
 """The first page after the meta pages and the free list."""
-_PAGE_BODY_BYTES = PAGE_BYTES - PAGE.size
+_PADDING_BYTES, _PADDING_DIVISOR = 512, 16
+"""A leaf can end with so many bytes of padding, or with this part of its size. So any leaf of 64 KiB can end."""
 
 
 Source = Callable[[], Iterable[Entry]]
@@ -97,6 +98,14 @@ def _planned(buckets: Buckets, found: list[Plan]) -> Iterator[bytes]:
     found.append(Plan(root, tree.next_page))
 
 
+class _Branch:
+    """An unfinished branch: the first key and the page of each child."""
+
+    def __init__(self) -> None:
+        self.children: list[tuple[bytes, int]] = []
+        self.free = PAGE_BYTES - PAGE.size
+
+
 class _Tree:
     """Pages in the order of the file, from `first` on."""
 
@@ -105,41 +114,43 @@ class _Tree:
 
     def bucket(self, entries: Iterable[Entry]) -> Generator[bytes, None, int]:
         """Yield the pages of one bucket's tree, and return the id of its root page."""
-        level: list[tuple[bytes, int]] = []
+        levels: list[_Branch] = []
         leaf: list[tuple[int, bytes, bytes]] = []
-        free, last = _PAGE_BODY_BYTES, b""
+        used, last = PAGE.size, b""
         for key, value in entries:
             if key <= last:
                 raise ValueError(f"{key!r} cannot follow {last!r}")
             last = key
-            size = LEAF_ELEMENT.size + len(key) + len(value)
-            if leaf and size > free:
-                level.append((leaf[0][1], self.next_page))
+            size, free = LEAF_ELEMENT.size + len(key) + len(value), -used % PAGE_BYTES
+            if leaf and size > free and free <= max(_PADDING_BYTES, used // _PADDING_DIVISOR):
+                page = self.next_page
                 yield self.leaf(leaf)
-                leaf, free = [], _PAGE_BODY_BYTES
+                yield from self._link(levels, 0, leaf[0][1], page)
+                leaf, used = [], PAGE.size
             leaf.append((0, key, value))
-            free -= size
-        level.append((leaf[0][1] if leaf else b"", self.next_page))
+            used += size
+        page, first = self.next_page, leaf[0][1] if leaf else b""
         yield self.leaf(leaf)
-        while len(level) > 1:
-            level = yield from self._branches(level)
-        return level[0][1]
+        depth = 0
+        while depth < len(levels):  # linking can add a level
+            yield from self._link(levels, depth, first, page)
+            page, first = self.next_page, levels[depth].children[0][0]
+            yield self._branch(levels[depth].children)
+            depth += 1
+        return page
 
-    def _branches(self, level: list[tuple[bytes, int]]) -> Generator[bytes, None, list[tuple[bytes, int]]]:
-        above: list[tuple[bytes, int]] = []
-        branch: list[tuple[bytes, int]] = []
-        free = _PAGE_BODY_BYTES
-        for key, page in level:
-            size = BRANCH_ELEMENT.size + len(key)
-            if len(branch) > 1 and size > free:  # at least two, or the levels would never end
-                above.append((branch[0][0], self.next_page))
-                yield self._branch(branch)
-                branch, free = [], _PAGE_BODY_BYTES
-            branch.append((key, page))
-            free -= size
-        above.append((branch[0][0], self.next_page))
-        yield self._branch(branch)
-        return above
+    def _link(self, levels: list[_Branch], depth: int, key: bytes, page: int) -> Iterator[bytes]:
+        """Add a child to the unfinished branch at `depth` above the leaves. Yields the branches that are full."""
+        if depth == len(levels):
+            levels.append(_Branch())
+        branch, size = levels[depth], BRANCH_ELEMENT.size + len(key)
+        if len(branch.children) > 1 and size > branch.free:  # at least two, or the levels would never end
+            full = self.next_page
+            yield self._branch(branch.children)
+            yield from self._link(levels, depth + 1, branch.children[0][0], full)
+            branch = levels[depth] = _Branch()
+        branch.children.append((key, page))
+        branch.free -= size
 
     def leaf(self, elements: list[tuple[int, bytes, bytes]]) -> bytes:
         heads: list[bytes] = []

@@ -6,6 +6,7 @@ import hashlib
 import json
 import struct
 import subprocess
+import tracemalloc
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -93,6 +94,26 @@ def test_trees_of_three_levels_and_keys_larger_than_a_page() -> None:
     small = [(b"%08d" % i, b"v" * (i % 50)) for i in range(60_000)]
     large = [(b"%04d" % i + bytes(3 * PAGE), b"") for i in range(20)]
     assert read(written({b"large": large, b"small": small})) == {b"large": large, b"small": small}
+
+
+@pytest.mark.parametrize("size", [300, 1400, 2100, 4096, 5000, 8200, 100_000])
+def test_little_of_a_file_is_padding(size: int) -> None:
+    content = [(b"%017d" % i, bytes(size)) for i in range(3_000_000 // size)]
+    data = written({b"key": content})
+    assert read(data) == {b"key": content}
+    assert len(data) < 1.15 * len(content) * (16 + 17 + size)
+
+
+def test_memory_does_not_grow_with_the_number_of_leaves() -> None:
+    value = bytes(PAGE - 100)
+    tracemalloc.start()
+    try:
+        plan = bolt.plan({b"key": lambda: ((b"%017d" % i, value) for i in range(5000))})
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert plan.end > 5000
+    assert peak < 200_000
 
 
 @pytest.mark.parametrize("keys", [[b"b", b"a"], [b"a", b"a"], [b""]])
