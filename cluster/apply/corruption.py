@@ -82,7 +82,7 @@ def _outvoted(hashes: Mapping[int, int], voters: int, learners: Collection[int])
 
 class CorruptionCheck:
     """Args:
-    seconds: the interval between the checks that the leader starts; 0 disables them.
+    seconds: the interval between the end of the leader's hash and the next check; 0 disables them.
     initial: start a check when this process has started.
     """
 
@@ -107,7 +107,9 @@ class CorruptionCheck:
         raft, now = self._raft, self._clock()
         self._note_sweeps()
         due = False
-        if self._seconds and now >= self._next_at:
+        if self.busy:  # a new check would abort this one, so a large store might never be checked
+            self._next_at = now + self._seconds
+        elif self._seconds and now >= self._next_at:
             self._next_at = now + self._seconds
             due = raft.status.leader == raft.member_id
         if self._initial and not recovering and raft.status.leader:

@@ -141,6 +141,25 @@ def test_a_large_store_is_hashed_in_slices() -> None:
     assert [check.hash_revision for _, _, check in sent(harness)] == [10_001]
 
 
+def test_a_check_that_outlasts_the_interval_is_finished() -> None:
+    now = [0.0]
+    harness = ApplydHarness(corruption_check=(1, False), clock=lambda: now[0])
+    harness.attach()
+    harness.catch_up()
+    for number in range(5):
+        harness.turn(ClientFrame(b"c", b"".join(put(1, b"%d.%d" % (number, n)) for n in range(2000))))
+        harness.commit(*proposals(harness))
+    revisions: list[int] = []
+    while len(revisions) < 3 and now[0] < 2000:
+        now[0] += 2
+        harness.tick(1)
+        checks = sent(harness)
+        revisions += [check.hash_revision for _, _, check in checks]
+        if checks:
+            harness.commit(*(proposal for proposal, _, _ in checks))
+    assert revisions[:3] == [0, 10_001, 0]
+
+
 def leading(now: list[float]) -> ApplydHarness:
     harness = ApplydHarness(clock=lambda: now[0])
     harness.attach()
