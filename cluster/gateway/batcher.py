@@ -10,7 +10,8 @@ its hold time.
 
 The number of pending calls fluctuates as responses leave and calls arrive, so its peak over the last two rounds is
 used. A round starts with a batch and ends when as many calls have completed as had been sent up to that batch. With
-fewer than HOLD_CALLS_MIN pending calls nothing is held: batching would gain little, and latency matters more.
+fewer than HOLD_CALLS_MIN pending calls nothing is held: batching would gain little, and latency matters more. The
+same holds after a slow round, whose calls waited for a disk or for distant members rather than for the CPU.
 
 Apply is unaware of held calls. If it disconnects, held calls fail with the same error as calls that were sent.
 """
@@ -24,6 +25,8 @@ HOLD_SECONDS_EACH, HOLD_SECONDS_MAX = 0.0001, 0.008
 """The hold time per pending call, and its upper limit. A client needs about 50 us to read a response and send its next
 call."""
 HOLD_CALLS_MIN = 16
+SLOW_SECONDS_EACH = 0.002
+"""A round is slow if it takes this long per pending call: at most 500 calls a second."""
 HOLD_CALLS_MAX = 2_048
 """A batch of this size is sent at once. A frame must stay within the record limit (kvorum/wire.py), and larger batches
 gain nothing."""
@@ -40,6 +43,8 @@ class Batcher:
         self.sent = 0  # since the start
         self._peak = self._previous_peak = 0  # peak pending calls in this round and the previous one
         self._round_end = 0  # number of completed calls that ends the round; 0 outside a round
+        self._round_began = 0.0
+        self._slow = False  # the previous round
 
     def add(self, records: bytes, count: int, now: float) -> None:
         if not self.held:
@@ -51,18 +56,19 @@ class Batcher:
         """Whether the held calls should be sent now. `pending` includes the held calls."""
         in_flight = max(0, pending - self.held)
         if self._round_end and self.sent - in_flight >= self._round_end:
+            self._slow = now - self._round_began >= SLOW_SECONDS_EACH * max(self._peak, HOLD_CALLS_MIN)
             self._previous_peak, self._peak, self._round_end = self._peak, 0, 0
         self._peak = max(self._peak, in_flight + self.held)
         peak = self._recent_peak
         return self.held > 0 and (
-            peak < HOLD_CALLS_MIN or self.held >= min(SHARE * peak, HOLD_CALLS_MAX) or now >= self._due
+            peak < HOLD_CALLS_MIN or self._slow or self.held >= min(SHARE * peak, HOLD_CALLS_MAX) or now >= self._due
         )
 
     def release(self) -> list[bytes]:
         """Remove and return the held calls, and count them as sent."""
         self.sent += self.held
         if self.held and not self._round_end:
-            self._round_end = self.sent
+            self._round_end, self._round_began = self.sent, self._first_at
         return self._remove()
 
     def drop(self) -> None:

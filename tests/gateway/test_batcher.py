@@ -67,6 +67,14 @@ def test_few_never_wait(clients: Clients) -> None:
         assert clients.ask(1) == 1
 
 
+def test_calls_do_not_wait_while_members_are_slow_to_answer(clients: Clients) -> None:
+    clients.rounds(5, 20, 0.050)
+    assert [clients.ask(1) for _ in range(20)] == [1] * 20
+    clients.now += 0.010
+    clients.answered(20)
+    assert clients.ask(1) == 0
+
+
 def test_many_calls_leave_when_a_good_part_of_them_has_arrived(clients: Clients) -> None:
     clients.rounds(20, 100, 0.010)
     part = int(100 * SHARE)
