@@ -166,8 +166,8 @@ def test_damaged_users_are_refused(row: Entry) -> None:
 
 def small() -> bytes:
     store = Store()
-    for number in range(40):
-        store.put(b"%d" % (number % 7), bytes(100 * number))
+    for number in range(80):
+        store.put(b"%d" % (number % 7), bytes(50 * number))
     store.grant(7, 100)
     return database(store.keyspace)
 
