@@ -1,0 +1,3 @@
+module kvorum/ops/bench/delay
+
+go 1.26.0
