@@ -43,7 +43,7 @@ from cluster.config.values import Get, Warn, between, boolean, choice, milliseco
 QUOTA_BYTES = 2 << 30
 """What quota-backend-bytes = 0 means."""
 QUOTA_BYTES_MAX = 8 << 30
-"""etcd's suggested maximum. A larger quota is allowed with a warning, because larger stores are untested."""
+"""etcd's suggested maximum. A larger quota is allowed with a warning, as in etcd."""
 REQUEST_BYTES_LIMIT = 46 << 20
 """Hard limit on the request size, regardless of max-request-bytes. An entry must fit into a WAL segment (64 MiB),
 together with the rest of its batch (storage.state.requests.GATHERED_BYTES) and the space that a leader reserves
@@ -98,6 +98,7 @@ class NodeConfig(NamedTuple):
     heartbeat_ms: int
     election_ms: int
     quota_backend_bytes: int  # 0: none
+    cache_bytes: int
     auto_compaction_mode: str  # periodic | revision
     auto_compaction_retention: int  # seconds or revisions; 0: no auto-compaction
     auto_reclaim: bool
@@ -260,6 +261,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         heartbeat_ms=heartbeat_ms,
         election_ms=election_ms,
         quota_backend_bytes=_quota(number("quota-backend-bytes", get)),
+        cache_bytes=between("cache-bytes", get, 1 << 20, 1 << 40),
         auto_compaction_mode=auto_compaction_mode,
         auto_compaction_retention=_retention(get, auto_compaction_mode, warn),
         auto_reclaim=boolean("auto-reclaim", get),

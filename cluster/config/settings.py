@@ -225,6 +225,12 @@ SETTINGS: tuple[Setting, ...] = (
         "means no limit; more than 8 GiB causes a warning",
     ),
     Setting(
+        "cache-bytes",
+        str(16 << 20),
+        "BYTES",
+        "memory for the store's cache of data, indexes and filters, in bytes; 1048576 (1 MiB) to 1099511627776 (1 TiB)",
+    ),
+    Setting(
         "auto-compaction-mode",
         "periodic",
         "MODE",

@@ -180,6 +180,8 @@ THREE = "a=http://h1:2380,b=http://h2:2380,c=http://h3:2380"
         ({"max-request-bytes": "0"}, "--max-request-bytes 0: expected at least 1"),
         ({"watch-progress-notify-interval": "5"}, "expected a duration like 5s"),
         ({"log-format": "xml"}, "--log-format 'xml': expected one of console, json"),
+        ({"cache-bytes": "1048575"}, "--cache-bytes 1048575: expected 1048576 to 1099511627776"),
+        ({"cache-bytes": "1099511627777"}, "--cache-bytes 1099511627777: expected 1048576 to 1099511627776"),
         ({"gateway-processes": "0"}, "--gateway-processes 0: expected 1 to 64"),
         ({"log-level": "loud"}, "expected one of debug, info, warn, error"),
         ({**TRACED, "distributed-tracing-sampling-rate": "1000001"}, "expected 0 to 1000000"),
