@@ -18,7 +18,7 @@ help:
 	@echo "make check   lint, types, and the tests that start no cluster"
 	@echo "make test    lint, types and the tests: a quarter of an hour"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
-	@echo "make bench   kvorum and etcd side by side, into build/bench/ (an hour)"
+	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (an hour); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
 	@echo "make lint    only ruff and mypy"
@@ -71,13 +71,7 @@ soak: bindings
 bench: binding-tools
 	@ops/develop.sh test
 	@ops/bindings.sh bench
-	$(PYTHON) -m ops.bench
-	$(PYTHON) -m ops.bench.conditions
-	$(PYTHON) -m ops.bench.keyspace
-	$(PYTHON) -m ops.bench.kubernetes
-	$(PYTHON) -m ops.bench.bindings
-	$(PYTHON) -m ops.bench.exactly_once
-	$(PYTHON) -m ops.bench.backup
+	$(PYTHON) -m ops.bench $(SECTIONS)
 
 wheel deb:
 	@ops/package.sh $@

@@ -1,28 +1,19 @@
-"""kvorum and etcd side by side: the same workloads, the same disk, one after the other, ratios round by round.
+"""The benchmark behind docs/performance.md. Run `make bench`, or `python -m ops.bench` in the repository's root.
 
-    __main__     the command line and the rounds
-    workloads    the workloads, the same for both
+    __main__     the driver, with the list of sections; each section is the module of its name
+    figures      what a section returns
+    section      runs a section in a child process
+    busy         finds out whether other processes use the machine
+    page         renders the figures and writes them to the page
+
     systems      starts a cluster on an empty directory, finds its processes, stops them and removes the data
+    workloads    the description of a workload
     loads        runs a load generator against a cluster and adds CPU times from /proc
-    etcdload/    the load generator for etcd: Go, the official client
-    nativeload   the load generator for kvorum: its own client, on the native protocol
-    watchers     the watchers of nativeload, in a process of their own
-    report       results.md, results.json and the picture
-    scale        one node with many watchers, connections and leases
-    keyspace     one node with many keys
-    conditions   few calls at a time, an equal load, large values, a load that lasts, a dead leader
-    kubernetes   Kubernetes' API server over both
-    bindings     the Node and Java clients beside etcd's; node/ and java/ have the load programs
-    exactly_once the cost of exactly-once writes
-    steps        the time of a lone put in each process, also beside another version
-    hops         the way of a lone put through the processes and the disk, without any work
-    security     the cost of users, the audit log and encryption
+    etcdload/    the load generator for gRPC: Go, etcd's official client
+    nativeload   the load generator for the native protocol; `watchers` has its watchers
     programs     builds etcd/, the newest release, and etcdload/
-    call_metrics the cost of the metrics of native calls
-    holdups      how long others wait while a million keys are deleted
-    edge         the cost of the gateway's C part alone
-    profiling    where each kvorum process spends its time (py-spy)
+    bursts       compares the put rates of two Python clients
 
-`python -m ops.bench` from the root of the repository, in the project's virtualenv. Reports are written to
-build/bench/; docs/performance.md has the published figures.
+`scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`
+and `security` are parts of `maintenance`.
 """

@@ -1,11 +1,8 @@
 """The Node and Java clients beside etcd's usual clients.
 
-    ops/bindings.sh bench
-    python -m ops.bench.bindings [--rounds 6] [--warmup 1] [--seconds 1] [--only node]
-
-All run against a three-member kvorum cluster; etcd's clients use its gRPC ports. The two sides of a comparison run one
-after the other, in alternating order, because the speed of a shared machine drifts. Each side has a new cluster,
-or the second would pay for compacting the writes of the first.
+All run against one kvorum cluster; etcd's clients use its gRPC ports. The two sides of a comparison run one after the
+other, in alternating order, because the speed of a shared machine drifts. Each waits until the cluster is idle,
+or it would pay for compacting the writes of the other.
 
 A load program takes the arguments that `rate` passes. With one client object, it keeps that many calls in flight on
 10,000 keys, and checks every result. It prints one JSON line with the `calls` that completed in the `seconds` after the
@@ -14,22 +11,18 @@ warm-up, or exits with 1.
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
-import statistics
 import subprocess
-import time
-from pathlib import Path
 from typing import NamedTuple
 
 from cluster.cli.local import STEP_GATEWAY, STEP_NATIVE
-from ops.bench.systems import REPORTS, ROOT, Cluster, Kvorum, running
+from ops.bench.figures import Row, Table
+from ops.bench.systems import ROOT, Cluster
 from ops.bench.workloads import IN_FLIGHT
 
 VALUE_BYTES = 256
-GOAL = 2.0
-"""The lowest acceptable ratio."""
+ROUNDS, SECONDS = 2, 1.5
 _CLASSPATH = ("ops/bench/java/target/classes", "ops/bench/java/target/lib/*", "bindings/java/target/classes")
 
 
@@ -41,11 +34,15 @@ class Language(NamedTuple):
 
 
 LANGUAGES = {
-    "node": Language(["node", "ops/bench/node/load.mjs"], "npm `etcd3`", 3.0),
-    "java": Language(["java", "-cp", os.pathsep.join(_CLASSPATH), "io.kvorum.bench.Load"], "jetcd", 15.0),
+    "node": Language(["node", "ops/bench/node/load.mjs"], "npm `etcd3`", 1.0),
+    "java": Language(["java", "-cp", os.pathsep.join(_CLASSPATH), "io.kvorum.bench.Load"], "jetcd", 6.0),
 }
-Rates = dict[tuple[str, str], list[tuple[float, float]]]
-"""For a language and an operation, the calls a second of kvorum's client and of etcd's in each round."""
+
+
+def check_built() -> None:
+    for path in "ops/bench/node/node_modules", "ops/bench/java/target":
+        if not (ROOT / path).exists():
+            raise SystemExit(f"{path} is missing: run `ops/bindings.sh bench`, as `make bench` does")
 
 
 def endpoints(cluster: Cluster, client: str, first: int) -> str:
@@ -54,79 +51,38 @@ def endpoints(cluster: Cluster, client: str, first: int) -> str:
     return ",".join(found[first:] + found[:first])
 
 
-def rate(language: Language, client: str, operation: str, where: str, options: argparse.Namespace) -> float:
-    warmup = language.warmup if options.warmup is None else options.warmup
+def rate(language: Language, client: str, operation: str, where: str, quick: bool) -> float:
+    warmup, seconds = (language.warmup / 3, 0.5) if quick else (language.warmup, SECONDS)
     arguments = {
         "--client": client,
         "--operation": operation,
         "--endpoints": where,
         "--in-flight": IN_FLIGHT,
         "--warmup": warmup,
-        "--seconds": options.seconds,
+        "--seconds": seconds,
         "--value-bytes": VALUE_BYTES,
     }
     command = [*language.command, *(str(part) for pair in arguments.items() for part in pair)]
-    result = json.loads(subprocess.check_output(command, cwd=ROOT, timeout=warmup + options.seconds + 300))
+    result = json.loads(subprocess.check_output(command, cwd=ROOT, timeout=warmup + seconds + 300))
     if not result["calls"]:
         raise RuntimeError(f"no call completed: {' '.join(command)}")
     return float(result["calls"] / result["seconds"])
 
 
-def measure(options: argparse.Namespace) -> Rates:
-    rates: Rates = {(name, op): [] for name in options.only or LANGUAGES for op in ("put", "get")}
-    for number in range(options.rounds):
-        for (name, operation), rounds in rates.items():
-            language, found = LANGUAGES[name], {}
-            for client in ("kvorum", "etcd")[:: -1 if number % 2 else 1]:
-                with running(Kvorum(), 3, options.dir) as cluster:
-                    found[client] = rate(language, client, operation, endpoints(cluster, client, number % 3), options)
-                print(f"round {number + 1}, {name}, {operation}, {client}: {found[client]:,.0f}/s", flush=True)
-            rounds.append((found["kvorum"], found["etcd"]))
-    return rates
-
-
-def page(rates: Rates, version: str) -> str:
-    """The report, in Markdown."""
-    lines = [
-        "# Client libraries",
-        "",
-        f"kvorum {version} with three members, on {time.strftime('%Y-%m-%d')}, by `python -m ops.bench.bindings`. "
-        f"Calls a second with {IN_FLIGHT} in flight and values of {VALUE_BYTES} bytes. Each figure is the median of "
-        "the rounds, and the ratio also has their range.",
-        "",
-        "| | kvorum's client | compared with | its rate | ratio | goal |",
-        "| --- | ---: | --- | ---: | ---: | --- |",
-    ]
-    for (name, operation), rounds in rates.items():
-        language = LANGUAGES[name]
-        own, baseline = (statistics.median(side) for side in zip(*rounds, strict=True))
-        ratios = [one / other for one, other in rounds]
-        ratio = statistics.median(ratios)
-        lines.append(
-            f"| {name.title()}, {operation} | {own:,.0f} | {language.etcd_client} | {baseline:,.0f} "
-            f"| {ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f}) "
-            f"| {GOAL:g}: {'met' if ratio >= GOAL else 'missed'} |"
-        )
-    return "\n".join([*lines, ""])
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m ops.bench.bindings", description="the client libraries")
-    parser.add_argument("--only", action="append", choices=LANGUAGES, help="only this language; can be repeated")
-    parser.add_argument("--rounds", type=int, default=6)
-    parser.add_argument("--seconds", type=float, default=5.0, help="of each measurement")
-    parser.add_argument("--warmup", type=float, help="seconds before each measurement (default: by language)")
-    parser.add_argument("--dir", type=Path, default=REPORTS, help="where the data is kept during a round")
-    parser.add_argument("--out", type=Path, default=REPORTS, help="directory of the report (default build/bench)")
-    options = parser.parse_args()
-    if options.rounds < 1 or options.seconds <= 0:
-        parser.error("--rounds and --seconds must be positive")
-    for directory in options.dir, options.out:
-        directory.mkdir(parents=True, exist_ok=True)
-    text = page(measure(options), Kvorum().version())
-    (options.out / "bindings.md").write_text(text)
-    print(text)
-
-
-if __name__ == "__main__":
-    main()
+def table(cluster: Cluster, quick: bool) -> Table:
+    rows = []
+    for name, language in LANGUAGES.items():
+        for operation in "put", "get":
+            rates: dict[str, list[float]] = {"kvorum": [], "etcd": []}
+            for number in range(1 if quick else ROUNDS):
+                for client in list(rates)[:: -1 if number % 2 else 1]:
+                    cluster.wait_quiet()
+                    rates[client].append(rate(language, client, operation, endpoints(cluster, client, number), quick))
+                    print(f"{name}, {operation}, {client}: {rates[client][-1]:,.0f}/s")
+            title = f"{name.title()} ({language.etcd_client}), {operation}s/s"
+            rows.append(Row(title, "/s", rates["etcd"], rates["kvorum"], more_is_better=True))
+    method = (
+        f"Both clients call the same kvorum cluster of three members, with {IN_FLIGHT} calls in flight and values of "
+        f"{VALUE_BYTES} bytes."
+    )
+    return Table("", method, rows, ("etcd's client", "kvorum's client", ""))

@@ -1,44 +1,32 @@
-"""How long others wait while a million keys are deleted at one revision.
+"""How long other clients wait during long operations on a million keys.
 
-    python -m ops.bench.holdups [range] [txn] [watched] [revoke] [expiry] [compaction] [defragment] [du] [ls]
-                                [--nodes 3] [--keys 1000000] [--busy 0]
-
-Each experiment starts a new cluster and fills it with keys of 256 bytes. At each member a client goes round: it puts a
-key, waits for the event of this put on a watch of its own, and gets the key. The longest of each, before and during the
-deletion, are printed as JSON, with the time that the deletion took, and whether the leader has changed.
-
-`watched`: a client watches the deleted keys, and must receive all events in one response. `compaction`: no deletion,
-but 250 old values of 1 MB are compacted. `defragment`: half of the keys were deleted and compacted before, and one
-member gives their space back. `du`, `ls`: no deletion, but kvorumctl reads the keys, each as a child of its own.
+At each of three members a client goes round: it puts a key, waits for the event of this put on a watch of its own, and
+gets the key. The figure is the longest of these steps while an operation runs or the members finish it in the
+background.
 """
 
 from __future__ import annotations
 
-import argparse
-import contextlib
 import json
 import os
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
-from itertools import pairwise
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable
+from functools import partial
 
 from kvorum import Client
 from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
-from kvorum.errors import KvorumError
 from kvorum.wire import Method
-from ops.bench.scale import stolen_seconds
-from ops.bench.systems import ROOT, Kvorum, running
+from ops.bench.figures import Options, Row, Table
+from ops.bench.systems import ROOT, Cluster, Kvorum, running
 
-PREFIX, END = b"many/", b"many0"
+PREFIX = b"many/"
 OPS, IN_FLIGHT = 100, 20
-CALM_SECONDS, AFTER_SECONDS = 4.0, 10.0
-LEASE, LEASE_SECONDS = 77, 15
+KEYS, LEASE = 1_000_000, 77
+AFTER_SECONDS = 4.0
 clock = time.perf_counter
 
 
@@ -47,9 +35,7 @@ class Other(threading.Thread):
 
     def __init__(self, endpoint: str) -> None:
         super().__init__(daemon=True)
-        self.rounds: list[
-            tuple[float, float, float, float]
-        ] = []  # when it began, seconds of the put, the event, the get
+        self.longest = 0.0
         self.error = ""
         self._client = Client(endpoint, discover=False, timeout=30)
         self._key = b"other/" + endpoint.encode()
@@ -59,27 +45,17 @@ class Other(threading.Thread):
         try:
             events, _ = self._client.watch(self._key)
             while not self._ended.is_set():
-                times = [clock()]
                 for act in (self._put, lambda: next(events), self._get):
-                    self._try(act)
-                    times.append(clock())
-                self.rounds.append((times[0], *(after - before for before, after in pairwise(times))))
+                    began = clock()
+                    act()
+                    self.longest = max(self.longest, clock() - began)
                 time.sleep(0.002)
         except Exception as error:
             self.error = repr(error)
             raise
 
-    def _try(self, act: Callable[[], object]) -> None:
-        """Until it succeeds: the time counts as a whole."""
-        while True:
-            try:
-                act()
-                return
-            except KvorumError as error:
-                self.error = repr(error)
-
     def _put(self) -> None:
-        self._client.put(self._key, bytes(256))
+        self._client.put(self._key, os.urandom(256))
 
     def _get(self) -> None:
         self._client.get(self._key)
@@ -90,8 +66,12 @@ class Other(threading.Thread):
         self._client.close()
 
 
-def fill(endpoint: str, count: int, lease: int) -> None:
-    """Put `count` keys, OPS in a transaction."""
+def key(number: int) -> bytes:
+    return PREFIX + b"%09d" % number
+
+
+def fill(endpoint: str, count: int) -> None:
+    """Put `count` keys, OPS in a transaction. The upper half is attached to LEASE."""
     errors: list[Exception] = []
     with Client(endpoint, discover=False, timeout=60) as client:
         client.hello()
@@ -100,8 +80,9 @@ def fill(endpoint: str, count: int, lease: int) -> None:
         def ask() -> None:
             nonlocal left
             if left > 0 and not errors:
+                lease = LEASE if left > count // 2 else 0
                 ops = [
-                    pb.RequestOp(request_put=pb.PutRequest(key=PREFIX + b"%09d" % n, value=bytes(256), lease=lease))
+                    pb.RequestOp(request_put=pb.PutRequest(key=key(n), value=os.urandom(256), lease=lease))
                     for n in range(max(0, left - OPS), left)
                 ]
                 left -= OPS
@@ -121,48 +102,18 @@ def fill(endpoint: str, count: int, lease: int) -> None:
 
 
 def delete_range(client: Client, keys: int) -> None:
-    deleted = client.delete_range(PREFIX, END).deleted
-    assert deleted == keys, deleted
-
-
-def delete_in_txn(client: Client, keys: int) -> None:
-    ops = [
-        pb.RequestOp(request_put=pb.PutRequest(key=b"marker")),
-        pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=PREFIX, range_end=END)),
-    ]
-    done, _ = client.transaction([], ops, [])
-    assert done
+    deleted = client.delete_range(PREFIX, key(keys // 2)).deleted
+    assert deleted == keys // 2, deleted
 
 
 def revoke(client: Client, keys: int) -> None:
     client.revoke_lease(LEASE)
-
-
-@contextlib.contextmanager
-def kept_alive(endpoint: str) -> Iterator[None]:
-    ended = threading.Event()
-
-    def renew() -> None:
-        with Client(endpoint, discover=False, timeout=60) as client:
-            while not ended.wait(1.0):
-                client.refresh_lease(LEASE)
-
-    thread = threading.Thread(target=renew)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
-
-
-def expire(client: Client, keys: int) -> None:
-    while client.get_lease_info(LEASE, keys=False).TTL != -1:
-        time.sleep(0.05)
+    left = client.get_prefix_response(PREFIX, count_only=True).count
+    assert left == 0, left
 
 
 def compact(client: Client, keys: int) -> None:
-    client.compact(client.get_response("large").header.revision)
+    client.compact(client.status().header.revision, physical=True)
 
 
 def defragment(client: Client, keys: int) -> None:
@@ -180,121 +131,53 @@ def du(client: Client, keys: int) -> None:
     assert total["keys"] == keys, total
 
 
-def ls(client: Client, keys: int) -> None:
-    names = _kvorumctl(client, "ls", PREFIX.decode()).count(b'"name"')
-    assert names == keys, names
-
-
-DELETIONS: dict[str, Callable[[Client, int], None]] = {
-    "range": delete_range,
-    "txn": delete_in_txn,
-    "watched": delete_range,
-    "revoke": revoke,
-    "expiry": expire,
-    "compaction": compact,
-    "defragment": defragment,
-    "du": du,
-    "ls": ls,
+OPERATIONS: dict[str, Callable[[Client, int], None]] = {
+    "no operation": lambda client, keys: None,
+    "`kvorumctl du` of all keys": du,
+    "deletion of half of the keys by range": delete_range,
+    "compaction of that deletion": compact,
+    "defragmentation of one member": defragment,
+    "revocation of a lease with the other half": revoke,
 }
 
 
-def measure(name: str, nodes: int, keys: int, under: Path) -> dict[str, Any]:
-    with (
-        running(Kvorum(), nodes, under) as cluster,
-        Client(cluster.endpoints[0], discover=False, timeout=120) as client,
-    ):
-        leased = name in ("revoke", "expiry")
-        if leased:
-            client.lease_grant(LEASE_SECONDS if name == "expiry" else 3600, LEASE)
-        if name == "compaction":
-            for _ in range(250):
-                client.put("large", os.urandom(1 << 20))
-        else:
-            with kept_alive(cluster.endpoints[0]) if name == "expiry" else contextlib.nullcontext():
-                fill(cluster.endpoints[0], keys, LEASE if leased else 0)
-        if name == "defragment":
-            client.delete_range(PREFIX, PREFIX + b"%09d" % (keys // 2))
-            compact(client, keys)
-        watcher = _watch(cluster.endpoints[-1], keys) if name == "watched" else None
-        time.sleep(3)
-        term = client.status().raft_term
-        others = [Other(endpoint) for endpoint in cluster.endpoints]
+def longest_wait(cluster: Cluster, operation: Callable[[], None], after_seconds: float) -> float:
+    cluster.wait_quiet()
+    others = [Other(endpoint) for endpoint in cluster.endpoints]
+    for other in others:
+        other.start()
+    try:
+        time.sleep(0.5)
         for other in others:
-            other.start()
-        time.sleep(CALM_SECONDS)
-        stolen = stolen_seconds()
-        began = clock()
-        error = ""
-        try:
-            DELETIONS[name](client, keys)
-        except KvorumError as unanswered:
-            error = repr(unanswered)
-        answered = clock() - began
-        received = watcher.communicate(timeout=300)[0].decode().strip() if watcher else ""
-        time.sleep(AFTER_SECONDS)
-        took = clock() - began
+            other.longest = 0.0  # The first steps connect.
+        operation()
+        time.sleep(after_seconds)
+    finally:
         for other in others:
             other.end()
-        row = {"what": name, "nodes": nodes, "keys": keys, "answered_seconds": round(answered, 2)}
-        for what, at in (("put", 1), ("event", 2), ("get", 3)):
-            for when, during in (("before", False), ("during", True)):
-                found = sorted(
-                    one[at] for other in others for one in other.rounds if (one[0] + sum(one[1:]) > began) == during
-                )
-                row[f"{what}_ms_{when}"] = [round(found[len(found) * p // 1000] * 1e3, 1) for p in (500, 990, 999)]
-                row[f"{what}_ms_{when}"].append(round(found[-1] * 1e3, 1))
-        return row | {
-            "watcher": received,
-            "leader_changed": client.status().raft_term != term,
-            "stolen_percent": round(100 * max(b - a for a, b in zip(stolen, stolen_seconds(), strict=True)) / took, 1),
-            "errors": [one for one in (error, *(other.error for other in others)) if one],
-        }
+    if errors := [other.error for other in others if other.error]:
+        raise RuntimeError(f"another client failed: {errors[0]}")
+    return max(other.longest for other in others)
 
 
-def _watch(endpoint: str, keys: int) -> subprocess.Popen[bytes]:
-    """A process that watches the keys, and prints how many events its first response has and when it came."""
-    program = f"""
-import time
-from kvorum import Client
-with Client({endpoint!r}, discover=False) as client:
-    print("watching", flush=True)
-    response = client.watch_once_response({PREFIX!r}, range_end={END!r})
-    assert len(response.events) == {keys}, len(response.events)
-    print("received all events")
-"""
-    process = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, cwd=ROOT)
-    assert process.stdout is not None
-    process.stdout.readline()
-    return process
-
-
-@contextlib.contextmanager
-def _busy(processes: int) -> Iterator[None]:
-    """Meanwhile, so many processes compute without a pause. Like the cluster, each has a session of its own, because
-    Linux may share out the CPUs by session. They end with this process."""
-    spin = [sys.executable, "-c", f"import os\nwhile os.getppid() == {os.getpid()}: sum(range(1000))"]
-    with contextlib.ExitStack() as stack:
-        for _ in range(processes):
-            stack.callback(stack.enter_context(subprocess.Popen(spin, start_new_session=True)).kill)
-        yield
-
-
-def main() -> int:
-    p = argparse.ArgumentParser(
-        prog="python -m ops.bench.holdups", description="how long others wait for a mass deletion"
+def table(options: Options) -> Table:
+    keys, after_seconds = (2000, 0.2) if options.quick else (KEYS, AFTER_SECONDS)
+    rows = []
+    with (
+        running(Kvorum(), 3, options.directory) as cluster,
+        Client(cluster.endpoints[0], discover=False, timeout=120) as client,
+    ):
+        client.lease_grant(3600, LEASE)
+        fill(cluster.endpoints[0], keys)
+        term = client.status().raft_term
+        for title, operation in OPERATIONS.items():
+            print(title)
+            seconds = longest_wait(cluster, partial(operation, client, keys), after_seconds)
+            rows.append(Row(title, "ms", kvorum=[seconds * 1e3]))
+        if client.status().raft_term != term:
+            raise RuntimeError("the leader has changed")
+    method = (
+        f"Three members with {keys:,} keys of 256 bytes. At each member, another client puts a key, awaits its event "
+        f"and gets it, during the operation and for {after_seconds:g} s after it. The leader does not change."
     )
-    p.add_argument("deletions", nargs="*", choices=[*DELETIONS, []], help="default: all")
-    p.add_argument("--nodes", type=int, default=3)
-    p.add_argument("--keys", type=int, default=1_000_000)
-    p.add_argument("--busy", type=int, default=0, metavar="N", help="so many other processes compute meanwhile")
-    p.add_argument("--dir", type=Path, default=ROOT / "build" / "bench")
-    arguments = p.parse_args()
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    with _busy(arguments.busy):
-        for name in arguments.deletions or DELETIONS:
-            print(json.dumps(measure(name, arguments.nodes, arguments.keys, arguments.dir)), flush=True)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    return Table("operation", method, rows, ("", "longest wait of another client", ""))

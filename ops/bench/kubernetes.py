@@ -1,6 +1,4 @@
-"""Kubernetes' API server over kvorum and over etcd.
-
-    python -m ops.bench.kubernetes [--objects 50] [--out DIR]
+"""The section `kubernetes`: Kubernetes' API server over kvorum and over etcd.
 
 The API server makes one small transaction after the other, so this shows how long a lone caller waits. Both systems run
 at the same time, each with an API server of its own. They are measured in turn: a client creates, reads, patches and
@@ -10,31 +8,34 @@ $KUBE_APISERVER names one.
 
 from __future__ import annotations
 
-import argparse
+import base64
 import contextlib
 import os
-import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from http.client import HTTPConnection
 from pathlib import Path
 
-from ops.bench.systems import REPORTS, ROOT, Etcd, Gateway, System, cpu_seconds, running
-from tests.system.realclients.kubernetes import ApiServer, Json, program, send
+from ops.bench.figures import Options, Row, Table
+from ops.bench.systems import Etcd, Gateway, System, running
+from tests.system.realclients.kubernetes import SOURCE, ApiServer, Json, program, send
 
-STARTS, TURNS = 3, 30
+STARTS, TURNS = 2, 20
 """Turns are short, because the speed of a shared machine changes within seconds. They are spread over several starts,
 because two starts of the same system differ by a few percent."""
-WARMUP_OBJECTS = 200
+OBJECTS, WARMUP_OBJECTS = 50, 200
 MAPS = "/api/v1/namespaces/default/configmaps"
 PATCH = "application/merge-patch+json"
-VALUE = "v" * 500
+VALUE_BYTES = 500
 
-Took = dict[str, tuple[float, float]]
-"""Objects in a second, and the CPU time of the store's nodes for each in microseconds, by the title of the row."""
+Took = dict[str, float]
+"""Objects in a second, by the title of the row."""
+
+
+def data() -> Json:
+    return {"k": base64.b64encode(os.urandom(VALUE_BYTES)).decode()[:VALUE_BYTES]}
 
 
 def asked(connection: HTTPConnection, method: str, path: str, body: Json | None = None, kind: str = "") -> None:
@@ -45,15 +46,13 @@ def asked(connection: HTTPConnection, method: str, path: str, body: Json | None 
         raise RuntimeError(f"{method} {path}: {answer.status} {said[:200]!r}")
 
 
-def turn(connection: HTTPConnection, pids: list[int], objects: int) -> Took:
-    """Create so many objects, read and patch each, and delete all with one request. `pids`: the store's."""
+def turn(connection: HTTPConnection, objects: int) -> Took:
+    """Create so many objects, read and patch each, and delete all with one request."""
     names = [f"m{number:05}" for number in range(objects)]
 
     def create() -> None:
         for name in names:
-            asked(
-                connection, "POST", MAPS, {"metadata": {"name": name, "labels": {"of": "bench"}}, "data": {"k": VALUE}}
-            )
+            asked(connection, "POST", MAPS, {"metadata": {"name": name, "labels": {"of": "bench"}}, "data": data()})
 
     def get() -> None:
         for name in names:
@@ -61,95 +60,67 @@ def turn(connection: HTTPConnection, pids: list[int], objects: int) -> Took:
 
     def patch() -> None:
         for name in names:
-            asked(connection, "PATCH", f"{MAPS}/{name}", {"data": {"k": VALUE[::-1] + name}}, PATCH)
+            asked(connection, "PATCH", f"{MAPS}/{name}", {"data": data()}, PATCH)
 
     def delete() -> None:
         asked(connection, "DELETE", f"{MAPS}?labelSelector=of%3Dbench")
 
     steps: dict[str, Callable[[], None]] = {
-        "objects created": create,
-        "objects read": get,
-        "objects patched": patch,
-        "objects deleted, as a collection": delete,
+        "objects created/s": create,
+        "objects read/s": get,
+        "objects patched/s": patch,
+        "objects deleted/s, as a collection": delete,
     }
     took: Took = {}
     for title, step in steps.items():
-        cpu, began = cpu_seconds(pids), time.perf_counter()
+        began = time.perf_counter()
         step()
-        took[title] = objects / (time.perf_counter() - began), (cpu_seconds(pids) - cpu) / objects * 1e6
+        took[title] = objects / (time.perf_counter() - began)
     return took
 
 
-def measure(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, list[Took]]:
-    """The turns of each system."""
-    starts = [_start(systems[:: -1 if number % 2 else 1], nodes, objects, under) for number in range(STARTS)]
-    return {system.name: [took for start in starts for took in start[system.name]] for system in systems}
+def measure(systems: list[System], nodes: int, options: Options) -> list[Row]:
+    count = 1 if options.quick else STARTS
+    starts = [_start(systems[:: -1 if number % 2 else 1], nodes, options) for number in range(count)]
+    etcd, kvorum = ([took for start in starts for took in start[system.name]] for system in systems)
+    return [
+        Row(title, "/s", [took[title] for took in etcd], [took[title] for took in kvorum], more_is_better=True)
+        for title in etcd[0]
+    ]
 
 
-def _start(systems: list[System], nodes: int, objects: int, under: Path) -> dict[str, list[Took]]:
+def _start(systems: list[System], nodes: int, options: Options) -> dict[str, list[Took]]:
+    print(f"members: {nodes}")
+    under = options.directory
+    turns, objects, warmup_objects = (1, 5, 1) if options.quick else (TURNS, OBJECTS, WARMUP_OBJECTS)
     with contextlib.ExitStack() as stack:
-        connections: dict[str, tuple[HTTPConnection, list[int]]] = {}
+        connections: dict[str, HTTPConnection] = {}
         for system in systems:
             cluster = stack.enter_context(running(system, nodes, under))
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=under)))
             server = stack.enter_context(ApiServer(home, [f"http://{endpoint}" for endpoint in cluster.endpoints]))
-            connections[system.name] = server.connect(60.0), [pid for node in cluster.processes() for pid in node]
+            connections[system.name] = server.connect(60.0)
         for connection in connections.values():
-            turn(*connection, WARMUP_OBJECTS)
+            turn(connection, warmup_objects)
         found: dict[str, list[Took]] = {system.name: [] for system in systems}
-        for number in range(TURNS):
+        for number in range(turns):
             for name in list(found)[:: 1 if number % 2 else -1]:
-                found[name].append(turn(*connections[name], objects))
-            print(f"nodes: {nodes}, turn {number + 1} of {TURNS}", flush=True)
+                found[name].append(turn(connections[name], objects))
     return found
 
 
-def row(title: str, etcd: list[Took], kvorum: list[Took]) -> str:
-    """The cells for one step, from turns of the two systems that followed each other."""
-    theirs, ours = (statistics.median(took[title][0] for took in turns) for turns in (etcd, kvorum))
-    their_cpu, cpu = (statistics.mean(took[title][1] for took in turns) for turns in (etcd, kvorum))
-    low, ratio, high = statistics.quantiles(k[title][0] / e[title][0] for e, k in zip(etcd, kvorum, strict=True))
-    cpus = f"{cpu:.0f} / {their_cpu:.0f} µs = {cpu / their_cpu:.2f}"
-    return f"{theirs:,.0f} | {ours:,.0f} | **{ratio:.2f}** ({low:.2f} – {high:.2f}) | {cpus}"
-
-
-def page(results: dict[int, dict[str, list[Took]]], versions: dict[str, str]) -> str:
-    """The report, in Markdown."""
-    lines = [
-        "# Kubernetes' API server",
-        "",
-        f"{versions['api']} "
-        f"over kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, by `python -m "
-        "ops.bench.kubernetes`. One client, one request after the other. Objects in a second, in the median. The "
-        f"ratio is the median of {STARTS * TURNS} pairs of turns, with its quartiles.",
-        "",
-        "| | etcd | kvorum | ratio | CPU time of the store for an object: kvorum / etcd |",
-        "| --- | ---: | ---: | ---: | ---: |",
-    ]
-    for nodes, found in results.items():
-        for title in found["etcd"][0]:
-            lines.append(f"| {title}, nodes: {nodes} | {row(title, found['etcd'], found['gateway'])} |")
-    return "\n".join([*lines, ""])
-
-
-def main() -> int:
-    p = argparse.ArgumentParser(prog="python -m ops.bench.kubernetes", description="Kubernetes' API server")
-    p.add_argument("--objects", type=int, default=50, help="in each turn")
-    p.add_argument("--dir", type=Path, default=ROOT / "build" / "bench", help="where the data is kept until the end")
-    p.add_argument("--out", type=Path, default=REPORTS, help="directory of the report (default build/bench)")
-    arguments = p.parse_args()
-    arguments.out.mkdir(parents=True, exist_ok=True)
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    systems: list[System] = [Etcd(), Gateway()]
-    results = {nodes: measure(systems, nodes, arguments.objects, arguments.dir) for nodes in (1, 3)}
-    api = "Kubernetes, built from its modules,"  # such a build doesn't know its version
+def version() -> str:
     if os.environ.get("KUBE_APISERVER"):
-        api = subprocess.check_output([program(), "--version"], text=True).strip()
-    text = page(results, {"api": api} | {system.name: system.version() for system in systems})
-    (arguments.out / "kubernetes.md").write_text(text)
-    print(text)
-    return 0
+        return subprocess.check_output([program(), "--version"], text=True).split()[-1]
+    words = (SOURCE / "go.mod").read_text().split()  # a build from the modules doesn't know its version
+    return words[words.index("k8s.io/kubernetes") + 1]
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def run(options: Options) -> list[Table]:
+    program()  # a build must not run beside the clusters
+    systems: list[System] = [Etcd(), Gateway()]
+    method = f"One sequential client of the API server ({version()}), with ConfigMaps of {VALUE_BYTES} bytes."
+    return [
+        Table("three members", method, measure(systems, 3, options)),
+        Table("one member", "", measure(systems, 1, options)),
+    ]

@@ -15,8 +15,6 @@ from __future__ import annotations
 
 import heapq
 import json
-import mmap
-import os
 import subprocess
 import sys
 import threading
@@ -35,8 +33,6 @@ SAMPLE_EVERY = 64
 READ_BACK_MAX = 500
 ERRORS_KEPT = 5
 ERROR_PAUSE_SECONDS = 0.01
-LAG_PAUSE_SECONDS = 0.001
-PADDING_BYTES = 1 << 18
 LEASES = 1000
 LEASE_SECONDS = 3600
 
@@ -51,16 +47,9 @@ def key(number: int) -> bytes:
 
 
 class Written:
-    """The newest revision of the load, and that of its slowest watcher, in memory shared with the watchers' process."""
+    """The newest revision of the load."""
 
-    def __init__(self) -> None:
-        self.newest = 0
-        self.slowest_fd = os.memfd_create("slowest")
-        os.ftruncate(self.slowest_fd, 8)
-        self.slowest = mmap.mmap(self.slowest_fd, 8)
-
-    def too_far(self, lag: int) -> bool:
-        return lag > 0 and self.newest - int.from_bytes(self.slowest[:], "little") > lag
+    newest = 0
 
 
 class Lane:
@@ -70,7 +59,6 @@ class Lane:
         self.spec, self.written = spec, written
         self.keys = spec["keys"]
         self.random = Random(spec["seed"] * 1000 + number)
-        self.padding = self.random.randbytes(PADDING_BYTES)
         self.client = Client(spec["endpoints"][number], discover=False, timeout=spec["timeout_seconds"])
         self.client.hello()
         self.begin = self.end = 0.0
@@ -84,7 +72,6 @@ class Lane:
         self.leases: list[int] = []
         self.make: Callable[[], Operation] = {
             "put": self.put,
-            "puts": self.puts,
             "txn": self.txn,
             "get": self.get,
             "get-serializable": lambda: self.get(serializable=True),
@@ -108,9 +95,6 @@ class Lane:
     def _next(self) -> None:
         started = clock()
         if started >= self.end:
-            return
-        if self.written.too_far(self.spec["lag"]):
-            heapq.heappush(self._paused, started + LAG_PAUSE_SECONDS)
             return
         method, request, check = self.make()
 
@@ -175,9 +159,7 @@ class Lane:
     # ---- the calls, each with the check of its answer
 
     def value(self, name: bytes) -> bytes:
-        size = self.spec["value_bytes"] - len(name)
-        start = int(self.random.random() * (PADDING_BYTES - size))
-        return name + self.padding[start : start + size]
+        return name + self.random.randbytes(self.spec["value_bytes"] - len(name))
 
     def put(self) -> Operation:
         number = int(self.random.random() * self.keys)
@@ -191,19 +173,6 @@ class Lane:
             return ""
 
         return Method.PUT, pb.PutRequest(key=name, value=value).SerializeToString(), check
-
-    def puts(self) -> Operation:
-        """Write several keys in one transaction."""
-        start = int(self.random.random() * (self.keys - self.spec["puts"]))
-        request = pb.TxnRequest()
-        for number in range(start, start + self.spec["puts"]):
-            request.success.add(request_put=pb.PutRequest(key=key(number), value=self.value(key(number))))
-
-        def check(reply: bytes) -> str:
-            self.written.newest = max(self.written.newest, pb.TxnResponse.FromString(reply).header.revision)
-            return ""
-
-        return Method.TXN, request.SerializeToString(), check
 
     def get(self, serializable: bool = False) -> Operation:
         name = key(int(self.random.random() * self.keys))
@@ -265,7 +234,7 @@ class Load:
 
     def run(self) -> None:
         """Warm up, measure, wait for the calls under way, read back, report."""
-        watchers = Watchers(self.spec, self.written) if self.spec["watchers"] else None
+        watchers = Watchers(self.spec) if self.spec["watchers"] else None
         begin = clock() + self.spec["warmup_seconds"]
         end = begin + self.spec["window_seconds"]
         for lane in self.lanes:
@@ -327,7 +296,7 @@ class Load:
         latencies = sorted(latency for lane in self.lanes for latency in lane.latencies)
         operations = len(latencies)
         if delivered is not None:
-            operations = operations if self.spec["own_keys"] else delivered["events"]
+            operations = delivered["events"]
             latencies = delivered["delays"] if self.spec["rate"] else latencies
             self.lanes[0].errors += delivered["errors"]
             self.lanes[0].first_errors += delivered["first_errors"]
@@ -369,11 +338,9 @@ class Load:
 class Watchers:
     """The process with the watchers (ops/bench/watchers.py)."""
 
-    def __init__(self, spec: dict[str, Any], written: Written) -> None:
-        command = [sys.executable, "-m", "ops.bench.watchers", json.dumps(spec), str(written.slowest_fd)]
-        self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=[written.slowest_fd]
-        )
+    def __init__(self, spec: dict[str, Any]) -> None:
+        command = [sys.executable, "-m", "ops.bench.watchers", json.dumps(spec)]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._receive()
 
     def _receive(self) -> dict[str, Any]:
@@ -391,14 +358,7 @@ class Watchers:
 
     def finish(self, lanes: list[Lane]) -> dict[str, Any]:
         """After the load has ended: wait until every watcher has received all events. Returns the result."""
-        kvs = lanes[0].client.get_prefix_response(b"key-", keys_only=True).kvs
-        self.tell(
-            {
-                "newest": lanes[0].written.newest,
-                "replies": [reply for lane in lanes for reply in lane.replies],
-                "own": {kv.key.decode(): kv.mod_revision for kv in kvs} if lanes[0].spec["own_keys"] else {},
-            }
-        )
+        self.tell({"newest": lanes[0].written.newest, "replies": [reply for lane in lanes for reply in lane.replies]})
         answer = self._receive()
         self._process.wait()
         return answer

@@ -1,13 +1,12 @@
 """The watchers of nativeload.py: many in one process, on the core of kvorum's client, without a thread for each.
 
-    python -m ops.bench.watchers '{"endpoints": [...], "watchers": 100, ...}' FD
+    python -m ops.bench.watchers '{"endpoints": [...], "watchers": 100, ...}'
 
-FD is 8 bytes of shared memory. The process keeps the position of the slowest watcher there, as a revision. It talks to
-the load generator over standard input and output:
+It talks to the load generator over standard input and output:
 
     ── {"event": "ready"} ─▶        every watch is created
     ◀─ {"begin": t, "end": t} ──    the window, on the machine's monotonic clock
-    ◀─ {"newest": r, "replies": [[r, t], ...], "own": {key: r}} ──   after the load has ended
+    ◀─ {"newest": r, "replies": [[r, t], ...]} ──   after the load has ended
     ── {"event": "done", ...} ─▶    when every watcher has received everything, or after 60 s
 
 Every put of the load makes one revision, so a watcher of all keys must receive as many events as there are revisions.
@@ -18,7 +17,6 @@ a response covers, as in any program. The Go client's watchers are checked in th
 from __future__ import annotations
 
 import json
-import mmap
 import select
 import sys
 from random import Random
@@ -56,9 +54,7 @@ class WatchClient:
 class WatchClients:
     """All watches of this process. `last` holds the newest revision that each has received, once it is created."""
 
-    def __init__(
-        self, every_key: bool, puts: int = 1, *, keep_times: bool = False, slowest_fd: int | None = None
-    ) -> None:
+    def __init__(self, *, keep_times: bool = False) -> None:
         self.clients: list[WatchClient] = []
         self.last: dict[Watch, int] = {}
         self.begin = self.end = float("inf")
@@ -67,8 +63,7 @@ class WatchClients:
         self.arrivals: list[tuple[int, int, float]] = []  # first and last revision of a response, and its time
         self.errors = 0
         self.first_errors: list[str] = []
-        self._every_key, self._puts, self._keep_times = every_key, puts, keep_times
-        self._slowest = mmap.mmap(slowest_fd, 8) if slowest_fd is not None else None
+        self._keep_times = keep_times
         self._poll = select.epoll()
         self._by_fd: dict[int, WatchClient] = {}
         self._look_at = 0.0
@@ -110,8 +105,6 @@ class WatchClients:
                     self.last.setdefault(watch, watch.next - 1)
                 else:
                     self._failed(f"a watch ended: {what}")
-        if self._slowest is not None and ready and self.last:
-            self._slowest[:] = min(self.last.values()).to_bytes(8, "little")
         return called
 
     def follow(self, fd: int) -> None:
@@ -121,11 +114,11 @@ class WatchClients:
     def _take(self, watch: Watch, response: WatchResponse, now: float) -> None:
         last, to = self.last[watch], response.revision
         count = len(response)
-        if to <= last or (self._every_key and count != self._puts * (to - last)):
+        if to <= last or count != to - last:
             self._failed(f"a watcher received {count} events up to revision {to} after {last}")
         self.responses += 1
         if self.responses % READ_EVERY == 0:
-            self._read(watch, response, last)
+            self._read(response, last)
         if self.begin <= now < self.end:
             self.events += count
         if self._keep_times:
@@ -133,14 +126,10 @@ class WatchClients:
         self.last[watch] = to
         watch.read_bytes = watch.delivered_bytes
 
-    def _read(self, watch: Watch, response: WatchResponse, last: int) -> None:
+    def _read(self, response: WatchResponse, last: int) -> None:
         for i, event in enumerate(response.events):
             key, revision = event.key, event.mod_revision
-            if self._every_key:
-                right = revision == last + 1 + i // self._puts
-            else:
-                right = revision > last and key == watch.request.key
-            if not right or not event.value.startswith(key):
+            if revision != last + 1 + i or not event.value.startswith(key):
                 self._failed(f"a watcher received {key!r} at {revision}, after {last}")
 
     def _failed(self, why: str) -> None:
@@ -155,16 +144,15 @@ class WatchClients:
             if clock() > until:
                 raise SystemExit(f"{len(self.last)} of {count} watches were created in {READY_SECONDS_MAX:g} s")
 
-    def wait_delivered(self, newest: int, own: dict[str, int]) -> None:
-        """Wait until each watcher has received the newest revision of its keys."""
-        want = {watch: newest if self._every_key else own[watch.request.key.decode()] for watch in self.last}
+    def wait_delivered(self, newest: int) -> None:
+        """Wait until each watcher has received the newest revision."""
         until = clock() + CATCH_UP_SECONDS_MAX
-        late = list(want)
+        late = list(self.last)
         while late and clock() < until:
             self.pump()
-            late = [watch for watch in late if self.last[watch] < want[watch]]
+            late = [watch for watch in late if self.last[watch] < newest]
         for watch in late:
-            self._failed(f"a watcher has received events up to revision {self.last[watch]}, not {want[watch]}")
+            self._failed(f"a watcher has received events up to revision {self.last[watch]}, not {newest}")
 
     def delays(self, replies: dict[int, float]) -> list[float]:
         """Seconds from a put's reply to its event, for every watcher; 0 if the event comes first."""
@@ -177,31 +165,22 @@ class WatchClients:
         return sorted(found)
 
 
-def watches_of(spec: dict[str, Any]) -> list[Watch]:
-    count, keys = spec["watchers"], spec["keys"]
-    if spec["own_keys"]:
-        return [Watch(b"key-%08d" % (i * keys // count)) for i in range(count)]
-    return [Watch(b"key-", b"key.") for _ in range(count)]
-
-
 def main() -> None:
     spec = json.loads(sys.argv[1])
-    every_key, keep_times = not spec["own_keys"], spec["rate"] > 0
-    clients = WatchClients(every_key, spec["puts"], keep_times=keep_times, slowest_fd=int(sys.argv[2]))
-    watches, endpoints = watches_of(spec), spec["endpoints"]
-    count = spec["connections"] if spec["own_keys"] else len(watches)
+    clients = WatchClients(keep_times=spec["rate"] > 0)
+    endpoints, count = spec["endpoints"], spec["watchers"]
     try:
         for i in range(count):
-            clients.add(endpoints[i % len(endpoints)], watches[i::count])
+            clients.add(endpoints[i % len(endpoints)], [Watch(b"key-", b"key.")])
     except KvorumError as error:
         raise SystemExit(str(error)) from None
-    clients.wait_created(len(watches))
+    clients.wait_created(count)
     emit({"event": "ready"})
     clients.follow(sys.stdin.fileno())
     window = _receive(clients)
     clients.begin, clients.end = window["begin"], window["end"]
     ended = _receive(clients)
-    clients.wait_delivered(ended["newest"], ended["own"])
+    clients.wait_delivered(ended["newest"])
     emit(
         {
             "event": "done",

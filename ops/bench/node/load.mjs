@@ -1,4 +1,5 @@
 // Measures the calls a second of the Node client or of npm etcd3. ops/bench/bindings.py runs it.
+import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 
@@ -34,14 +35,14 @@ if (!Object.hasOwn(CLIENTS, values.client)) throw new Error("--client must be kv
 if (!["put", "get"].includes(values.operation)) throw new Error("--operation must be put or get");
 
 const client = await CLIENTS[values.client](values.endpoints.split(","));
-const value = Buffer.alloc(Number(values["value-bytes"]), "v");
+const valueOf = new Map(KEYS.map((key) => [key, randomBytes(Number(values["value-bytes"]))]));
 
 async function put(key) {
-  if (!((await client.put(key, value)) > 0)) throw new Error(`the put of ${key} has no revision`);
+  if (!((await client.put(key, valueOf.get(key))) > 0)) throw new Error(`the put of ${key} has no revision`);
 }
 
 async function get(key) {
-  if (!(await client.get(key))?.equals(value)) throw new Error(`${key} has a wrong value`);
+  if (!(await client.get(key))?.equals(valueOf.get(key))) throw new Error(`${key} has a wrong value`);
 }
 
 let completed = 0;

@@ -13,25 +13,27 @@ final class JetcdStore implements Store {
     private final Client client;
     private final KV kv;
     private final List<ByteSequence> keys;
-    private final ByteSequence value;
+    private final List<ByteSequence> values;
 
-    JetcdStore(String endpoints, List<String> keys, byte[] value) {
+    JetcdStore(String endpoints, List<String> keys, List<byte[]> values) {
         String[] urls = Stream.of(endpoints.split(",")).map(endpoint -> "http://" + endpoint).toArray(String[]::new);
         this.client = Client.builder().endpoints(urls).build();
         this.kv = client.getKVClient();
         this.keys = keys.stream().map(key -> ByteSequence.from(key, StandardCharsets.UTF_8)).toList();
-        this.value = ByteSequence.from(value);
+        this.values = values.stream().map(ByteSequence::from).toList();
     }
 
     @Override
     public CompletableFuture<Boolean> put(int key) {
-        return kv.put(keys.get(key), value).thenApply(response -> response.getHeader().getRevision() > 0);
+        return kv.put(keys.get(key), values.get(key))
+                .thenApply(response -> response.getHeader().getRevision() > 0);
     }
 
     @Override
     public CompletableFuture<Boolean> get(int key) {
         return kv.get(keys.get(key))
-                .thenApply(found -> found.getKvs().size() == 1 && found.getKvs().get(0).getValue().equals(value));
+                .thenApply(found -> found.getKvs().size() == 1
+                        && found.getKvs().get(0).getValue().equals(values.get(key)));
     }
 
     @Override

@@ -9,22 +9,24 @@ import java.util.concurrent.CompletableFuture;
 final class KvorumStore implements Store {
     private final Client client;
     private final List<ByteString> keys;
-    private final ByteString value;
+    private final List<ByteString> values;
 
-    KvorumStore(String endpoints, List<String> keys, byte[] value) {
+    KvorumStore(String endpoints, List<String> keys, List<byte[]> values) {
         this.client = Client.connect(endpoints);
         this.keys = keys.stream().map(ByteString::copyFromUtf8).toList();
-        this.value = ByteString.copyFrom(value);
+        this.values = values.stream().map(ByteString::copyFrom).toList();
     }
 
     @Override
     public CompletableFuture<Boolean> put(int key) {
-        return client.put(keys.get(key), value).thenApply(response -> response.getHeader().getRevision() > 0);
+        return client.put(keys.get(key), values.get(key))
+                .thenApply(response -> response.getHeader().getRevision() > 0);
     }
 
     @Override
     public CompletableFuture<Boolean> get(int key) {
-        return client.get(keys.get(key)).thenApply(found -> found.isPresent() && found.get().getValue().equals(value));
+        return client.get(keys.get(key))
+                .thenApply(found -> found.isPresent() && found.get().getValue().equals(values.get(key)));
     }
 
     @Override

@@ -1,12 +1,12 @@
 package io.kvorum.bench;
 
-import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.IntFunction;
@@ -41,11 +41,12 @@ public final class Load {
             fail("usage: Load --client kvorum|etcd --operation put|get --endpoints HOST:PORT,...");
         }
         int inFlight = Integer.parseInt(options.get("--in-flight"));
-        byte[] value = "v".repeat(Integer.parseInt(options.get("--value-bytes"))).getBytes(StandardCharsets.UTF_8);
+        int valueBytes = Integer.parseInt(options.get("--value-bytes"));
+        List<byte[]> values = Stream.generate(() -> randomBytes(valueBytes)).limit(KEYS).toList();
         List<String> keys = Stream.iterate(0, key -> key + 1).limit(KEYS)
                 .map(key -> String.format(Locale.ROOT, "bench/%08d", key)).toList();
-        try (Store store = client.equals("kvorum") ? new KvorumStore(endpoints, keys, value)
-                : new JetcdStore(endpoints, keys, value)) {
+        try (Store store = client.equals("kvorum") ? new KvorumStore(endpoints, keys, values)
+                : new JetcdStore(endpoints, keys, values)) {
             if (operation.equals("get")) {
                 new Load(store::put, inFlight, KEYS).start().lanes.await();
             }
@@ -85,6 +86,12 @@ public final class Load {
             completed.increment();
             next();
         });
+    }
+
+    private static byte[] randomBytes(int count) {
+        byte[] bytes = new byte[count];
+        ThreadLocalRandom.current().nextBytes(bytes);
+        return bytes;
     }
 
     private static void sleep(String seconds) throws InterruptedException {

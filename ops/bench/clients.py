@@ -1,0 +1,32 @@
+"""The section `clients`: the Node and Java clients beside etcd's, and the cost of exactly-once writes."""
+
+from __future__ import annotations
+
+import kvorum
+from ops.bench import bindings, bursts
+from ops.bench.figures import Options, Row, Table
+from ops.bench.systems import Kvorum, running
+
+PAIRS_PER_MEMBER = 12
+
+
+def run(options: Options) -> list[Table]:
+    bindings.check_built()
+    with running(Kvorum(), 3, options.directory) as cluster:
+        sessions = exactly_once(cluster.endpoints, 1 if options.quick else PAIRS_PER_MEMBER)
+        method = "Exactly-once writes have a cost per batch, so it is higher for a client with one write in flight."
+        return [bindings.table(cluster, options.quick), Table("Python client", method, [sessions], bursts.COLUMNS)]
+
+
+def exactly_once(endpoints: list[str], pairs: int) -> Row:
+    without: list[float] = []
+    with_: list[float] = []
+    for endpoint in endpoints:
+        with (
+            kvorum.client(endpoint, discover=False, exactly_once=False) as plain,
+            kvorum.client(endpoint, discover=False) as exact,
+        ):
+            row = bursts.compare("", plain, exact, pairs)
+        without += row.etcd
+        with_ += row.kvorum
+    return Row("puts/s, exactly-once writes", "/s", without, with_, more_is_better=True)

@@ -1,0 +1,89 @@
+"""Runs one section in a child process, which shares neither memory nor the GIL with the driver or other sections."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import importlib
+import os
+import pickle
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from typing import NoReturn
+
+from ops.bench.figures import Options, Table
+from ops.bench.systems import descendants
+
+_PR_SET_CHILD_SUBREAPER = 36
+_RESULT = "tables.pickle"
+
+
+class Failed(Exception):
+    """The section has ended without a result, and has printed why."""
+
+
+def interrupt_on_signals() -> None:
+    """Raise KeyboardInterrupt at the first SIGINT or SIGTERM. Later ones must not interrupt the cleanup."""
+
+    def interrupt(*_: object) -> NoReturn:
+        for number in signal.SIGINT, signal.SIGTERM:
+            signal.signal(number, lambda *_: None)
+        raise KeyboardInterrupt
+
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, interrupt)
+
+
+def run(module: str, options: Options) -> list[Table]:
+    """However the section ends, its processes and its data are gone afterwards. This process must have no children."""
+    # Orphans of a killed member stay descendants of this process, so that the busy check knows them.
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
+        raise OSError(ctypes.get_errno(), "cannot become a subreaper")
+    with tempfile.TemporaryDirectory(prefix="data-", dir=options.directory) as directory:
+        command = [sys.executable, "-u", "-m", __name__, module, directory, "quick" if options.quick else "full"]
+        child = os.posix_spawn(sys.executable, command, os.environ)
+        try:
+            status = _wait(child)
+        finally:
+            _kill_descendants()
+        if status:
+            raise Failed(f"exit status {status}")
+        tables: list[Table] = pickle.loads(Path(directory, _RESULT).read_bytes())
+        return tables
+
+
+def _wait(child: int) -> int:
+    """Wait for `child`, and meanwhile reap the orphans. After an interrupt, let it stop its clusters."""
+    try:
+        while (ended := os.wait())[0] != child:
+            pass
+    except KeyboardInterrupt:
+        os.kill(child, signal.SIGTERM)
+        os.waitpid(child, 0)
+        raise
+    return os.waitstatus_to_exitcode(ended[1])
+
+
+def _kill_descendants() -> None:
+    with contextlib.suppress(ChildProcessError):  # None is left.
+        while True:
+            for pid in descendants(os.getpid()):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            os.wait()
+
+
+def _main(module: str, directory: str, length: str) -> int:
+    interrupt_on_signals()
+    try:
+        tables = importlib.import_module(module).run(Options(Path(directory), quick=length == "quick"))
+    except KeyboardInterrupt:
+        return 130
+    Path(directory, _RESULT).write_bytes(pickle.dumps(tables))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(_main(*sys.argv[1:]))

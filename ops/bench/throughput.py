@@ -1,0 +1,107 @@
+"""The section `throughput`: requests with small values, through gRPC and the native protocol.
+
+etcd and kvorum run at the same time and take turns at each workload. One kvorum cluster serves both of its clients,
+because two would share the pages of their libraries and seem smaller.
+"""
+
+from __future__ import annotations
+
+import statistics
+from dataclasses import replace
+from typing import NamedTuple
+
+from cluster.cli.local import STEP_GATEWAY, STEP_NATIVE
+from ops.bench import loads, scale
+from ops.bench.figures import Options, Row, Table
+from ops.bench.systems import Cluster, Etcd, Gateway, Kvorum, System, memory_mb, running
+from ops.bench.workloads import IN_FLIGHT, Plan, Workload
+
+ROUNDS, KEYS, WARMUP_SECONDS = 3, 100_000, 0.3
+WRITE_SECONDS = 4.0
+COLUMNS = ("etcd", "gRPC", "native")
+
+
+class Load(NamedTuple):
+    workload: Workload
+    seconds: float
+    rows: dict[str, str]
+    """The title of the row for each field of loads.Measured that is shown."""
+    on_one_member: bool = False
+
+
+RATE, CPU, P50, P99 = "operations_per_second", "server_cpu_us", "p50_ms", "p99_ms"
+UNITS = {RATE: "/s", CPU: "µs", P50: "ms", P99: "ms"}
+READS = ("get", "get-serializable", "keep-alive")
+LOADS = (
+    Load(Workload("put", IN_FLIGHT, ""), WRITE_SECONDS, {RATE: "puts/s", CPU: "server CPU time per put"}, True),
+    Load(Workload("txn", IN_FLIGHT, ""), WRITE_SECONDS, {RATE: "transactions/s (compare, put, get)"}),
+    Load(Workload("get", IN_FLIGHT, ""), 1.0, {RATE: "linearizable gets/s"}, True),
+    Load(Workload("get-serializable", IN_FLIGHT, ""), 1.0, {RATE: "serializable gets/s"}),
+    Load(Workload("mixed", IN_FLIGHT, ""), 1.0, {RATE: "requests/s, 90 % gets and 10 % puts"}),
+    Load(Workload("keep-alive", IN_FLIGHT, ""), 1.0, {RATE: "lease keep-alives/s"}, True),
+    Load(Workload("put", IN_FLIGHT, "", watchers=100), 1.0, {RATE: "events/s to 100 watchers"}),
+    Load(Workload("put", 1, ""), 1.0, {P50: "sequential put, p50", P99: "sequential put, p99"}, True),
+    Load(Workload("get", 1, ""), 0.5, {P50: "sequential linearizable get, p50"}),
+    Load(
+        Workload("put", 16, "", watchers=100, rate=1000.0),
+        1.0,
+        {P50: "response to event, p50 (1,000 puts/s, 100 watchers)", P99: "response to event, p99"},
+        True,
+    ),
+)
+METHOD = (
+    f"{KEYS:,} keys, values of 256 bytes, {IN_FLIGHT} requests in flight. Puts and transactions are bursts of "
+    f"{WRITE_SECONDS:g} s, which leave part of the stores' background work for the pause after them; the other loads "
+    "last a second or less. One kvorum cluster serves both clients."
+)
+
+
+def run(options: Options) -> list[Table]:
+    return [
+        Table("three members", METHOD, measure(3, options), COLUMNS),
+        Table("one member", "", measure(1, options), COLUMNS),
+        scale.table(options),
+    ]
+
+
+def measure(members: int, options: Options) -> list[Row]:
+    plan = Plan(keys=2000, warmup_seconds=0.1) if options.quick else Plan(keys=KEYS, warmup_seconds=WARMUP_SECONDS)
+    chosen = [load for load in LOADS if members > 1 or load.on_one_member]
+    found: dict[tuple[int, str], list[loads.Measured]] = {}
+    with running(Etcd(), members, options.directory) as etcd, running(Kvorum(), members, options.directory) as kvorum:
+        sides: list[tuple[System, Cluster]] = [(Etcd(), etcd), (Gateway(), _grpc(kvorum)), (Kvorum(), kvorum)]
+        for system, cluster in sides[:2]:
+            loads.fill(plan, system, cluster)
+            cluster.wait_quiet()
+        for round_ in range(1 if options.quick else ROUNDS):
+            print(f"members: {members}, round {round_ + 1}")
+            for number, load in enumerate(chosen):
+                timed = replace(plan, window_seconds=0.2 if options.quick else load.seconds)
+                for system, cluster in sides[:: -1 if round_ % 2 else 1]:
+                    measured = _measure(timed, load, system, cluster, seed=2 + 100 * round_ + number)
+                    found.setdefault((number, system.name), []).append(measured)
+        memory = [[statistics.mean(memory_mb(pids)["pss"] for pids in each.processes())] for each in (etcd, kvorum)]
+    rows = []
+    for number, load in enumerate(chosen):
+        for field, title in load.rows.items():
+            theirs, grpc, native = ([getattr(each, field) for each in found[number, side.name]] for side, _ in sides)
+            rows.append(Row(title, UNITS[field], theirs, grpc, native, more_is_better=field == RATE))
+    return [*rows, Row("memory per member after the run (PSS)", "MB", memory[0], memory[1])]
+
+
+def _measure(plan: Plan, load: Load, system: System, cluster: Cluster, seed: int) -> loads.Measured:
+    measured = loads.measure(plan, load.workload, system, cluster, seed)
+    if measured.errors or measured.lost:
+        raise RuntimeError(
+            f"{system.name}, {next(iter(load.rows.values()))}: {measured.errors} errors, {measured.lost} lost writes; "
+            f"{measured.first_errors}"
+        )
+    if load.workload.name not in READS:
+        cluster.wait_quiet()
+    return measured
+
+
+def _grpc(cluster: Cluster) -> Cluster:
+    """The same cluster, with the endpoints of its gateways."""
+    ports = [int(endpoint.rpartition(":")[2]) + STEP_GATEWAY - STEP_NATIVE for endpoint in cluster.endpoints]
+    return replace(cluster, endpoints=[f"127.0.0.1:{port}" for port in ports])

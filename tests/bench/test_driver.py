@@ -1,0 +1,111 @@
+"""What the benchmark's driver records, and what it leaves behind."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from ops.bench import __main__ as driver
+from ops.bench import busy, section
+from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.systems import ROOT, Kvorum
+
+QUIET, BUSY = busy.Usage({}, 60), busy.Usage({"cc1 (pid 7)": 60}, 60)
+NAMES = ("first", "second")
+
+
+class Machine:
+    """Stands in for the busy check and the sections. Each list has an element for each section."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.before, self.during, self.fails = [QUIET, QUIET], [QUIET, QUIET], [False, False]
+
+    def start(self) -> None:
+        pass
+
+    def stop(self) -> tuple[busy.Usage, float]:
+        return self.during.pop(0), 0.04
+
+    def section(self, module: str, options: Options) -> list[Table]:
+        if self.fails.pop(0):
+            raise section.Failed("exit status 1")
+        return [Table("table", "", [Row(module, "ms", [1], [2], goal=Goal(1))])]
+
+    def run(self, quick: bool = False) -> tuple[int, list[str]]:
+        """The exit status, and the sections that were recorded."""
+        status = driver.run(NAMES, Options(self.directory, quick))
+        on_page = [name for name in NAMES if f"ops.bench.{name}" in driver.PAGE.read_text()]
+        assert sorted(path.stem for path in self.directory.glob("*.json")) == on_page
+        return status, on_page
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    made, path = Machine(tmp_path), tmp_path / "page.md"
+    path.write_text("".join(f"<!-- begin {name} -->\n<!-- end {name} -->\n" for name in ("setup", *NAMES)))
+    monkeypatch.setattr(driver, "PAGE", path)
+    monkeypatch.setattr(driver, "REPORTS", tmp_path)
+    monkeypatch.setattr(driver, "describe_setup", lambda commit, _: f"Setup of {commit}.")
+    monkeypatch.setattr(Kvorum, "version", lambda _: "abc")
+    monkeypatch.setattr(busy, "wait_for_quiet", lambda _: made.before.pop(0))
+    monkeypatch.setattr(busy, "Monitor", lambda: made)
+    monkeypatch.setattr(section, "run", made.section)
+    return made
+
+
+def test_a_missed_goal_is_recorded_and_named(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+    assert machine.run() == (0, ["first", "second"])
+    assert "Goal in first: table, ops.bench.first: ratio ≤ 1: missed" in capsys.readouterr().out
+    for text in "Setup of abc.", "at commit abc; steal time 4 %.", "**missed**":
+        assert text in driver.PAGE.read_text()
+    assert json.loads((machine.directory / "first.json").read_text())["tables"][0]["rows"][0]["kvorum"] == [2]
+
+
+def test_a_failed_section_does_not_lose_the_others(machine: Machine) -> None:
+    machine.fails[0] = True
+    assert machine.run() == (1, ["second"])
+
+
+def test_a_disturbed_section_is_not_recorded(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+    machine.during[0] = BUSY
+    assert machine.run() == (1, ["second"])
+    assert "cc1 (pid 7)" in capsys.readouterr().err
+
+
+def test_a_machine_that_stays_busy_ends_the_run(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+    machine.before[1] = BUSY
+    assert machine.run() == (1, ["first"])
+    assert "Not run: second" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("usage", [QUIET, BUSY])
+def test_quick_runs_anywhere_and_records_nothing(machine: Machine, usage: busy.Usage) -> None:
+    machine.before, machine.during = [usage, usage], [usage, usage]
+    assert machine.run(quick=True) == (0, [])
+    assert not machine.fails
+
+
+def test_a_failed_section_leaves_no_process_and_no_data(tmp_path: Path) -> None:
+    (tmp_path / "untidy.py").write_text(
+        "import subprocess\n"
+        "def run(options):\n"
+        "    (options.directory / 'data').touch()\n"
+        "    quiet = dict(stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)\n"
+        "    print(subprocess.Popen(['sleep', '60'], start_new_session=True, **quiet).pid)\n"
+        "    raise RuntimeError('a write is lost')\n"
+    )
+    data = tmp_path / "data"
+    data.mkdir()
+    program = "import sys; from ops.bench.section import *; run('untidy', Options(Path(sys.argv[1])))"
+    environment = os.environ | {"PYTHONPATH": f"{ROOT}:{tmp_path}"}
+    done = subprocess.run([sys.executable, "-c", program, data], env=environment, capture_output=True, text=True)
+    assert "a write is lost" in done.stderr
+    assert "Failed: exit status 1" in done.stderr
+    assert not Path("/proc", str(int(done.stdout))).exists()
+    assert not list(data.iterdir())
