@@ -1,63 +1,50 @@
-"""One node with many keys: lists, counts, a restart, memory. kvorum and etcd side by side.
+"""The section `keyspace`: one member with many keys. Loading, lists, memory, a restart and disk space.
 
-    python -m ops.bench.keyspace [--keys 1000000] [--most 10000000] [--out DIR]
+Both systems get the same requests over gRPC from the same client, which reads the answers without parsing them. They
+run at the same time and are asked in turn, so that a slow moment of the machine affects both.
 
-Both get the same requests over gRPC from the same client, which reads the answers without parsing them. kvorum gets
-them natively, too. Each begins on an empty directory. They run at the same time and are asked in turn, so that a slow
-moment of the machine affects both. A time is the median of several.
-
-The keys are like those of Kubernetes: groups of 10,000 with a common prefix. One answer may have a whole group, or ten.
-With `--most` keys, only memory and a restart are measured, and one system runs after the other.
+The keys are like those of Kubernetes: groups of 10,000 with a common prefix.
 """
 
 from __future__ import annotations
 
-import argparse
-import itertools
 import os
 import random
 import statistics
-import sys
 import tempfile
-import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import grpc
 
-from kvorum import Client
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
-from ops.bench.nativeload import rank
-from ops.bench.systems import REPORTS, ROOT, Etcd, Gateway, System, cpu_seconds, memory_mb
+from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.rounds import BOTH
+from ops.bench.systems import QUIET_SECONDS, Etcd, Gateway, cpu_seconds, memory_mb
 
-GROUP, PAGE, VALUE_BYTES = 10_000, 500, 256
+METHOD = (
+    "One member, gRPC, values of 256 bytes, pages of 500 keys; 1,000,000 keys unless stated. The systems take turns at "
+    "loading a million keys, and a turn lasts until the member is at rest; disk space is allocated bytes after a "
+    "restart, without a defragmentation."
+)
+KEYS, SLICES = 1_000_000, 10
+GROUP, PAGE, VALUE_BYTES, DISK_VALUE_BYTES = 10_000, 500, 256, 192
 PUTS_IN_TXN, IN_FLIGHT = 100, 16
-TURNS, TURN_SECONDS, SECONDS_MAX = 5, 0.3, 10.0
-"""In each turn a request is repeated for so long. Whoever has taken the last time in all gets no more turns."""
-QUOTA_BYTES = 16 << 30
-SETTLE_SECONDS, IDLE_SECONDS = 5.0, 20.0
-"""The first for what a system still does in the background after a flood of puts or lists, or a start."""
+TURNS, TURN_SECONDS = 5, 0.3
+"""In each turn a read is repeated for so long."""
+QUOTA = {"quota-backend-bytes": str(16 << 30)}
+SETTLE_SECONDS, IDLE_SECONDS = 3.0, 10.0
+"""The first for what a system still does in the background after a start."""
+STORES = {"etcd": "n0/member/snap/db", "kvorum": "nodes/*/store"}
 clock = time.perf_counter
 
 Ask = Callable[[pb.RangeRequest], int]
 """Asks, and returns the size of the answer."""
-
-
-class Found(NamedTuple):
-    """`cpu`: seconds that the server's processes took. None: not measured."""
-
-    seconds: float
-    cpu: float | None = None
-
-
-Rows = dict[str, str | Found]
-"""By title."""
 
 
 def key(number: int) -> bytes:
@@ -78,21 +65,20 @@ def connected(endpoint: str) -> Iterator[grpc.Channel]:
         yield channel
 
 
-def fill(channel: grpc.Channel, keys: int) -> float:
-    """Put all keys, in transactions, with values that cannot be compressed. Returns the seconds that it took."""
+def fill(channel: grpc.Channel, numbers: range, value_bytes: int) -> None:
+    """Put the keys, in transactions, with values that cannot be compressed."""
     txn = channel.unary_unary("/etcdserverpb.KV/Txn", pb.TxnRequest.SerializeToString, bytes)
-    began, under_way = clock(), deque[Any]()
-    for first in range(0, keys, PUTS_IN_TXN):
+    under_way = deque[Any]()
+    for first in numbers[::PUTS_IN_TXN]:
         puts = [
-            pb.RequestOp(request_put=pb.PutRequest(key=key(number), value=random.randbytes(VALUE_BYTES)))
-            for number in range(first, min(keys, first + PUTS_IN_TXN))
+            pb.RequestOp(request_put=pb.PutRequest(key=key(number), value=random.randbytes(value_bytes)))
+            for number in range(first, min(numbers.stop, first + PUTS_IN_TXN))
         ]
         if len(under_way) == IN_FLIGHT:
             under_way.popleft().result()
         under_way.append(txn.future(pb.TxnRequest(success=puts), timeout=60))
     for one in under_way:
         one.result()
-    return clock() - began
 
 
 def by_grpc(channel: grpc.Channel) -> Ask:
@@ -105,28 +91,13 @@ def by_stream(channel: grpc.Channel) -> Ask:
     return lambda request: sum(map(len, call(request, timeout=120)))
 
 
-def natively(client: Client) -> Ask:
-    def ask(request: pb.RangeRequest) -> int:
-        call = client.submit(Method.RANGE, request.SerializeToString())
-        client.wait(call)
-        if call.error is not None:
-            raise call.error
-        return len(call.reply)
-
-    return ask
-
-
-def by_native_stream(client: Client) -> Ask:
-    return lambda request: sum(len(part.kvs) for part in client.stream(request))
-
-
 class Node:
-    """The node of a system, and its rows."""
+    """The only member of a system, by its name in BOTH."""
 
-    def __init__(self, system: System, data: Path, prefix: str) -> None:
-        self.system, self._data, self._prefix = system, data, prefix
-        self.cluster = system.start(1, data)
-        self.rows: Rows = {}
+    def __init__(self, name: str, data: Path) -> None:
+        self.name, self.data = name, data
+        self._system = Etcd(settings=QUOTA) if name == "etcd" else Gateway(settings=QUOTA)
+        self.cluster = self._system.start(1, data)
 
     @property
     def endpoint(self) -> str:
@@ -135,49 +106,53 @@ class Node:
     def cpu_seconds(self) -> float:
         return cpu_seconds(self.cluster.processes()[0])
 
-    def note(self, title: str, value: str | Found) -> None:
-        self.rows[self._prefix + title] = value
-        print(f"{self.system.name}: {self._prefix}{title}: {_text(value)}", flush=True)
+    def memory_mb(self) -> float:
+        return memory_mb(self.cluster.processes()[0])["pss"]
 
-    def note_memory(self, title: str) -> None:
-        self.note(f"{title} (PSS)", f"{memory_mb(self.cluster.processes()[0])['pss']:.0f} MB")
+    def load(self, numbers: range, value_bytes: int = VALUE_BYTES) -> float:
+        """Put the keys that follow the present ones. Returns the seconds until the member is at rest."""
+        with connected(self.endpoint) as channel:
+            began = clock()
+            fill(channel, numbers, value_bytes)
+            answered = clock() - began
+            self.cluster.wait_quiet()
+            seconds = clock() - began - QUIET_SECONDS
+            count = pb.RangeRequest(key=key(numbers.start), range_end=b"\0", count_only=True)
+            if (found := _range(channel, count).count) != len(numbers):
+                raise RuntimeError(f"{self.name} has {found:,} of {len(numbers):,} new keys")
+        print(f"  {self.name:<6} {numbers.stop:>10,} keys: {answered:.1f} s, at rest after {seconds:.1f} s", flush=True)
+        return seconds
 
-    def restart(self, keys: int) -> None:
+    def restart(self) -> float:
+        """Returns the seconds from the start until a get is answered."""
         self.close()
         os.sync()
         began = clock()
-        self.cluster = self.system.start(1, self._data)
+        self.cluster = self._system.start(1, self.data)
         with connected(self.endpoint) as channel:
-            get = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, bytes)
-            get(pb.RangeRequest(key=key(7)), timeout=120, wait_for_ready=True)
-            self.note("restart, until a get is answered", Found(clock() - began))
-            began = clock()
-            get(pb.RangeRequest(key=key(0), range_end=whole(keys).range_end, count_only=True), timeout=120)
-            self.note("count of all keys, right after it", Found(clock() - began))
+            if not _range(channel, pb.RangeRequest(key=key(7))).kvs:
+                raise RuntimeError(f"{self.name} has lost a key in a restart")
+            return clock() - began
 
     def close(self) -> None:
         self.cluster.stop()
 
 
-class Read:
-    """A row of a node: a request, and the times that it has taken."""
+def _range(channel: grpc.Channel, request: pb.RangeRequest) -> pb.RangeResponse:
+    call = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, pb.RangeResponse.FromString)
+    return call(request, timeout=120, wait_for_ready=True)
 
-    def __init__(self, node: Node, title: str, act: Callable[[], object]) -> None:
-        self._node, self._title, self._act = node, title, act
-        self._took, self._cpu = list[float](), 0.0
 
-    def turn(self) -> None:
-        if sum(self._took) > SECONDS_MAX:
-            return
-        cpu, until = self._node.cpu_seconds(), clock() + TURN_SECONDS
-        while (began := clock()) < until:
-            self._act()
-            self._took.append(clock() - began)
-        self._cpu += self._node.cpu_seconds() - cpu
-
-    def note(self) -> None:
-        """The median time, and the mean CPU time."""
-        self._node.note(self._title, Found(statistics.median(self._took), self._cpu / len(self._took)))
+@contextmanager
+def started(under: Path, systems: Sequence[str]) -> Iterator[list[Node]]:
+    """An empty member of each system."""
+    with ExitStack() as stack:
+        nodes = []
+        for name in systems:
+            data = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"bench-{name}-", dir=under))
+            nodes.append(stack.enter_context(closing(Node(name, Path(data)))))
+            nodes[-1].cluster.wait_ready()
+        yield nodes
 
 
 def paged(ask: Ask, count: int, revision: int) -> None:
@@ -192,155 +167,113 @@ def whole(count: int) -> pb.RangeRequest:
     return pb.RangeRequest(key=key(0), range_end=group(0, count // GROUP)[1])
 
 
-def reads(ask: Ask, streamed: Ask, keys: int) -> Iterator[tuple[str, Callable[[], object]]]:
-    """The ways to read ranges of several sizes, with their titles."""
-    revision = 1 + keys // PUTS_IN_TXN
-    for count in sorted({min(keys, groups * GROUP) for groups in (1, 10, 100)}):
-        part = partial(pb.RangeRequest, key=key(0), range_end=whole(count).range_end)
-        yield f"first page of {count:,}", partial(ask, part(limit=PAGE))
-        yield f"next page of {count:,}", partial(ask, part(key=key(PAGE), limit=PAGE, revision=revision))
-        yield f"count of {count:,}", partial(ask, part(count_only=True))
-        yield f"list of {count:,}", partial(ask, part())
-        yield f"list of {count:,}, in pages", partial(paged, ask, count, revision)
-        yield f"list of {count:,}, by RangeStream", partial(streamed, part())
+def reads(channel: grpc.Channel, keys: int) -> dict[str, Callable[[], object]]:
+    """The ways to read ranges, by their titles."""
+    ask, listed = by_grpc(channel), min(keys, 10 * GROUP)
+    everything = partial(pb.RangeRequest, key=key(0), range_end=whole(keys).range_end)
+    return {
+        "first page of all keys": partial(ask, everything(limit=PAGE)),
+        "count all keys": partial(ask, everything(count_only=True)),
+        f"list {listed:,} keys in one response": partial(ask, whole(listed)),
+        f"list {listed:,} keys in pages": partial(paged, ask, listed, 1 + keys // PUTS_IN_TXN),
+        f"list {listed:,} keys by RangeStream": partial(by_stream(channel), whole(listed)),
+    }
 
 
-def others(channel: grpc.Channel, act: Callable[[], object]) -> float:
-    """The p99 of a lone get while something else goes on."""
-    get, took, done = by_grpc(channel), list[float](), threading.Event()
-
-    def keep_on() -> None:
-        until = clock() + SECONDS_MAX
-        while clock() < until:
-            act()
-        done.set()
-
-    thread = threading.Thread(target=keep_on)
-    thread.start()
-    while not done.is_set():
-        began = clock()
-        get(pb.RangeRequest(key=key(7)))
-        took.append(clock() - began)
-        time.sleep(0.002)
-    thread.join()
-    return rank(sorted(took), 0.99) / 1e3
+def _row(title: str, unit: str, numbers: dict[str, list[float]], goal: Goal | None = None) -> Row:
+    return Row(title, unit, numbers.get("etcd", []), numbers.get("kvorum", []), goal=goal)
 
 
-def idle(nodes: list[Node], title: str) -> None:
-    """The share of a CPU that each node takes without any client."""
-    time.sleep(SETTLE_SECONDS)
-    before = [node.cpu_seconds() for node in nodes]
-    time.sleep(IDLE_SECONDS)
-    for node, used in zip(nodes, before, strict=True):
-        node.note(f"{title}: share of a CPU", f"{(node.cpu_seconds() - used) / IDLE_SECONDS:.2%}")
+def _each(nodes: list[Node], number: Callable[[Node], float]) -> dict[str, list[float]]:
+    return {node.name: [number(node)] for node in nodes}
 
 
-def measure(systems: list[System], keys: int, under: Path, *, lists: bool) -> dict[str, Rows]:
-    """The rows of each system. Without `lists`, only memory and a restart."""
-    with ExitStack() as stack:
-        nodes = []
-        for system in systems:
-            data = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"bench-{system.name}-", dir=under))
-            nodes.append(stack.enter_context(closing(Node(system, Path(data), "" if lists else f"{keys:,} keys: "))))
-            nodes[-1].cluster.wait_ready()
-        if lists:
-            idle(nodes, "empty and idle")
-            for node in nodes:
-                node.note_memory("empty and idle: memory")
-        for node in nodes:
-            with connected(node.endpoint) as channel:
-                node.note(f"{keys:,} keys put" if lists else "put", Found(fill(channel, keys)))
-            time.sleep(SETTLE_SECONDS)
-        if lists:
-            _lists(nodes, keys)
-            idle(nodes, "idle")
-        for node in nodes:
-            node.note_memory("memory")
-            node.restart(keys)
-            time.sleep(SETTLE_SECONDS)
-            node.note_memory("memory after it")
-        return {node.system.name: node.rows for node in nodes}
-
-
-def _lists(nodes: list[Node], keys: int) -> None:
-    with ExitStack() as stack:
-        ways: list[list[Read]] = []
-        for node in nodes:
-            channel = stack.enter_context(connected(node.endpoint))
-            ways.append([Read(node, title, act) for title, act in reads(by_grpc(channel), by_stream(channel), keys)])
-            if isinstance(node.system, Gateway):
-                host, _, port = node.endpoint.rpartition(":")
-                client = stack.enter_context(Client(f"{host}:{int(port) + 2}", discover=False, timeout=120))
-                native = reads(natively(client), by_native_stream(client), keys)
-                ways.append([Read(node, f"natively: {title}", act) for title, act in native])
-        for number, row in enumerate(zip(*ways, strict=True), 1):
-            print(f"ranges: {number} of {len(ways[0])}", flush=True)
-            for turn in range(TURNS):
-                for read in row[:: 1 if turn % 2 else -1]:
-                    read.turn()
-        for read in itertools.chain(*ways):
-            read.note()
-    count = min(keys, 10 * GROUP)
-    for node in nodes:
-        with connected(node.endpoint) as lister, connected(node.endpoint) as getter:
-            p99 = others(getter, partial(by_grpc(lister), whole(count)))
-        node.note(f"p99 of gets during lists of {count:,}", Found(p99))
-
-
-def page(keys: int, results: dict[str, Rows], versions: dict[str, str]) -> str:
-    """The report, in Markdown."""
-    etcd, kvorum = results["etcd"], results["gateway"]
-    lines = [
-        f"# One node with {keys:,} keys",
-        "",
-        f"kvorum {versions['gateway']} and etcd {versions['etcd']}, on {time.strftime('%Y-%m-%d')}, with values of "
-        f"{VALUE_BYTES} random bytes, by `python -m ops.bench.keyspace`. Times are medians, over gRPC where nothing "
-        f"else is said. In brackets: the CPU time of all processes of the node. A page has {PAGE} keys. No client "
-        "parses the answers, except the native one of a RangeStream.",
-        "",
-        "| | etcd | kvorum | ratio |",
-        "| --- | ---: | ---: | ---: |",
+def _idle(nodes: list[Node], seconds: float) -> list[Row]:
+    time.sleep(min(seconds, SETTLE_SECONDS))
+    before = {node: node.cpu_seconds() for node in nodes}
+    time.sleep(seconds)
+    shares = _each(nodes, lambda node: 100 * (node.cpu_seconds() - before[node]) / seconds)
+    return [
+        _row("empty and idle: memory (PSS)", "MB", _each(nodes, Node.memory_mb)),
+        _row("empty and idle: share of one CPU", "%", shares),
     ]
-    for title, ours in kvorum.items():
-        theirs = etcd.get(title.removeprefix("natively: "))
-        ratio = ""
-        if isinstance(ours, Found) and isinstance(theirs, Found):
-            ratio = f"**{ours.seconds / theirs.seconds:.2f}**"
-            ratio += f" ({ours.cpu / theirs.cpu:.2f})" if ours.cpu and theirs.cpu else ""
-        shown = "" if title.startswith("natively") else _text(theirs)
-        lines.append(f"| {title} | {shown} | {_text(ours)} | {ratio} |")
-    return "\n".join([*lines, ""])
 
 
-def _text(value: str | Found | None) -> str:
-    if not isinstance(value, Found):
-        return value or ""
-    seconds = f"{value.seconds:.2f} s" if value.seconds >= 1 else f"{value.seconds * 1e3:.2f} ms"
-    return seconds if value.cpu is None else f"{seconds} ({value.cpu * 1e3:.1f} ms)"
+def _median_ms(act: Callable[[], object]) -> float:
+    took, until = [], clock() + TURN_SECONDS
+    while (began := clock()) < until:
+        act()
+        took.append(clock() - began)
+    return statistics.median(took) * 1e3
 
 
-def main() -> int:
-    p = argparse.ArgumentParser(prog="python -m ops.bench.keyspace", description="one node with many keys")
-    p.add_argument("--keys", type=int, default=1_000_000)
-    p.add_argument("--most", type=int, default=10_000_000, help="for memory and a restart; 0: leave this out")
-    p.add_argument("--dir", type=Path, default=ROOT / "build" / "bench", help="where the data is kept until the end")
-    p.add_argument("--out", type=Path, default=REPORTS, help="directory of the report (default build/bench)")
-    arguments = p.parse_args()
-    arguments.out.mkdir(parents=True, exist_ok=True)
-    if arguments.keys < GROUP or arguments.keys % GROUP:
-        p.error(f"--keys must be a multiple of {GROUP}")
-    arguments.dir.mkdir(parents=True, exist_ok=True)
-    os.environ["ETCD_QUOTA_BACKEND_BYTES"] = os.environ["KVORUM_QUOTA_BACKEND_BYTES"] = str(QUOTA_BYTES)
-    systems: list[System] = [Etcd(), Gateway()]
-    results = measure(systems, arguments.keys, arguments.dir, lists=True)
-    if arguments.most:
-        for system in systems:
-            results[system.name] |= measure([system], arguments.most, arguments.dir, lists=False)[system.name]
-    text = page(arguments.keys, results, {system.name: system.version() for system in systems})
-    (arguments.out / "keyspace.md").write_text(text)
-    print(text)
-    return 0
+def _lists(nodes: list[Node], keys: int, turns: int) -> list[Row]:
+    rows = []
+    with ExitStack() as stack:
+        ways = {node.name: reads(stack.enter_context(connected(node.endpoint)), keys) for node in nodes}
+        for title in ways[nodes[0].name]:
+            took: dict[str, list[float]] = {name: [] for name in ways}
+            for turn in range(turns):
+                for name in list(ways)[:: -1 if turn % 2 else 1]:
+                    took[name].append(_median_ms(ways[name][title]))
+            rows.append(_row(title, "ms", took))
+    return rows
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def _grow(nodes: list[Node], keys: int, slices: range, seconds: dict[str, list[float]]) -> dict[str, list[float]]:
+    """Load slices of `keys` keys in turns. Returns each system's `seconds` plus the time that this took."""
+    total = {node.name: sum(seconds.get(node.name, [])) for node in nodes}
+    for number in slices:
+        for node in nodes[:: -1 if number % 2 else 1]:
+            total[node.name] += node.load(range(number * keys, (number + 1) * keys))
+    return {name: [one] for name, one in total.items()}
+
+
+def load(under: Path, keys: int = KEYS, slices: int = 1, systems: Sequence[str] = BOTH) -> Row:
+    """Only load `slices` times `keys` keys."""
+    with started(under, systems) as nodes:
+        return _row(f"{slices * keys:,} keys: load", "s", _grow(nodes, keys, range(slices), {}))
+
+
+def allocated_mb(path: Path) -> float:
+    """The disk space of a file or a directory tree, in 10^6 bytes. A file with several links counts once."""
+    files = (one.lstat() for one in (path, *path.rglob("*")))
+    return sum({file.st_ino: file.st_blocks for file in files}.values()) * 512 / 1e6
+
+
+def disk(under: Path, keys: int = KEYS, systems: Sequence[str] = BOTH) -> list[Row]:
+    """The disk space of new members with so many keys."""
+    stores, directories = {}, {}
+    with started(under, systems) as nodes:
+        for node in nodes:
+            node.load(range(keys), DISK_VALUE_BYTES)
+            node.restart()  # until then, kvorum's newest rows are only in memory and in the log
+            node.cluster.wait_quiet()
+            [store] = node.data.glob(STORES[node.name])
+            stores[node.name] = [allocated_mb(store)]
+            directories[node.name] = [allocated_mb(node.data / "n0" if node.name == "etcd" else store.parent)]
+    title = f"disk space, values of {DISK_VALUE_BYTES} bytes"
+    return [
+        _row(f"{title}: the store (etcd: `db`)", "MB", stores, Goal(1.0)),
+        _row(f"{title}: the data directory", "MB", directories, Goal(1.0)),
+    ]
+
+
+def run(options: Options) -> list[Table]:
+    keys, slices, turns, idle = (GROUP, 2, 1, 1.0) if options.quick else (KEYS, SLICES, TURNS, IDLE_SECONDS)
+    with started(options.directory, BOTH) as nodes:
+        rows = _idle(nodes, idle)
+        first = _grow(nodes, keys, range(1), {})
+        rows += [_row("load all keys", "s", first), *_lists(nodes, keys, turns)]
+        rows.append(_row("memory (PSS)", "MB", _each(nodes, Node.memory_mb)))
+        most = f"{slices * keys:,} keys"
+        largest = [
+            _row(f"{most}: load", "s", _grow(nodes, keys, range(1, slices), first), Goal(1.0)),
+            _row(f"{most}: memory (PSS)", "MB", _each(nodes, Node.memory_mb)),
+        ]
+        restarts = {}
+        for node in nodes:
+            restarts[node.name] = [node.restart()]
+            node.close()  # what it does after its start must not delay the next one
+        largest.append(_row(f"{most}: restart until a get succeeds", "s", restarts))
+    return [Table("many keys", METHOD, [*rows, *disk(options.directory, keys), *largest])]
