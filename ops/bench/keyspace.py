@@ -140,7 +140,8 @@ class Node:
 
 def _range(channel: grpc.Channel, request: pb.RangeRequest) -> pb.RangeResponse:
     call = channel.unary_unary("/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, pb.RangeResponse.FromString)
-    return call(request, timeout=120, wait_for_ready=True)
+    response: pb.RangeResponse = call(request, timeout=120, wait_for_ready=True)
+    return response
 
 
 @contextmanager

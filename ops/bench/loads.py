@@ -11,7 +11,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ops.bench.programs import program
@@ -19,7 +19,7 @@ from ops.bench.systems import ROOT, Cluster, System, cpu_seconds, descendants, m
 from ops.bench.workloads import Plan, Workload
 
 ETCD_CONNECTIONS_PER_NODE = 2
-"""On a busy machine etcd was as fast with 1, 2 or 4, and slower with 8 or 16 on three nodes (`--find-connections`).
+"""On a busy machine etcd was as fast with 1, 2 or 4, and slower with 8 or 16 on three nodes.
 Measure again on a quiet machine before you quote a number. With one client there is one connection to each node."""
 
 
@@ -46,9 +46,6 @@ class Measured:
     cpus_foreign: float
     """CPUs kept busy by everything else, with the time stolen by the host of a virtual machine."""
 
-    def as_dict(self) -> dict[str, Any]:
-        return asdict(self)
-
 
 def generator(system: System) -> list[str]:
     if system.name == "kvorum":
@@ -67,14 +64,11 @@ def specification(
         "keys": plan.keys,
         "value_bytes": plan.value_bytes,
         "warmup_seconds": plan.warmup_seconds,
-        "window_seconds": plan.long_window_seconds if workload.long else plan.window_seconds,
+        "window_seconds": plan.window_seconds,
         "timeout_seconds": plan.timeout_seconds,
         "seed": seed,
         "watchers": workload.watchers,
-        "own_keys": workload.own_keys,
         "rate": workload.rate,
-        "puts": workload.puts,
-        "lag": workload.lag,
         "compaction_seconds": workload.compaction_seconds,
         "shuffled": workload.shuffled,
     }

@@ -31,8 +31,9 @@ ANSWER_SECONDS_MAX, RETRY_SECONDS = 60.0, 0.01
 
 def run(options: Options) -> list[Table]:
     keys, interval, seconds, turns = (5000, 1.0, 1.0, 1) if options.quick else (KEYS, COMPACTION_SECONDS, 2.0, 3)
-    puts = lasting(options.directory, interval, keys=keys)
-    equal = at_half_rate(options.directory, seconds, turns=turns, keys=keys)
+    with rounds.filled(Plan(keys=keys), options.directory) as clusters:
+        puts = _lasting(clusters, keys, interval)
+        equal = _at_half_rate(clusters, Plan(rounds=turns, keys=keys, warmup_seconds=0.5, window_seconds=seconds))
     deaths = [[failover(options.directory, name) for name in rounds.BOTH] for _ in range(turns)]
     etcd, kvorum = map(list, zip(*deaths, strict=True))
     rows = [
@@ -48,19 +49,22 @@ def run(options: Options) -> list[Table]:
 def lasting(
     under: Path, interval: float = COMPACTION_SECONDS, *, systems: Sequence[str] = rounds.BOTH, keys: int = KEYS
 ) -> rounds.Rounds:
+    """Only the sustained puts, on new clusters."""
+    with rounds.filled(Plan(keys=keys), under, systems) as clusters:
+        return _lasting(clusters, keys, interval)
+
+
+def _lasting(clusters: rounds.Clusters, keys: int, interval: float) -> rounds.Rounds:
     """Put without a pause, with a compaction every `interval` seconds. The window is two intervals long, and ends a
-    third of an interval after the second compaction, so it pays for discarding as much history as it writes."""
-    plan = Plan(rounds=1, keys=keys, warmup_seconds=interval / 3, window_seconds=2 * interval)
-    with rounds.filled(plan, under, systems) as clusters:
-        return rounds.alternate(plan, replace(PUT, compaction_seconds=interval), clusters)
+    quarter of an interval after the second compaction, so it pays for discarding as much history as it writes."""
+    plan = Plan(rounds=1, keys=keys, warmup_seconds=interval / 4, window_seconds=2 * interval)
+    return rounds.alternate(plan, replace(PUT, compaction_seconds=interval), clusters)
 
 
-def at_half_rate(under: Path, seconds: float, *, turns: int = 1, keys: int = KEYS) -> rounds.Rounds:
+def _at_half_rate(clusters: rounds.Clusters, plan: Plan) -> rounds.Rounds:
     """Give both systems half as many puts a second as etcd can answer."""
-    plan = Plan(rounds=turns, keys=keys, warmup_seconds=0.5, window_seconds=seconds)
-    with rounds.filled(plan, under) as clusters:
-        most = rounds.turn(plan, PUT, *clusters["etcd"], seed=plan.seed).per_second
-        return rounds.alternate(plan, replace(PUT, title="put at half rate", rate=most / 2), clusters)
+    most = rounds.turn(plan, PUT, *clusters["etcd"], seed=plan.seed).per_second
+    return rounds.alternate(plan, replace(PUT, title="put at half rate", rate=most / 2), clusters)
 
 
 def failover(under: Path, system: str) -> float:
@@ -70,6 +74,9 @@ def failover(under: Path, system: str) -> float:
         leader = [_leads(endpoint) for endpoint in cluster.endpoints].index(True)
         with connected(cluster.endpoints[leader - 1]) as channel, _killed(cluster, leader):
             seconds = _first_answer(channel)
+        if cluster.per_node:  # a stopping etcd would spend 7 s trying to make the dead member the leader
+            for root in cluster.roots:
+                root.kill()
     print(f"  {system:<6} failover in {seconds:.2f} s", flush=True)
     return seconds
 

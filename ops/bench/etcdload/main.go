@@ -47,11 +47,8 @@ type specification struct {
 	Window      float64  `json:"window_seconds"`
 	Timeout     float64  `json:"timeout_seconds"`
 	Seed        int64    `json:"seed"`
-	Watchers    int      `json:"watchers"` // watchers during the workload
-	OwnKeys     bool     `json:"own_keys"` // each watches one key; else each watches all keys
+	Watchers    int      `json:"watchers"` // watchers of all keys during the workload
 	Rate        float64  `json:"rate"`     // calls a second; 0: as many as possible
-	Puts        int      `json:"puts"`     // puts in each transaction of the workload "puts"
-	Lag         int64    `json:"lag"`      // revisions that the slowest watcher may be behind when a call begins; 0: any
 
 	Compaction float64 `json:"compaction_seconds"` // time between two compactions of all history; 0: none
 	Shuffled   bool    `json:"shuffled"`           // "fill" writes the keys in random order
@@ -78,7 +75,6 @@ const (
 	sampleEvery = 64  // the last write to every 64th key is remembered
 	readBackMax = 500
 	errorsKept  = 5
-	lagPause    = 200 * time.Microsecond
 )
 
 // written is the newest acknowledged value of a sampled key, newest by revision.
@@ -95,7 +91,6 @@ type load struct {
 	leases     []int64
 
 	written atomic.Int64 // newest revision of an answer
-	slowest atomic.Int64 // newest revision that every watcher has received
 
 	mu      sync.Mutex
 	errors  int
@@ -220,9 +215,6 @@ func (l *load) run() {
 	}
 	l.begin = time.Now().Add(seconds(l.spec.Warmup))
 	l.end = l.begin.Add(seconds(l.spec.Window))
-	if l.spec.Lag > 0 {
-		go l.followSlowest(watchers)
-	}
 	var group sync.WaitGroup
 	if l.spec.Compaction > 0 {
 		group.Go(l.compact)
@@ -256,11 +248,9 @@ func (l *load) run() {
 	r.Operations = len(all)
 	if l.spec.Watchers > 0 {
 		l.complete(watchers, l.written.Load())
-		if !l.spec.OwnKeys {
-			r.Operations = 0
-			for _, w := range watchers {
-				r.Operations += w.events
-			}
+		r.Operations = 0
+		for _, w := range watchers {
+			r.Operations += w.events
 		}
 		if l.spec.Rate > 0 {
 			all = delays(watchers, replies)
@@ -311,9 +301,6 @@ func (w *worker) loop() {
 			due := float64(w.number+w.calls*w.spec.Clients) / w.spec.Rate
 			time.Sleep(time.Until(w.begin.Add(seconds(due - w.spec.Warmup))))
 		}
-		for w.spec.Lag > 0 && w.written.Load()-w.slowest.Load() > w.spec.Lag && time.Now().Before(w.end) {
-			time.Sleep(lagPause)
-		}
 		started := time.Now()
 		if !started.Before(w.end) {
 			return
@@ -353,8 +340,6 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.put(ctx, c, i, k)
 	case "keep-alive":
 		return w.keepAlive(c)
-	case "puts":
-		return w.puts(ctx, c)
 	case "txn", "txn-version", "txn-previous":
 		return w.txn(ctx, c, i, k)
 	case "mutex":
@@ -390,21 +375,6 @@ func (w *worker) put(ctx context.Context, c *clientv3.Client, i int, k string) e
 	}
 	w.wrote(r.Header.Revision)
 	w.remember(i, r.Header.Revision, v)
-	return nil
-}
-
-// puts writes several keys in one transaction.
-func (w *worker) puts(ctx context.Context, c *clientv3.Client) error {
-	start := w.random.Intn(w.spec.Keys - w.spec.Puts)
-	var ops []clientv3.Op
-	for i := start; i < start+w.spec.Puts; i++ {
-		ops = append(ops, clientv3.OpPut(key(i), string(w.value(key(i)))))
-	}
-	r, err := c.Txn(ctx).Then(ops...).Commit()
-	if err != nil {
-		return err
-	}
-	w.wrote(r.Header.Revision)
 	return nil
 }
 

@@ -18,10 +18,9 @@ type moment struct {
 	at       time.Time
 }
 
-// watcher watches all keys over its own connection, or one key over a shared connection.
+// watcher watches all keys over its own connection.
 type watcher struct {
 	*load
-	key      string // "" for all keys
 	last     atomic.Int64
 	events   int // inside the window
 	arrivals []moment
@@ -32,17 +31,8 @@ func (l *load) watch() []*watcher {
 	watchers := make([]*watcher, l.spec.Watchers)
 	for i := range watchers {
 		w := &watcher{load: l}
-		client := l.clients[i%len(l.clients)]
-		options := []clientv3.OpOption{clientv3.WithCreatedNotify()}
-		what := "key-"
-		if l.spec.OwnKeys {
-			w.key = key(i * l.spec.Keys / len(watchers))
-			what = w.key
-		} else {
-			options = append(options, clientv3.WithPrefix())
-			client = l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
-		}
-		responses := client.Watch(context.Background(), what, options...)
+		client := l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
+		responses := client.Watch(context.Background(), "key-", clientv3.WithCreatedNotify(), clientv3.WithPrefix())
 		created := <-responses
 		if !created.Created {
 			l.failed(fmt.Errorf("watcher %d was not created: %v", i, created.Err()))
@@ -72,24 +62,13 @@ func (w *watcher) listen(responses clientv3.WatchChan) {
 			w.failed(err)
 			return
 		}
-		last, ofRevision := w.last.Load(), 0
+		last := w.last.Load()
 		for _, event := range r.Events {
 			revision := event.Kv.ModRevision
-			if w.key == "" {
-				// A revision has one event, or as many as a transaction has puts.
-				ofRevision++
-				if revision == last+1 && ofRevision == max(1, w.spec.Puts) {
-					last, ofRevision = revision, 0
-				} else if revision != last+1 || ofRevision > w.spec.Puts {
-					w.failed(fmt.Errorf("a watcher received revision %d after %d", revision, last))
-					last, ofRevision = revision, 0
-				}
-			} else {
-				if revision <= last || string(event.Kv.Key) != w.key {
-					w.failed(fmt.Errorf("a watcher of %s received %s at %d after %d", w.key, event.Kv.Key, revision, last))
-				}
-				last = revision
+			if revision != last+1 {
+				w.failed(fmt.Errorf("a watcher received revision %d after %d", revision, last))
 			}
+			last = revision
 			if w.spec.Rate > 0 {
 				w.arrivals = append(w.arrivals, moment{revision, now})
 			}
@@ -101,31 +80,10 @@ func (w *watcher) listen(responses clientv3.WatchChan) {
 	}
 }
 
-// followSlowest updates `slowest` until the window has closed.
-func (l *load) followSlowest(watchers []*watcher) {
-	for time.Now().Before(l.end) {
-		slowest := watchers[0].last.Load()
-		for _, w := range watchers {
-			slowest = min(slowest, w.last.Load())
-		}
-		l.slowest.Store(slowest)
-		time.Sleep(lagPause)
-	}
-}
-
-// complete waits until every watcher has received the newest revision of its keys.
-func (l *load) complete(watchers []*watcher, newest int64) {
+// complete waits until every watcher has received the newest revision.
+func (l *load) complete(watchers []*watcher, want int64) {
 	deadline := time.Now().Add(catchUpMax)
 	for i, w := range watchers {
-		want := newest
-		if w.key != "" {
-			r, err := l.clients[0].Get(context.Background(), w.key)
-			if err != nil || len(r.Kvs) != 1 {
-				l.failed(fmt.Errorf("cannot read %s: %v", w.key, err))
-				continue
-			}
-			want = r.Kvs[0].ModRevision
-		}
 		for w.last.Load() < want && time.Now().Before(deadline) {
 			time.Sleep(5 * time.Millisecond)
 		}
