@@ -14,6 +14,7 @@ import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,7 +23,7 @@ from ops.bench.members import PORTS, Member, run_load
 from ops.bench.programs import program
 from ops.bench.systems import Cluster, free_block, machine_cpu_seconds, spawn
 
-MEMBERS, IN_FLIGHT, KEYS, VALUE_BYTES = 3, 48, 10_000, 256
+MEMBERS, KEYS, VALUE_BYTES = 3, 10_000, 256
 SECONDS, QUICK_SECONDS, WARMUP_SECONDS = 600, 15, 2
 SYSTEMS = ("etcd", "kvorum")
 
@@ -33,9 +34,11 @@ class Condition(NamedTuple):
     title: str
     sync_ms: int
     round_trip_ms: int
+    in_flight: int
+    """Few enough to leave the CPUs mostly idle."""
 
 
-CONDITIONS = (Condition("100 ms for each sync", 100, 0), Condition("50 ms between members", 0, 50))
+CONDITIONS = (Condition("100 ms for each sync", 100, 0, 48), Condition("50 ms between members", 0, 50, 18))
 
 
 class Found(NamedTuple):
@@ -62,16 +65,17 @@ def run(options: Options) -> list[Table]:
             _check_delay(condition, system, cluster)
         print(f"  puts for {seconds} s", flush=True)
         began, cpu = time.monotonic(), machine_cpu_seconds()
+        conditions = [condition for condition, _ in cases]
         pool = ThreadPoolExecutor(len(cases))
         stack.callback(pool.shutdown, wait=False)
-        found = dict(zip(cases, pool.map(lambda cluster: _measure(cluster, seconds), clusters), strict=True))
+        found = dict(zip(cases, pool.map(partial(_measure, seconds), conditions, clusters), strict=True))
         cpus = (machine_cpu_seconds() - cpu) / (time.monotonic() - began)
     method = (
-        f"Three members with default settings take puts of {VALUE_BYTES} bytes for {seconds} s, {IN_FLIGHT} in flight, "
-        "from nearby clients at all members. A seccomp filter delays each `fsync` and `fdatasync`, or a TCP relay the "
+        f"Three members with default settings take puts of {VALUE_BYTES} bytes for {seconds} s, from nearby "
+        "clients at all members. A seccomp filter delays each `fsync` and `fdatasync`, or a TCP relay the "
         f"peer traffic; the four clusters ran at the same time, on {cpus:.1f} of {os.cpu_count()} CPUs."
     )
-    rows = [row for each in CONDITIONS for row in _rows(each.title, found[each, "etcd"], found[each, "kvorum"])]
+    rows = [row for each in CONDITIONS for row in _rows(each, found[each, "etcd"], found[each, "kvorum"])]
     return [Table("slow disks and distant members", method, rows)]
 
 
@@ -108,13 +112,13 @@ def _check_delay(condition: Condition, system: str, cluster: Cluster) -> None:
         raise RuntimeError(f"{system}, {condition.title}: the delay is not in effect")
 
 
-def _measure(cluster: Cluster, seconds: float) -> Found:
+def _measure(seconds: float, condition: Condition, cluster: Cluster) -> Found:
     before = _term(cluster)
     result = run_load(
         cluster.endpoints,
         "put",
         seconds,
-        clients=IN_FLIGHT,
+        clients=condition.in_flight,
         keys=KEYS,
         value_bytes=VALUE_BYTES,
         warmup_seconds=WARMUP_SECONDS,
@@ -133,12 +137,19 @@ def _call(endpoint: str, path: str, request: dict[str, str]) -> Any:
         return json.load(response)
 
 
-def _rows(title: str, etcd: Found, kvorum: Found) -> list[Row]:
-    none = Goal(0, absolute=True)
+def _rows(condition: Condition, etcd: Found, kvorum: Found) -> list[Row]:
+    title, none = condition.title, Goal(0, absolute=True)
     return [
         Row(f"{title}: leader changes", "", [etcd.elections], [kvorum.elections], goal=none),
         Row(f"{title}: failed puts", "", [etcd.errors], [kvorum.errors], goal=none),
-        Row(f"{title}: puts a second", "/s", [etcd.rate], [kvorum.rate], more_is_better=True, goal=Goal(1)),
+        Row(
+            f"{title}: puts a second, {condition.in_flight} in flight",
+            "/s",
+            [etcd.rate],
+            [kvorum.rate],
+            more_is_better=True,
+            goal=Goal(1),
+        ),
         Row(f"{title}: median latency", "ms", [etcd.p50_ms], [kvorum.p50_ms]),
         Row(f"{title}: p99", "ms", [etcd.p99_ms], [kvorum.p99_ms], goal=Goal(1)),
     ]
