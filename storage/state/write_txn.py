@@ -96,6 +96,7 @@ class WriteTxn(Changes):
         self._session_writes = SessionWrites()
         self._is_own = True  # callers on this member wait for the current entry's results
         self._checked_until, self._permitted = 0, False  # the last permission check of fast-path records
+        self._is_upgraded = applied.is_upgraded
         self._needs_padding = False  # an entry was large, so there can be large values
         self._entry_end = 0  # the value of `spent` at which the current entry ends
 
@@ -140,11 +141,14 @@ class WriteTxn(Changes):
             batch = batch[len(limits.MARK) + (proposal_format.TIME_BYTES if time_ms else 0) :]
         self._entry_end = self.spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
         self.returned = 0
+        first_change = len(self.changes)
         outcome = self._apply_scanned(batch) if self._fast.scanner.load(batch) else self._apply_unscanned(batch)
         if self._session_writes.current is not None:
             self._session_writes.enter(self, None)
         if self.visits:
             self._write_visits()
+        if time_ms and not self._is_upgraded:  # an entry has a time only once all members can read the new format
+            self._is_upgraded = self._has_large_change(first_change)
         self.journal.end_entry(self.revision)
         return outcome
 
@@ -170,11 +174,14 @@ class WriteTxn(Changes):
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
         self.journal.finish()
-        state = store_state.State(
-            self.index, self.term, self.revision, self.compacted, self.size, self.sessions.period > 0
-        )
+        is_upgraded = self._is_upgraded or self.sessions.period > 0
+        state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size, is_upgraded)
         self.batch.put(row_keys.STATE, store_state.pack_state(state))
         return state
+
+    def _has_large_change(self, first: int) -> bool:
+        large = row_keys.LARGE_BYTES
+        return any(len(change.event) >= large for change in self.changes[first:])
 
     def _advance(self, index: int, term: int) -> None:
         if index != self.index + 1:
