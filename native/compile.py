@@ -104,6 +104,8 @@ MODULES = {
         "storage.state.methods",
         "storage.mvcc.limits",
         "storage.state.operations",
+        "storage.state.ops",
+        "storage.state.decoder",
         "storage.mvcc.overlay",
         "storage.state.permissions",
         "storage.log.positions",

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
+from native import offsets
 from native._fast_path import ffi, lib
 
-ENDS: int = lib.ROW_ENDS
-_BUFFER_BYTES = 4096
-_UNSIGNED = (1 << 64) - 1
+ENDS: Final[int] = lib.ROW_ENDS
+_BYTES_MORE: Final[int] = lib.ROW_BYTES_MORE
+_BUFFER_BYTES: Final = 64 << 10
+_UNSIGNED: Final = (1 << 64) - 1
+_encode_put: Final = lib.encode_put
+_unpack: Final = ffi.unpack
 
 
 class RowEncoder:
@@ -14,15 +20,18 @@ class RowEncoder:
 
     def __init__(self) -> None:
         self._out = ffi.new("uint8_t[]", _BUFFER_BYTES)
+        self._out_bytes = ffi.buffer(self._out)
         self._ends = ffi.new("uint32_t[]", ENDS)
 
     def put(
         self, key: bytes, value: bytes, lease: int, version: int, create: int, main: int, sub: int
     ) -> tuple[bytes, list[int]]:
         """Return the encoded rows, and the end offsets of their parts (native.offsets)."""
-        size, ends, out = lib.ROW_BYTES_MORE + 4 * len(key) + len(value), self._ends, self._out
+        size, out, out_bytes = _BYTES_MORE + 4 * len(key) + len(value), self._out, self._out_bytes
         if size > _BUFFER_BYTES:
             out = ffi.new("uint8_t[]", size)
-        lib.encode_put(key, len(key), value, len(value), lease & _UNSIGNED, version, create, main, sub, out, ends)
-        found = ffi.unpack(ends, ENDS)
-        return ffi.buffer(out, found[-1])[:], found
+            out_bytes = ffi.buffer(out)
+        unsigned = lease if lease >= 0 else lease & _UNSIGNED
+        _encode_put(key, len(key), value, len(value), unsigned, version, create, main, sub, out, self._ends)
+        ends: list[int] = _unpack(self._ends, ENDS)
+        return out_bytes[: ends[offsets.EVENT_END]], ends

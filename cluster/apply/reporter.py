@@ -13,16 +13,12 @@ from cluster.runtime import log
 from cluster.runtime.etcd_requests import APPLIED_TYPES
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
 from storage.keyspace import Commit, Keyspace
 from storage.state.methods import STORE_METHODS
 from storage.state.operations import RequestCounts
-from storage.state.requests import Txn
 
 SLOW_TICKS = 10
-_APPLIED: dict[type, str] = {
-    Txn if method == Method.TXN else STORE_METHODS[method].request: name for method, name in APPLIED_TYPES.items()
-}
+_APPLIED: dict[type, str] = {STORE_METHODS[method].parsed: name for method, name in APPLIED_TYPES.items()}
 """etcd's name for each type of a parsed request."""
 
 

@@ -7,19 +7,21 @@ All changes of one record share the next revision; `revision` advances when the 
 keys or bytes is stored as a single change (storage/mvcc/range_tombstones.py). This is the general path. The fast path
 (storage.state.fast_writes) writes the same bytes.
 
-Stored values are processed one at a time. They are retained only for a response (bounded by storage.mvcc.limits) and
-for watchers (up to PREV_BYTES_MAX). Pure.
+Most operations on a single key need only its metadata, which the key cache holds. Stored values are processed one at a
+time. They are retained only for a response (bounded by storage.mvcc.limits) and for watchers (up to PREV_BYTES_MAX).
+Pure.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from typing import Final
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native import offsets
-from native.key_cache import KeyCache
+from native.key_cache import KeyCache, KeyMeta
 from native.row_encoder import RowEncoder
 from storage import protobuf, row_keys, tags
 from storage.engine.base import Batch, Engine, step_keys
@@ -37,11 +39,23 @@ from storage.state.journal import Journal, JournalState
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
 from storage.state.operations import Operations, RequestCounts
+from storage.state.ops import Delete, Put
 from storage.state.results import Check, Token
 from storage.store_state import State as Applied
 
 PREV_BYTES_MAX = 32 << 20
 """How many bytes of previous values a transaction keeps for watchers. Beyond that, they are read from the history."""
+_ABSENT: Final = KeyMeta(0, 0, 0, 0, 0)
+ONE_DELETED: Final = tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(1)
+"""The DeleteRangeResponse for one key, without its header."""
+
+
+def meta_of(kv: bytes | None) -> KeyMeta:
+    """The metadata of an encoded KeyValue, or of a missing key."""
+    if kv is None:
+        return _ABSENT
+    message = pb.KeyValue.FromString(kv)
+    return KeyMeta(message.version, message.create_revision, message.mod_revision, message.lease, len(kv))
 
 
 class _Deleted:
@@ -58,7 +72,7 @@ class _Deleted:
 
 
 class Changes:
-    """The state that the handlers in storage.state.writes modify. Implements storage.state.txn.Writer.
+    """The state that the handlers in storage.state.writes modify. Implements storage.mvcc.reads.View.
 
     Args:
       with_prev: each Change includes the key's previous KeyValue.
@@ -117,6 +131,7 @@ class Changes:
         self._one_by_one = False  # the current entry must not create range tombstones
         self.cost = Cost(False)
         self.overlay = Overlay(engine, stored.ending)
+        self._recent_key, self._recent_meta = b"", _ABSENT  # the last call of `meta`; any change resets the key
         self._sub = 0  # changes that the current record has made
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
         self._first: dict[bytes, bytes] = {}  # each changed key's KeyValue before the record, b"" if it was absent
@@ -165,11 +180,24 @@ class Changes:
 
     @property
     def responds(self) -> bool:
+        """Whether the response to the current request is built."""
         return self.needs_results and not self.cost.response_lost
 
+    def meta(self, key: bytes) -> KeyMeta:
+        """The metadata of a key in the latest state. A request usually asks for the same key several times in a row."""
+        if key != self._recent_key:
+            self._recent_key, self._recent_meta = key, self.cache.get(key) or self.load_meta(key)
+        return self._recent_meta
+
+    def load_meta(self, key: bytes) -> KeyMeta:
+        """Read a key's metadata from its KeyValue, and cache it."""
+        meta = meta_of(self.overlay.get(key))
+        self.cache.set(key, meta.version, meta.create, meta.mod, meta.lease, meta.size)
+        return meta
+
     def versions(self, start: bytes, end: bytes | None) -> Iterator[int]:
-        """See storage.state.costs.Store. Compacted changes are excluded, because members sweep them at different
-        times."""
+        """The key size of each change in [start, end) since the compaction point. Compacted changes are excluded,
+        because members sweep them at different times."""
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         for row in self._engine.scan_keys(row_keys.history_start(start), upper):
             if row_keys.history_position(row)[0] > self.compacted:
@@ -203,26 +231,25 @@ class Changes:
 
     # ---- writing
 
-    def put(self, request: pb.PutRequest) -> bytes:
-        key, value, lease = request.key, request.value, request.lease
-        old = self.overlay.get(key)
-        if old is not None:
-            if request.ignore_value:
-                value = pb.KeyValue.FromString(old).value
-            if request.ignore_lease:
-                lease = pb.KeyValue.FromString(old).lease
+    def put(self, request: Put) -> bytes:
+        """Returns the PutResponse without its header. storage.state.txn.check_put must have passed."""
+        key, was, returned = request.key, self.meta(request.key), request.prev_kv and self.responds
+        old = self.overlay.get(key) if was.size and (returned or self.with_prev or request.ignore_value) else None
+        value = protobuf.value_of(old) if request.ignore_value and old is not None else request.value
+        lease = was.lease if request.ignore_lease else request.lease
         self.operations.put(len(key) + len(value))
         if request.prev_kv or request.ignore_value or request.ignore_lease:
             self.operations.range()
         prev = self._first.get(key)
         if prev is None and self.with_prev:
             prev = self._first[key] = self.keep_prev(old or self._before_deletion(key))
-        self._write(key, value, lease, old, prev or b"")
-        return (
-            protobuf.field(tags.PUT_RESPONSE_PREV_KV, old)
-            if request.prev_kv and old is not None and self.responds
-            else b""
-        )
+        if lease != was.lease:
+            if was.lease:
+                self.leases.detach(was.lease, key)
+            if lease:
+                self.leases.attach(lease, key)
+        self._store(key, value, lease, was, prev or b"")
+        return protobuf.field(tags.PUT_RESPONSE_PREV_KV, old) if returned and old is not None else b""
 
     def keep_prev(self, kv: bytes) -> bytes:
         """Count a previous value against PREV_BYTES_MAX, and return it."""
@@ -231,59 +258,43 @@ class Changes:
             self.with_prev, self.prev_dropped = False, True
         return kv
 
-    def _write(self, key: bytes, value: bytes, lease: int, old: bytes | None, prev: bytes) -> None:
-        """Put a key whose KeyValue is `old` now, and was `prev` before this record."""
-        before = mod = 0
-        if old is None:
-            create, version = self.revision + 1, 1
-        else:
-            was = pb.KeyValue.FromString(old)
-            create, mod, version, before = was.create_revision, was.mod_revision, was.version + 1, was.lease
-        if lease != before:
-            if before:
-                self.leases.detach(before, key)
-            if lease:
-                self.leases.attach(lease, key)
-        self._store(key, value, lease, create, mod, version, prev)
-
-    def _store(self, key: bytes, value: bytes, lease: int, create: int, mod: int, version: int, prev: bytes) -> None:
-        """Write the rows of a put. `mod` is the revision of the key's previous change."""
+    def _store(self, key: bytes, value: bytes, lease: int, was: KeyMeta, prev: bytes) -> None:
+        """Write the rows of a put. `was` describes the key now, and `prev` is its KeyValue before this record."""
         main = self.revision + 1
+        create, version = was.create if was.size else main, was.version + 1
         rows, ends = self._encoder.put(key, value, lease, version, create, main, self._sub)
         latest_end, history_end = ends[offsets.LATEST_KEY_END], ends[offsets.HISTORY_KEY_END]
         head_end = ends[offsets.EVENT_HEAD_END]
         history, kv = rows[latest_end:history_end], rows[head_end:]
-        self.cache.set(key, version, create, main, lease != 0, len(kv))
+        self.cache.set(key, version, create, main, lease, len(kv))
+        self._recent_key = b""
         self.batch.put(rows[:latest_end], kv)
         self.batch.put(history, row_keys.history_head(rows[history_end:head_end], lease))
         self.size += len(kv)
         if version > 1:
-            self.visits.append((history, min(main - mod, row_keys.AGE_MAX)))
+            self.visits.append((history, min(main - was.mod, row_keys.AGE_MAX)))
         else:
             self.created.append(key)
         self.overlay.set(key, kv)
         self._sub += 1
         self.changes.append(Change(main, rows[history_end:], prev))
 
-    def delete(self, request: pb.DeleteRangeRequest) -> ResponseBody:
-        key, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
+    def delete(self, request: Delete) -> ResponseBody:
+        """Returns the DeleteRangeResponse without its header."""
         listed = request.prev_kv and self.responds
         self.operations.delete()
         if request.prev_kv:
             self.operations.range()
-        found = _Deleted()
         if not request.range_end:
-            kv = self.overlay.get(key)
-            if kv is not None:
-                self._collect(found, key, kv, listed)
-        else:
-            keys_left = max(range_tombstones.KEYS_MAX - self._sub, 0)
-            for row, kv in _existing(self.overlay.entries(key, end)):
-                self.cost.total += _removal_cost(row) + len(kv)
-                self._deleted_bytes += len(kv)
-                if self._needs_tombstone(len(found.keys) == keys_left, self._deleted_bytes):
-                    return self._delete_range(key, end, listed)
-                self._collect(found, row[1:], kv, listed)
+            return self._delete_key(request.key, listed)
+        key, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
+        found, keys_left = _Deleted(), max(range_tombstones.KEYS_MAX - self._sub, 0)
+        for row, kv in _existing(self.overlay.entries(key, end)):
+            self.cost.total += _removal_cost(row) + len(kv)
+            self._deleted_bytes += len(kv)
+            if self._needs_tombstone(len(found.keys) == keys_left, self._deleted_bytes):
+                return self._delete_range(key, end, listed)
+            self._collect(found, row[1:], kv, listed)
         if not found.keys:
             return b""
         for lease, gone in found.leased:
@@ -293,6 +304,17 @@ class Changes:
             prevs = [self._first.setdefault(gone, kv) for gone, kv in zip(found.keys, found.prevs, strict=True)]
         self._remove_all(found.keys, prevs, found.mods)
         return b"".join([tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(len(found.keys)), *found.listed])
+
+    def _delete_key(self, key: bytes, listed: bool) -> bytes:
+        was = self.meta(key)
+        if not was.size:
+            return b""
+        if was.lease:
+            self.leases.detach(was.lease, key)
+        kv = (self.overlay.get(key) or b"") if listed or self.with_prev else b""
+        prevs = [self._first.setdefault(key, self.keep_prev(kv))] if self.with_prev else None
+        self._remove_all([key], prevs, [was.mod])
+        return ONE_DELETED + protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, kv) if listed else ONE_DELETED
 
     def _needs_tombstone(self, too_many: bool, size: int) -> bool:
         """Whether a deletion that has found `size` bytes so far must become a range tombstone."""
@@ -321,8 +343,13 @@ class Changes:
             self.visits.append((history, 0 if mods is None else max(mods[at] - main, -row_keys.AGE_MAX)))
             changes.append(Change(main, event, b"" if prevs is None else prevs[at]))
             at += 1
-        self.cache.drop(keys)
-        self.overlay.delete(keys)
+        if at == 1:  # locks and leader keys are soon created again
+            self.cache.set(keys[0], 0, 0, 0)
+            self.overlay.set(keys[0], None)
+        else:
+            self.cache.drop(keys)
+            self.overlay.delete(keys)
+        self._recent_key = b""
         self.deleted += keys
         self._sub += at
 
@@ -350,6 +377,7 @@ class Changes:
 
     def _add(self, tombstone: RangeTombstone) -> None:
         self.cache.clear()
+        self._recent_key = b""
         self.batch.put(*tombstone.row())
         self.tombstones.append(tombstone)
         self.changes.append(Change(tombstone.main, tombstone.event(), b""))

@@ -7,29 +7,16 @@ result is therefore an upper bound, and a rejected request has changed nothing. 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from operator import itemgetter
-from typing import Protocol
 
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys
 from storage.engine.base import Engine
 from storage.mvcc import limits
-from storage.mvcc.limits import Cost
-from storage.mvcc.reads import State, View, revision_filter
-
-
-class Store(View, Protocol):
-    """The store as a write sees it."""
-
-    @property
-    def cost(self) -> Cost:
-        """The cost of the current request."""
-        ...
-
-    def versions(self, start: bytes, end: bytes | None) -> Iterator[int]:
-        """The key size of each change in [start, end) since the compaction point."""
-        ...
+from storage.mvcc.reads import State, revision_filter
+from storage.state.changes import Changes
+from storage.state.ops import Delete, Get, Put
 
 
 class Estimate:
@@ -37,12 +24,12 @@ class Estimate:
 
     __slots__ = ("_cost", "_deleted", "_store", "_written")
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Changes) -> None:
         self._store, self._cost = store, store.cost
         self._written: dict[bytes, int] = {}  # size of key and value, for the puts so far
         self._deleted: list[tuple[bytes, bytes | None]] = []  # the ranges deleted so far: disjoint, and in order
 
-    def put(self, request: pb.PutRequest) -> None:
+    def put(self, request: Put) -> None:
         key = request.key
         size = self._examine(key, request.prev_kv)
         if request.ignore_value:
@@ -51,17 +38,19 @@ class Estimate:
         else:
             self._written[key] = len(key) + len(request.value)
 
-    def delete(self, request: pb.DeleteRangeRequest) -> None:
+    def delete(self, request: Delete) -> None:
         """Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
         request has already deleted count: they are still stored, and each further deletion visits them again."""
         if not request.range_end:
             self._examine(request.key, request.prev_kv)
         elif request.prev_kv:
-            self._scan(self._store.latest, pb.RangeRequest(key=request.key, range_end=request.range_end))
+            self._scan(self._store.latest, Get(request.key, request.range_end, b""))
         else:
             self._cost.examine(0, limits.SCAN_BYTES)
             for start, end in self._add_deleted(request.key, row_keys.exclusive_end(request.key, request.range_end)):
-                self._scan(self._store.latest, pb.RangeRequest(key=start, range_end=end or b"\0", count_only=True))
+                counted = Get(start, end or b"\0", b"")
+                counted.count_only = True
+                self._scan(self._store.latest, counted)
 
     def _add_deleted(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes | None]]:
         """Record a deleted range, and return its overlaps with the ranges recorded earlier."""
@@ -84,9 +73,14 @@ class Estimate:
         ranges[low:high] = [whole]
         return common
 
-    def range(self, request: pb.RangeRequest) -> None:
+    def range(self, request: Get) -> None:
         """Add a range read. Its revision must be readable."""
         store, key = self._store, request.key
+        if request.is_plain:
+            stored, written = store.meta(key).size, self._written.get(key, 0)
+            self._cost.examine(stored, limits.KEY_BYTES + written)
+            self._cost.respond(written + stored)
+            return
         state = store.latest
         if request.revision > 0:
             self._cost.examine(0, limits.SCAN_BYTES)
@@ -106,20 +100,19 @@ class Estimate:
 
     def _examine(self, key: bytes, returned: bool) -> int:
         """Count a key's latest KeyValue, and return its size."""
-        kv = self._store.latest.get(key)
-        size = 0 if kv is None else len(kv)
+        size = self._store.meta(key).size
         self._cost.examine(size)
         if returned:
             self._cost.respond(size)
         return size
 
-    def _scan(self, state: State, request: pb.RangeRequest) -> None:
+    def _scan(self, state: State, request: Get) -> None:
         """Count a scan. It always covers the whole range, because the response has a count. With a limit, each returned
         key is assumed to be as large as the largest."""
         cost, limit = self._cost, request.limit
         total = largest = counted = 0
         within = cost.examine(0, limits.SCAN_BYTES)
-        for size, returned in self._sizes(state, request, revision_filter(request)):
+        for size, returned in self._sizes(state, request):
             within = cost.examine(size)
             total, largest = total + returned, max(largest, returned)
             bound = min(total, limit * largest) if limit > 0 else total
@@ -130,14 +123,13 @@ class Estimate:
         if not within:
             cost.response_lost = True
 
-    def _sizes(
-        self, state: State, request: pb.RangeRequest, passes: Callable[[pb.KeyValue], bool] | None
-    ) -> Iterator[tuple[int, int]]:
+    def _sizes(self, state: State, request: Get) -> Iterator[tuple[int, int]]:
         """Yield each key's stored size and its size in the response."""
         start, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
         for key, size in self._written.items():
             if start <= key and (end is None or key < end):
                 yield size, 0 if request.count_only else len(key) if request.keys_only else size
+        passes = revision_filter(request.message()) if request.filtered else None
         for entry in state.entries(start, end):
             if entry is not None:
                 kv = state.load([entry[1]])[0]
@@ -155,5 +147,5 @@ def _is_before(key: bytes, end: bytes | None) -> bool:
     return end is None or key < end
 
 
-def _response_size(kv: bytes, request: pb.RangeRequest) -> int:
+def _response_size(kv: bytes, request: Get) -> int:
     return len(protobuf.without_value(kv) if request.keys_only else kv)

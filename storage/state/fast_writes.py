@@ -9,34 +9,23 @@ compares the two. Throughout, `at` is the index of a record in the scanner's arr
 
 from __future__ import annotations
 
-from typing import Final
-
-from kvorum import etcd_pb2 as pb
 from native import fast_path, offsets, scanner
 from native.fast_path import FastPath, FastPathResult
-from storage import protobuf, tags
+from storage import protobuf
 from storage.mvcc import limits
 from storage.mvcc.history import Change
-from storage.state.changes import Changes
+from storage.state.changes import ONE_DELETED, Changes
 from storage.state.results import Result
-from storage.state.txn import OPERATORS, SUCCEEDED, response_op
-
-_VALUE: Final[int] = pb.Compare.VALUE
-_ONE_DELETED: Final = tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(1)
+from storage.state.txn import SUCCEEDED, VALUE, response_op, value_holds
 
 
 def prefetch(txn: Changes, keys: list[bytes]) -> None:
-    """Load the keys into the overlay, as far as its size limit allows, and cache their metadata for C."""
+    """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
     overlay, cache = txn.overlay, txn.cache
     overlay.fetch(keys)
     for key in keys:
         if key in overlay.kvs and key not in cache:
-            kv = overlay.get(key)
-            if kv is None:
-                cache.set(key, 0, 0, 0)
-            else:
-                old = pb.KeyValue.FromString(kv)
-                cache.set(key, old.version, old.create_revision, old.mod_revision, old.lease != 0, len(kv))
+            txn.load_meta(key)
 
 
 def apply(txn: Changes, fast: FastPath, batch: bytes, at: int, until: int, budget: int, results: list[Result]) -> int:
@@ -74,11 +63,10 @@ def _compare_values(txn: Changes, numbers: list[int], batch: bytes, at: int) -> 
         return b""
     found = bytearray()
     for compare in range(at + offsets.TXN_COMPARES, _branches(numbers, at), scanner.COMPARE_NUMBERS):
-        if numbers[compare + offsets.COMPARE_TARGET] == _VALUE:
+        if numbers[compare + offsets.COMPARE_TARGET] == VALUE:
             key = batch[numbers[compare + offsets.COMPARE_KEY] : numbers[compare + offsets.COMPARE_KEY_END]]
             value = batch[numbers[compare + offsets.COMPARE_VALUE] : numbers[compare + offsets.COMPARE_VALUE_END]]
-            kv, operator = txn.overlay.get(key), OPERATORS[numbers[compare + offsets.COMPARE_RESULT]]
-            found.append(kv is not None and operator(protobuf.value_of(kv), value))  # always false for a missing key
+            found.append(value_holds(numbers[compare + offsets.COMPARE_RESULT], txn.overlay.get(key), value))
     return bytes(found)
 
 
@@ -158,7 +146,7 @@ def _merge_with_results(
                 kv = txn.overlay.get(batch[numbers[op + offsets.OP_KEY] : numbers[op + offsets.OP_KEY_END]])
                 if kv is not None:
                     writes = kind != scanner.GET
-                    response = _ONE_DELETED if writes else protobuf.single_kv_response(kv)
+                    response = ONE_DELETED if writes else protobuf.single_kv_response(kv)
                     txn.returned += len(response)
             if writes:
                 _merge_changes(txn, done, change, change + fast_path.ENDS)

@@ -1,6 +1,6 @@
 """The table of methods that the state machine executes, and the functions that look a request up in it.
 
-    payload ──parse()──▶ validated message        the same on every member; applying an entry relies on it
+    payload ──parse()──▶ validated request        the same on every member; applying an entry relies on it
        └─────admit()───▶ path: write or read      also enforces this member's limits
 
 To add a method that reads or writes the replicated state, define its messages (kvorum.wire.METHODS), write its handler
@@ -24,10 +24,11 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.mvcc.reads import ResponseBody
-from storage.state import auth, queries, requests, writes
+from storage.state import auth, decoder, queries, requests, writes
 from storage.state.changes import Changes
+from storage.state.ops import Delete, Put, Txn
 from storage.state.queries import ReadView, Store
-from storage.state.requests import Limits, Path, StoredSize, Txn
+from storage.state.requests import Limits, Path, StoredSize
 
 
 class Access(IntEnum):
@@ -51,6 +52,7 @@ class StoreMethod:
 
     Args:
       request: the protobuf class of the request.
+      parsed: the class of storage.state.ops to which `parse` converts it, if there is one. `parse` also validates it.
       write: applies the request as part of a log entry.
       read: serves the request from the last commit.
       validate: raises the client's error if the request is invalid regardless of the stored data.
@@ -66,6 +68,7 @@ class StoreMethod:
         request: Any,
         access: Access,
         *,
+        parsed: type | None = None,
         write: Callable[[Changes, Any], ResponseBody] | None = None,
         read: Callable[[Store, ReadView, Any], ResponseBody] | None = None,
         validate: Callable[[Any], None] | None = None,
@@ -75,6 +78,7 @@ class StoreMethod:
         reads_data: bool = False,
     ) -> None:
         self.request, self.access, self.write, self.read = request, access, write, read
+        self.parsed: type = parsed or request
         self.validate, self.route, self.growth = validate, route, growth
         self.modifies_data, self.reads_data = modifies_data, reads_data
 
@@ -107,7 +111,7 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
         pb.PutRequest,
         Access.KEYS,
         write=writes.put,
-        validate=requests.validate_put,
+        parsed=Put,
         growth=requests.op_growth,
         modifies_data=True,
     ),
@@ -115,12 +119,13 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
         pb.DeleteRangeRequest,
         Access.KEYS,
         write=writes.delete_range,
-        validate=requests.validate_delete,
+        parsed=Delete,
         modifies_data=True,
     ),
-    Method.TXN: StoreMethod(  # `parse` validates it and converts it to a Txn
+    Method.TXN: StoreMethod(
         pb.TxnRequest,
         Access.KEYS,
+        parsed=Txn,
         write=writes.execute_txn,
         read=queries.read_txn,
         route=requests.route_txn,
@@ -181,17 +186,31 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
     Method.SESSION_TICK: StoreMethod(pb.SessionTick, Access.MEMBER, write=writes.tick_sessions),
 }
 
-BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {
-    Txn if method == Method.TXN else row.request: row for method, row in STORE_METHODS.items()
-}
+BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {row.parsed: row for row in STORE_METHODS.values()}
 """The same rows, by the type that `parse` returns."""
 
 _RANGE: Final = int(Method.RANGE)
+_PUT: Final = int(Method.PUT)
+_DELETE_RANGE: Final = int(Method.DELETE_RANGE)
 _TXN: Final = int(Method.TXN)
 
 
 def parse(method: int, payload: bytes, max_txn_ops: int | None = None) -> Any:
-    """Return the validated request: its message, or a Txn. Without `max_txn_ops`, a transaction can have any size."""
+    """Return the validated request: its message, or an operation of storage.state.ops. Without `max_txn_ops`, a
+    transaction can have any size."""
+    if method == _TXN:
+        txn = decoder.txn(payload, max_txn_ops) or requests.validated_txn(_message(method, payload), max_txn_ops)
+        requests.check_duplicates(txn)
+        return txn
+    if method == _PUT:
+        return decoder.put(payload) or requests.validated_put(_message(method, payload))
+    if method == _DELETE_RANGE:
+        return decoder.delete(payload) or requests.validated_delete(_message(method, payload))
+    return _message(method, payload)
+
+
+def _message(method: int, payload: bytes) -> Any:
+    """The protobuf message, checked by its row's `validate`."""
     row = STORE_METHODS.get(method)
     if row is None:
         raise errors.Unimplemented
@@ -199,8 +218,6 @@ def parse(method: int, payload: bytes, max_txn_ops: int | None = None) -> Any:
         request = row.request.FromString(payload)
     except DecodeError:
         raise errors.Malformed from None
-    if method == _TXN:
-        return requests.validated_txn(request, max_txn_ops)
     if row.validate is not None:
         row.validate(request)
     return request

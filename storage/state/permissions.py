@@ -22,8 +22,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native.key_ranges import PermittedRanges
 from storage.row_keys import exclusive_end
-from storage.state import requests
 from storage.state.auth import ROOT, Auth
+from storage.state.ops import Delete, Get, Put, Txn
 
 Range = tuple[bytes, bytes | None]
 """[start, end); an end of None means unbounded."""
@@ -145,18 +145,18 @@ def check(rights: Rights, request: object, attached: Attached) -> None:
 
 
 def _allowed(rights: Rights, request: object, attached: Attached) -> bool:
-    if isinstance(request, pb.PutRequest):
+    if isinstance(request, Put):
         return (
             rights.write.has(request.key)
             and (not request.prev_kv or rights.read.has(request.key))
             and (not request.lease or all(map(rights.write.has, attached(request.lease))))
         )
-    if isinstance(request, pb.RangeRequest):
+    if isinstance(request, (Get, pb.RangeRequest)):
         return rights.read.cover(request.key, exclusive_end(request.key, request.range_end))
-    if isinstance(request, pb.DeleteRangeRequest):
+    if isinstance(request, Delete):
         start, end = request.key, exclusive_end(request.key, request.range_end)
         return rights.write.cover(start, end) and (not request.prev_kv or rights.read.cover(start, end))
-    if isinstance(request, requests.Txn):
+    if isinstance(request, Txn):
         return all(
             rights.read.cover(one.key, exclusive_end(one.key, one.range_end)) for one in request.compare
         ) and all(_allowed(rights, op, attached) for op in (*request.success, *request.failure))

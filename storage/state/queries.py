@@ -21,6 +21,7 @@ from storage.state import hashes, requests, txn
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth, Query
 from storage.state.operations import Operations
+from storage.state.ops import Txn
 
 _NO_REVISION: Final = 1 << 63
 
@@ -63,7 +64,7 @@ def read_range(store: Store, view: ReadView, request: pb.RangeRequest) -> Steps[
     return range_steps(view, request, Meter(), store.page_counts, view.parts)
 
 
-def read_txn(store: Store, view: ReadView, request: requests.Txn) -> Steps[bytes]:
+def read_txn(store: Store, view: ReadView, request: Txn) -> Steps[bytes]:
     if not requests.read_only(request):
         raise errors.Unimplemented
     return txn.read(view, request, Meter(), store.read_operations)

@@ -15,9 +15,11 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import BATCH_BYTES_MAX
 from storage import tags
+from storage.mvcc.reads import revision_filter
 from storage.protobuf import int_field
 from storage.row_keys import exclusive_end
 from storage.state.leases import LEASE_BYTES, TTL_MAX
+from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 GATHERED_BYTES = 5 << 20
 """The gateway adds requests to a batch until it reaches 4 MiB, so the last request can exceed that."""
@@ -46,17 +48,6 @@ class Path(IntEnum):
     SERIALIZABLE = 2
 
 
-class Txn(NamedTuple):
-    """A transaction, whose operations are the requests themselves."""
-
-    compare: list[pb.Compare]
-    success: list[Op]
-    failure: list[Op]
-
-
-Op = pb.RangeRequest | pb.PutRequest | pb.DeleteRangeRequest | Txn
-
-
 def single_key(payload: bytes) -> bytes | None:
     """Return the key if a RANGE asks only for the latest value of one key, in the canonical encoding. Most do, and need
     no parsing. For all others, return None."""
@@ -76,9 +67,7 @@ _SINGLE_KEY_SUFFIXES: Final = (SERIALIZABLE, int_field(tags.RANGE_REQUEST_LIMIT,
 
 def read_only(txn: Txn) -> bool:
     """Whether both branches contain only ranges, so that the transaction needs no log entry."""
-    return all(type(op) is pb.RangeRequest for op in txn.success) and all(
-        type(op) is pb.RangeRequest for op in txn.failure
-    )
+    return all(isinstance(op, Get) for op in txn.success) and all(isinstance(op, Get) for op in txn.failure)
 
 
 # ---- paths
@@ -91,7 +80,7 @@ def route_range(request: pb.RangeRequest) -> Path:
 def route_txn(txn: Txn) -> Path:
     if not read_only(txn):
         return Path.WRITE
-    local = all(isinstance(op, pb.RangeRequest) and op.serializable for op in (*txn.success, *txn.failure))
+    local = all(isinstance(op, Get) and op.serializable for op in (*txn.success, *txn.failure))
     return Path.SERIALIZABLE if local else Path.LINEARIZABLE
 
 
@@ -119,7 +108,7 @@ def grant_growth(request: pb.LeaseGrantRequest, stored: StoredSize) -> int:
 def op_growth(request: Op, stored: StoredSize) -> int:
     """A put counts 256 bytes plus its key and value, which with ignore_value is the stored one. A transaction counts
     its larger branch, including nested transactions."""
-    if isinstance(request, pb.PutRequest):
+    if isinstance(request, Put):
         return 256 + (stored(request.key) if request.ignore_value else len(request.key) + len(request.value))
     if isinstance(request, Txn):
         return max([sum([op_growth(op, stored) for op in ops]) for ops in (request.success, request.failure)])
@@ -136,18 +125,20 @@ def validate_range(request: pb.RangeRequest) -> None:
         raise errors.InvalidSortOption
 
 
-def validate_put(request: pb.PutRequest) -> None:
+def validated_put(request: pb.PutRequest) -> Put:
     if not request.key:
         raise errors.EmptyKey
     if request.ignore_value and request.value:
         raise errors.ValueProvided
     if request.ignore_lease and request.lease:
         raise errors.LeaseProvided
+    return Put(request.key, request.value, request.lease, request.prev_kv, request.ignore_value, request.ignore_lease)
 
 
-def validate_delete(request: pb.DeleteRangeRequest) -> None:
+def validated_delete(request: pb.DeleteRangeRequest) -> Delete:
     if not request.key:
         raise errors.EmptyKey
+    return Delete(request.key, request.range_end, request.prev_kv)
 
 
 def validate_grant(request: pb.LeaseGrantRequest) -> None:
@@ -160,43 +151,71 @@ def validate_publish(request: pb.MemberPublish) -> None:
         raise errors.Malformed
 
 
-def validated_txn(request: pb.TxnRequest, max_txn_ops: int | None) -> Txn:
-    """Validate a transaction, and convert it to a Txn."""
-    txn = _txn(request, max_txn_ops)
-    _claims(txn.success)
-    _claims(txn.failure)
-    return txn
-
-
-def _txn(txn: pb.TxnRequest, ops_left: int | None) -> Txn:
-    compare, success, failure = list(txn.compare), list(txn.success), list(txn.failure)
+def validated_txn(txn: pb.TxnRequest, ops_left: int | None) -> Txn:
+    """Validate a transaction, except for duplicate keys. `ops_left` is the limit on its operations, if there is one."""
     if ops_left is not None:
-        ops_left -= max(len(compare), len(success), len(failure))
+        ops_left -= max(len(txn.compare), len(txn.success), len(txn.failure))
         if ops_left < 0:
             raise errors.TooManyOps
-    for one in compare:
-        if not one.key:
-            raise errors.EmptyKey
-    return Txn(compare, [_op(op, ops_left) for op in success], [_op(op, ops_left) for op in failure])
+    compare = [_compare(one) for one in txn.compare]
+    return Txn(compare, [_op(op, ops_left) for op in txn.success], [_op(op, ops_left) for op in txn.failure])
+
+
+_NUMBER_FIELDS: Final[dict[int, str]] = {
+    pb.Compare.VERSION: "version",
+    pb.Compare.CREATE: "create_revision",
+    pb.Compare.MOD: "mod_revision",
+    pb.Compare.LEASE: "lease",
+}
+
+
+def _compare(compare: pb.Compare) -> Compare:
+    if not compare.key:
+        raise errors.EmptyKey
+    target = compare.target
+    number = getattr(compare, _NUMBER_FIELDS[target]) if target in _NUMBER_FIELDS else 0
+    value = compare.value if target == pb.Compare.VALUE else b""
+    return Compare(compare.key, compare.range_end, target, compare.result, number, value)
 
 
 def _op(op: pb.RequestOp, ops_left: int | None) -> Op:
     kind = op.WhichOneof("request")
     if kind == "request_put":
-        put = op.request_put
-        validate_put(put)
-        return put
+        return validated_put(op.request_put)
     if kind == "request_range":
-        read = op.request_range
-        validate_range(read)
-        return read
+        return _get(op.request_range)
     if kind == "request_delete_range":
-        delete = op.request_delete_range
-        validate_delete(delete)
-        return delete
+        return validated_delete(op.request_delete_range)
     if kind == "request_txn":
-        return _txn(op.request_txn, ops_left)
+        return validated_txn(op.request_txn, ops_left)
     raise errors.KeyNotFound
+
+
+def _get(request: pb.RangeRequest) -> Get:
+    validate_range(request)
+    get = Get(request.key, request.range_end, request.SerializeToString())
+    get.limit, get.revision, get.serializable = request.limit, request.revision, request.serializable
+    get.keys_only, get.count_only = request.keys_only, request.count_only
+    get.filtered = revision_filter(request) is not None
+    return get
+
+
+def check_duplicates(txn: Txn) -> None:
+    """Raise DuplicateKey if the changes of a branch conflict; see `_claims`."""
+    if _can_conflict(txn.success):
+        _claims(txn.success)
+    if _can_conflict(txn.failure):
+        _claims(txn.failure)
+
+
+def _can_conflict(ops: list[Op]) -> bool:
+    changes = 0
+    for op in ops:
+        if isinstance(op, Txn):
+            return True
+        if not isinstance(op, Get):
+            changes += 1
+    return changes > 1
 
 
 _Claims = tuple[set[bytes], list[tuple[bytes, bytes]]]
@@ -213,12 +232,12 @@ def _claims(ops: list[Op]) -> _Claims:
     parts: list[_Claims] = [(set(), [])]
     puts, deletes = parts[0]
     for op in ops:
-        if isinstance(op, pb.PutRequest):
+        if isinstance(op, Put):
             key = op.key
             if key in puts:
                 raise errors.DuplicateKey
             puts.add(key)
-        elif isinstance(op, pb.DeleteRangeRequest):
+        elif isinstance(op, Delete):
             end = exclusive_end(op.key, op.range_end)
             if end is not None and op.key < end:
                 deletes.append((op.key, end))

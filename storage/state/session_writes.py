@@ -20,7 +20,7 @@ from native import offsets, scanner
 from storage.state import client_sessions
 from storage.state.changes import Changes
 from storage.state.client_sessions import ClientSession
-from storage.state.requests import Txn
+from storage.state.ops import Delete, Put, Txn
 from storage.state.result_blocks import MASS_DELETION, NOT_KEPT
 from storage.state.results import RecordedError, Result, error_result
 
@@ -28,7 +28,7 @@ METHODS: Final = frozenset(
     map(int, (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Method.LEASE_REVOKE))
 )
 """The writes that a session covers."""
-_REQUESTS: Final = frozenset((pb.PutRequest, pb.DeleteRangeRequest, Txn, pb.LeaseGrantRequest, pb.LeaseRevokeRequest))
+_REQUESTS: Final = frozenset((Put, Delete, Txn, pb.LeaseGrantRequest, pb.LeaseRevokeRequest))
 LOOKUP_COST: Final = 16 << 10
 RECOUNT_COST: Final = 1 << 20
 """The costs (storage.mvcc.limits) of an ID that is out of order, and of repeating the response to a mass deletion."""
@@ -140,7 +140,7 @@ class SessionWrites:
 def _stored(result: Result, request: object) -> Result:
     """The form in which a session keeps a result. Only the proposer runs `steps`, so their body is never kept."""
     if result.steps is not None:
-        if not isinstance(request, pb.DeleteRangeRequest) or request.prev_kv:
+        if not isinstance(request, Delete) or request.prev_kv:
             return Result(NOT_KEPT, result.revision, b"")
         deleted = pb.DeleteRangeRequest(key=request.key, range_end=request.range_end)
         result = Result(MASS_DELETION, result.revision, deleted.SerializeToString())

@@ -14,13 +14,13 @@ Pure.
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Callable, Generator, Iterator
-from typing import Any, Final, Protocol
+from collections.abc import Generator
+from typing import Final
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native import scanner
+from native.key_cache import KeyMeta
 from storage import protobuf, row_keys, tags
 from storage.mvcc import limits
 from storage.mvcc.reads import (
@@ -33,51 +33,38 @@ from storage.mvcc.reads import (
     check_revision,
     range_response,
     range_steps,
-    run_steps,
 )
-from storage.state.costs import Estimate, Store
-from storage.state.leases import Changes as LeaseChanges
+from storage.state.changes import Changes, meta_of
+from storage.state.costs import Estimate
 from storage.state.operations import Operations
-from storage.state.requests import Op, Txn
+from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
 
+_VERSION: Final[int] = pb.Compare.VERSION
+_CREATE: Final[int] = pb.Compare.CREATE
+_MOD: Final[int] = pb.Compare.MOD
+VALUE: Final[int] = pb.Compare.VALUE
+_LEASE: Final[int] = pb.Compare.LEASE
 
-class Writer(Store, Protocol):
-    """A view that can be changed. The changes of one transaction are one revision."""
-
-    @property
-    def leases(self) -> LeaseChanges: ...
-
-    @property
-    def operations(self) -> Operations: ...
-
-    @property
-    def responds(self) -> bool:
-        """Whether the response to the current request is built."""
-        ...
-
-    def put(self, request: pb.PutRequest) -> bytes:
-        """Returns the PutResponse without its header. `check_put` must have passed."""
-        ...
-
-    def delete(self, request: pb.DeleteRangeRequest) -> ResponseBody:
-        """Returns the DeleteRangeResponse without header."""
-        ...
+_EQUAL: Final[int] = pb.Compare.EQUAL
+_GREATER: Final[int] = pb.Compare.GREATER
+_LESS: Final[int] = pb.Compare.LESS
+_NOT_EQUAL: Final[int] = pb.Compare.NOT_EQUAL
 
 
-def check_put(writer: Writer, request: pb.PutRequest) -> None:
+def check_put(writer: Changes, request: Put) -> None:
     """Raises LeaseNotFound or KeyNotFound."""
     if request.lease and writer.leases.ttl(request.lease) is None:
         raise errors.LeaseNotFound
-    if (request.ignore_value or request.ignore_lease) and writer.latest.get(request.key) is None:
+    if (request.ignore_value or request.ignore_lease) and not writer.meta(request.key).size:
         raise errors.KeyNotFound
 
 
 # ---- compare
 
 
-def compared(view: View, compare: pb.Compare, meter: Meter) -> Steps[bool]:
+def compared(view: View, compare: Compare, meter: Meter) -> Steps[bool]:
     """Evaluate a comparison; for a range, it must hold for every key. Later writes do not affect the result."""
     latest, end = view.latest, compare.range_end
     if not end:
@@ -86,19 +73,19 @@ def compared(view: View, compare: pb.Compare, meter: Meter) -> Steps[bool]:
     return _compared(compare, latest.entries(compare.key, None if end == b"\0" else end), meter)
 
 
-def _compared(compare: pb.Compare, entries: Entries, meter: Meter) -> Steps[bool]:
+def _compared(compare: Compare, entries: Entries, meter: Meter) -> Steps[bool]:
     empty = True
     for entry in entries:
         if entry is not None:
             empty = False
-            if not _holds(compare, pb.KeyValue.FromString(entry[1])):
+            if not _holds(compare, entry[1]):
                 return False
         if meter.charge(KEY_COST + len(entry[1]) if entry is not None else KEY_COST):
             yield
-    return not empty or _holds_without(compare)
+    return not empty or _holds(compare, None)
 
 
-def _all_hold(writer: Writer, compares: list[pb.Compare]) -> bool:
+def _all_hold(writer: Changes, compares: list[Compare]) -> bool:
     """Evaluate the comparisons of a write. Single-key comparisons add to its cost even after one has failed."""
     succeeded = True
     for compare in compares:
@@ -107,55 +94,65 @@ def _all_hold(writer: Writer, compares: list[pb.Compare]) -> bool:
         if compare.range_end:
             succeeded = succeeded and _range_holds(writer, compare)
             continue
-        kv = writer.latest.get(compare.key)
-        writer.cost.examine(0 if kv is None else len(kv))
-        if succeeded:
-            succeeded = _holds_without(compare) if kv is None else _holds(compare, pb.KeyValue.FromString(kv))
+        meta = writer.meta(compare.key)
+        writer.cost.examine(meta.size)
+        if succeeded and compare.target == VALUE:
+            succeeded = meta.size > 0 and _holds(compare, writer.overlay.get(compare.key))
+        elif succeeded:
+            succeeded = _number_holds(compare, meta)
     return succeeded
 
 
-def _range_holds(writer: Writer, compare: pb.Compare) -> bool:
+def _range_holds(writer: Changes, compare: Compare) -> bool:
     cost, empty = writer.cost, True
     cost.examine(0, limits.SCAN_BYTES)
     for entry in writer.latest.entries(compare.key, row_keys.exclusive_end(compare.key, compare.range_end)):
         if entry is not None:
             empty = False
             cost.examine(len(entry[1]))
-            if not _holds(compare, pb.KeyValue.FromString(entry[1])):
+            if not _holds(compare, entry[1]):
                 return False
-    return not empty or _holds_without(compare)
+    return not empty or _holds(compare, None)
 
 
-def _holds_without(compare: pb.Compare) -> bool:
-    """Evaluate a comparison for a missing key. Its version, revisions and lease are 0, and every comparison of its
-    value is false."""
-    return compare.target != pb.Compare.VALUE and _holds(compare, pb.KeyValue())
+def _holds(compare: Compare, kv: bytes | None) -> bool:
+    """Evaluate a comparison for an encoded KeyValue, or for a missing key."""
+    if compare.target == VALUE:
+        return value_holds(compare.result, kv, compare.value)
+    return _number_holds(compare, meta_of(kv))
 
 
-_TARGETS: dict[int, Callable[[pb.KeyValue, pb.Compare], tuple[Any, Any]]] = {
-    pb.Compare.VERSION: lambda kv, compare: (kv.version, compare.version),
-    pb.Compare.CREATE: lambda kv, compare: (kv.create_revision, compare.create_revision),
-    pb.Compare.MOD: lambda kv, compare: (kv.mod_revision, compare.mod_revision),
-    pb.Compare.VALUE: lambda kv, compare: (kv.value, compare.value),
-    pb.Compare.LEASE: lambda kv, compare: (kv.lease, compare.lease),
-}
+def value_holds(result: int, kv: bytes | None, value: bytes) -> bool:
+    """Evaluate a comparison of the value. For a missing key it is always false."""
+    if kv is None:
+        return False
+    stored = protobuf.value_of(kv)
+    return _operator_holds(result, 0 if stored == value else 1 if stored > value else -1, 0)
 
 
-OPERATORS: dict[int, Callable[[Any, Any], bool]] = {
-    pb.Compare.EQUAL: operator.eq,
-    pb.Compare.GREATER: operator.gt,
-    pb.Compare.LESS: operator.lt,
-    pb.Compare.NOT_EQUAL: operator.ne,
-}
+def _number_holds(compare: Compare, meta: KeyMeta) -> bool:
+    """Unknown targets compare as equal, as in etcd."""
+    target, number = compare.target, compare.number
+    if target == _MOD:
+        number = meta.mod
+    elif target == _CREATE:
+        number = meta.create
+    elif target == _VERSION:
+        number = meta.version
+    elif target == _LEASE:
+        number = meta.lease
+    return _operator_holds(compare.result, number, compare.number)
 
 
-def _holds(compare: pb.Compare, kv: pb.KeyValue) -> bool:
-    """A union field other than the target's counts as unset, which is 0 or empty. Unknown targets compare as equal and
-    unknown operators hold, as in etcd."""
-    target = _TARGETS.get(compare.target)
-    have, want = target(kv, compare) if target else (0, 0)
-    compares = OPERATORS.get(compare.result)
-    return compares is None or compares(have, want)
+def _operator_holds(result: int, have: int, want: int) -> bool:
+    """Unknown operators hold, as in etcd."""
+    if result == _EQUAL:
+        return have == want
+    if result == _GREATER:
+        return have > want
+    if result == _LESS:
+        return have < want
+    return result != _NOT_EQUAL or have != want
 
 
 # ---- reading only
@@ -170,9 +167,9 @@ def read(view: View, txn: Txn, meter: Meter, operations: Operations) -> Steps[by
 
 
 def _prepare_range(view: View, request: Op, meter: Meter) -> Steps[bytes] | errors.KvorumError:
-    assert isinstance(request, pb.RangeRequest)
+    assert isinstance(request, Get)
     try:
-        return range_steps(view, request, meter)
+        return range_steps(view, request.message(), meter)
     except errors.KvorumError as error:
         return error  # matters only if this branch is taken
 
@@ -210,63 +207,77 @@ def _read(
 # ---- writing
 
 
-def write(writer: Writer, txn: Txn) -> ResponseBody:
+def write(writer: Changes, txn: Txn) -> ResponseBody:
     """Execute a transaction. Raises LeaseNotFound, KeyNotFound, FutureRevision, Compacted or an error of
     storage.mvcc.limits before it changes anything."""
     path: list[bool] = []
     _choose(writer, txn, path)
     writer.operations.end_txn()
-    _check(writer, txn, iter(path), Estimate(writer))
-    return _execute(writer, txn, iter(path))
+    path.reverse()  # each walk pops the branches from its end
+    _check(writer, txn, path.copy(), Estimate(writer))
+    return _execute(writer, txn, path)
 
 
-def _choose(writer: Writer, txn: Txn, path: list[bool]) -> None:
+def _choose(writer: Changes, txn: Txn, path: list[bool]) -> None:
     """Append to `path` which branch this transaction takes, then those of the transactions inside it, in order."""
     succeeded = _all_hold(writer, txn.compare)
     path.append(succeeded)
     for op in txn.success if succeeded else txn.failure:
-        if type(op) is Txn:
+        if isinstance(op, Txn):
             _choose(writer, op, path)
 
 
-def _check(writer: Writer, txn: Txn, path: Iterator[bool], estimate: Estimate) -> None:
-    for op in txn.success if next(path) else txn.failure:
-        if isinstance(op, pb.PutRequest):
+def _check(writer: Changes, txn: Txn, path: list[bool], estimate: Estimate) -> None:
+    for op in txn.success if path.pop() else txn.failure:
+        if isinstance(op, Put):
             estimate.put(op)
             check_put(writer, op)
-        elif isinstance(op, pb.RangeRequest):
-            check_revision(writer, op.revision)
+        elif isinstance(op, Get):
+            if op.revision > 0:
+                check_revision(writer, op.revision)
             estimate.range(op)
-        elif isinstance(op, pb.DeleteRangeRequest):
+        elif isinstance(op, Delete):
             estimate.delete(op)
         else:
+            assert isinstance(op, Txn)
             _check(writer, op, path, estimate)
 
 
-def _execute(writer: Writer, txn: Txn, path: Iterator[bool]) -> ResponseBody:
-    succeeded, late, responds = next(path), False, writer.responds
-    responses: list[tuple[bytes, bytes, ResponseBody]] = []
+def _execute(writer: Changes, txn: Txn, path: list[bool]) -> ResponseBody:
+    succeeded, responds = path.pop(), writer.responds
+    parts = [SUCCEEDED] if succeeded else []
+    late: list[tuple[bytes, bytes, ResponseBody]] = []  # the responses from the first one on that takes steps
     for op in txn.success if succeeded else txn.failure:
         body: ResponseBody
-        if isinstance(op, pb.PutRequest):
+        if isinstance(op, Put):
             tag, body = tags.RESPONSE_OP_RESPONSE_PUT, writer.put(op)
-        elif isinstance(op, pb.RangeRequest):
+        elif isinstance(op, Get):
             writer.operations.range()
-            tag, body = tags.RESPONSE_OP_RESPONSE_RANGE, range_response(writer, op) if responds else b""
-        elif isinstance(op, pb.DeleteRangeRequest):
+            tag, body = tags.RESPONSE_OP_RESPONSE_RANGE, _get(writer, op) if responds else b""
+        elif isinstance(op, Delete):
             tag, body = tags.RESPONSE_OP_RESPONSE_DELETE_RANGE, writer.delete(op)
         else:
+            assert isinstance(op, Txn)
             tag, body = tags.RESPONSE_OP_RESPONSE_TXN, _execute(writer, op, path)
-        if responds:
-            late = late or not isinstance(body, bytes)
-            responses.append((tag, _header(writer.head), body))
+        if not responds:
+            continue
+        if isinstance(body, bytes) and not late:
+            _append(parts, tag, _header(writer.head), body)
+        else:
+            late.append((tag, _header(writer.head), body))
     if not responds:
         return b""
-    return _finished(succeeded, responses) if late else run_steps(_finished(succeeded, responses))
+    return _finished(parts, late) if late else b"".join(parts)
 
 
-def _finished(succeeded: bool, responses: list[tuple[bytes, bytes, ResponseBody]]) -> Steps[bytes]:
-    parts = [SUCCEEDED] if succeeded else []
+def _get(writer: Changes, request: Get) -> bytes:
+    if not request.is_plain:
+        return range_response(writer, request.message())
+    kv = writer.overlay.get(request.key)
+    return b"" if kv is None else protobuf.single_kv_response(kv)
+
+
+def _finished(parts: list[bytes], responses: list[tuple[bytes, bytes, ResponseBody]]) -> Steps[bytes]:
     for tag, header, response in responses:
         body = response if isinstance(response, bytes) else (yield from response)
         _append(parts, tag, header, body)

@@ -46,7 +46,7 @@ from storage.mvcc import limits
 from storage.mvcc.limits import Cost
 from storage.mvcc.range_tombstones import ONE_BY_ONE, RangeTombstones
 from storage.mvcc.reads import ResponseBody
-from storage.state import fast_writes, methods, requests
+from storage.state import fast_writes, methods
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth
 from storage.state.changes import Changes
@@ -54,10 +54,12 @@ from storage.state.client_sessions import ClientSessions
 from storage.state.journal import JournalState
 from storage.state.leases import Leases
 from storage.state.methods import Access, StoreMethod
+from storage.state.ops import Delete, Op, Put, Txn
 from storage.state.permissions import Permissions, Rights, check
 from storage.state.requests import Path
 from storage.state.results import Outcome, Result, error_result
 from storage.state.session_writes import SessionWrites, in_session
+from storage.state.txn import VALUE
 
 _METHOD_BEFORE_PAYLOAD: Final = 12
 """The distance in bytes from a record's method field to its payload (kvorum.wire.HEADER)."""
@@ -258,6 +260,8 @@ class WriteTxn(Changes):
 
     def _set_context(self, request: Any) -> bool:
         """Consume a record that names the user or the session of the next ones. Returns False for any other."""
+        if isinstance(request, Op):
+            return False
         if type(request) is pb.ActFor:
             self._session_writes.flush(self)
             self.principal = request
@@ -273,11 +277,30 @@ class WriteTxn(Changes):
         others: dict[int, Any] = {}
         keys = self._fast.keys(batch, changed=self.with_prev)
         for at in self._fast.scanner.other_records():
-            others[at] = _parse_at(batch, *self._fast.scanner.payload(at))
-            keys += _likely_keys(others[at])
+            start, end = self._fast.scanner.payload(at)
+            request = others[at] = _parse_at(batch, start, end)
+            if isinstance(request, Op):
+                self._add_likely_keys(request, keys)
         if keys:
             fast_writes.prefetch(self, keys)
         return others
+
+    def _add_likely_keys(self, request: Op, keys: list[bytes]) -> None:
+        """Append the keys whose stored KeyValue the request will almost certainly read."""
+        if isinstance(request, Txn):
+            for compare in request.compare:
+                if not compare.range_end and (compare.target == VALUE or compare.key not in self.cache):
+                    keys.append(compare.key)
+            for op in request.success:
+                self._add_likely_keys(op, keys)
+        elif isinstance(request, Put):
+            if self._reads_old(request.key, request.prev_kv):
+                keys.append(request.key)
+        elif isinstance(request, Delete) and not request.range_end and self._reads_old(request.key, request.prev_kv):
+            keys.append(request.key)
+
+    def _reads_old(self, key: bytes, prev_kv: bool) -> bool:
+        return self.with_prev or (prev_kv and self.needs_results) or key not in self.cache
 
     def _rest(self, batch: bytes, start: int) -> bytes:
         """The records from byte `start` on, as a batch that runs as the same users and in the same sessions."""
@@ -302,6 +325,7 @@ class WriteTxn(Changes):
 
     def _apply_request(self, request: object) -> Result:
         cost = self.cost = Cost(self._limited, self._may_return)
+        self._recent_key = b""  # the fast path may have changed it
         try:
             body = self._dispatch(request)
         except errors.KvorumError as error:
@@ -403,15 +427,3 @@ def _parse(method: int, payload: bytes) -> Any:
         return methods.parse(method, payload)
     except errors.KvorumError as error:
         return error
-
-
-def _likely_keys(request: Any) -> list[bytes]:
-    """The keys whose latest state the request will almost certainly read."""
-    if type(request) is pb.PutRequest:
-        return [request.key]
-    if type(request) is requests.Txn:
-        keys = [compare.key for compare in request.compare if not compare.range_end]
-        return keys + [op.key for op in request.success if type(op) is pb.PutRequest]
-    if type(request) is pb.DeleteRangeRequest and not request.range_end:
-        return [request.key]
-    return []

@@ -19,19 +19,19 @@ from storage.state.changes import Changes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.costs import Estimate
 from storage.state.leases import LessorId
-from storage.state.requests import Txn
+from storage.state.ops import Delete, Put, Txn
 from storage.state.results import Check, Token
 
 # ---- keys
 
 
-def put(txn: Changes, request: pb.PutRequest) -> bytes:
+def put(txn: Changes, request: Put) -> bytes:
     Estimate(txn).put(request)
     transactions.check_put(txn, request)
     return txn.put(request)
 
 
-def delete_range(txn: Changes, request: pb.DeleteRangeRequest) -> ResponseBody:
+def delete_range(txn: Changes, request: Delete) -> ResponseBody:
     Estimate(txn).delete(request)
     return txn.delete(request)
 

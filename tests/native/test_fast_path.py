@@ -67,7 +67,7 @@ def cached(cache: KeyCache, key: bytes) -> Meta | None:
     if not lib.key_cache_get(cache.table, key, len(key), meta):
         return None
     version, create, mod = meta.numbers
-    return version, create, mod, meta.leased
+    return version, create, mod, meta.lease != 0
 
 
 def scanned(cache: KeyCache, *requests: Request) -> tuple[FastPath, bytes]:
@@ -150,7 +150,7 @@ def test_a_transaction_compares_as_etcd_does() -> None:
         for result, holds in results.items():
             for asked in (is_now - 1, is_now, is_now + 1):
                 cache = KeyCache()
-                cache.set(b"a", 5, 10, 20, leased=True)
+                cache.set(b"a", 5, 10, 20, lease=7)
                 cache.set(b"b", 0, 0, 0)
                 compare = pb.Compare(key=b"a", target=target, result=result, **{field: asked})
                 never = pb.Compare(key=b"not cached", target="VERSION", version=1)
@@ -197,7 +197,7 @@ def test_it_stops_before_what_it_cannot_do_and_goes_on_behind_it(stop: Request) 
     cache = KeyCache()
     for key in (b"a", b"b"):
         cache.set(key, 1, 2, 2)
-    cache.set(b"leased", 1, 2, 2, leased=True)
+    cache.set(b"leased", 1, 2, 2, lease=7)
     fast, batch = scanned(cache, put(b"a"), stop, put(b"a"))
     first = applied(fast, batch)
     assert (first.outcomes, first.next) == (bytes([PUT]), 8)

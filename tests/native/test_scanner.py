@@ -12,10 +12,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native.scanner import CAPACITY_MAX, DELETE, GET, LIST_MAX, OTHER, PUT, TXN, Scanner
 from storage.state import methods, requests
+from storage.state.ops import Delete, Get, Put, Txn
 from tests.native.batches import some_batch, usual_txn
 from tests.storage.requests_at_random import Dice
-
-TARGETS = ("version", "create_revision", "mod_revision", "value")
 
 
 def shown(batch: bytes, numbers: list[int]) -> list[Any]:
@@ -59,26 +58,34 @@ def shown(batch: bytes, numbers: list[int]) -> list[Any]:
 
 def expected(record: wire.Record, ops_max: int | None = None) -> Any:
     """What protobuf makes of a record, in the same form. Raises KvorumError where it is refused."""
-    request = methods.parse(record.method, record.payload, ops_max)
-    if isinstance(request, pb.PutRequest):
-        assert request == pb.PutRequest(key=request.key, value=request.value)
+    request: Put | Txn
+    if record.method == Method.PUT:
+        request = requests.validated_put(pb.PutRequest.FromString(record.payload))
+    else:
+        assert record.method == Method.TXN
+        request = requests.validated_txn(pb.TxnRequest.FromString(record.payload), ops_max)
+        requests.check_duplicates(request)
+    if isinstance(request, Put):
+        assert not any([request.lease, request.prev_kv, request.ignore_value, request.ignore_lease])
         return request.key, request.value
     compares = []
     for compare in request.compare:
         assert not compare.range_end
-        compares.append((compare.target, compare.result, compare.key, getattr(compare, TARGETS[compare.target])))
+        operand = compare.value if compare.target == pb.Compare.VALUE else compare.number
+        compares.append((compare.target, compare.result, compare.key, operand))
     assert not requests.read_only(request)
     return compares, [op(one) for one in request.success], [op(one) for one in request.failure]
 
 
 def op(request: Any) -> Any:
-    if isinstance(request, pb.PutRequest):
-        assert request == pb.PutRequest(key=request.key, value=request.value)
+    if isinstance(request, Put):
+        assert not any([request.lease, request.prev_kv, request.ignore_value, request.ignore_lease])
         return PUT, request.key, request.value
-    if isinstance(request, pb.RangeRequest):
-        assert request == pb.RangeRequest(key=request.key, serializable=request.serializable)
+    if isinstance(request, Get):
+        assert request.message() == pb.RangeRequest(key=request.key, serializable=request.serializable)
         return GET, request.key, b""
-    assert request == pb.DeleteRangeRequest(key=request.key)
+    assert isinstance(request, Delete)
+    assert not any([request.range_end, request.prev_kv])
     return DELETE, request.key, b""
 
 
@@ -110,7 +117,7 @@ def test_usual_requests_are_recognised() -> None:
         except errors.KvorumError:
             assert scanned[1] == 1
             continue
-        deleted = [[op.key for op in ops if type(op) is pb.DeleteRangeRequest] for ops in wanted[1:]]
+        deleted = [[op.key for op in ops if type(op) is Delete] for ops in (wanted.success, wanted.failure)]
         twice = any(len(set(keys)) < len(keys) for keys in deleted)
         assert scanned[1] == (requests.read_only(wanted) or twice)
         txns += not scanned[1]

@@ -68,6 +68,11 @@ RARE = (
     "a list of a lease's keys outlasts a write during cleaning",
     "hashes are compared while only one store is cleaned",
     "hashes are compared while only one store is swept",
+    "a put changes the lease of a cached key",
+    "a put changes the lease of an uncached key",
+    "a cached key with a lease is deleted",
+    "a cached key with a lease is compared",
+    "a key is put whose absence is cached",
 )
 
 
@@ -211,6 +216,8 @@ class Trial:
                 self.dice.revision = model.revision
                 wanted.append(self.dice.write())
                 self._note_request(wanted[-1])
+                if len(wanted) == 1:
+                    self._note_cached(wanted[0])
                 expected.append(modelled(model, wanted[-1]))
             mark = self.chance.choice([b"", storage.mvcc.limits.MARK])
             self.log.append(proposal_format.pack_proposal(1, 1, len(self.log) + 1, mark, batch(*wanted)))
@@ -247,6 +254,26 @@ class Trial:
                 self._note(f"a reused lease id ends with {size} keys before the earlier lease is cleaned")
             else:
                 self._note("a lease ends while its index has keys of a deleted range")
+
+    def _note_cached(self, request: Any) -> None:
+        """Count what the first request of an entry finds in the first store's key cache, which must be right."""
+        state, cache = self.model.states[self.model.revision], self.first._cache
+        for key in self.dice.keys:
+            meta, kv = cache.get(key), state.get(key, pb.KeyValue())
+            if meta is not None:
+                expected = (kv.version, kv.create_revision, kv.mod_revision, kv.lease, kv.ByteSize())
+                assert (meta.version, meta.create, meta.mod, meta.lease, meta.size) == expected, key
+        leased = {key for key, kv in state.items() if kv.lease}
+        if isinstance(request, pb.PutRequest) and not request.ignore_lease:
+            key, is_cached = request.key, request.key in cache
+            changes = key in leased and state[key].lease != request.lease
+            self._note(f"a put changes the lease of {'a cached' if is_cached else 'an uncached'} key", changes)
+            self._note("a key is put whose absence is cached", is_cached and key not in state)
+        elif isinstance(request, pb.DeleteRangeRequest) and not request.range_end:
+            self._note("a cached key with a lease is deleted", request.key in leased and request.key in cache)
+        elif isinstance(request, pb.TxnRequest):
+            keys = [compare.key for compare in request.compare if not compare.range_end]
+            self._note("a cached key with a lease is compared", any(key in leased and key in cache for key in keys))
 
     def _catch_up(self) -> None:
         """Apply the rest of the log to the second store, as a member does whose clients wait for nothing."""

@@ -66,7 +66,7 @@ static size_t bytes_max(const uint64_t *parts) {
 
 /* A key may be changed here if it is in the cache and has no lease. */
 static bool find(struct key_cache *c, const uint8_t *batch, const uint64_t *key, struct key_meta *meta) {
-    return key_cache_get(c, batch + key[0], key[1] - key[0], meta) && !meta->leased;
+    return key_cache_get(c, batch + key[0], key[1] - key[0], meta) && !meta->lease;
 }
 
 /* Make one change. `behind`: how many revisions `main` is behind the first one. */
@@ -79,10 +79,10 @@ static void change(struct key_cache *c, struct output *out, const uint8_t *batch
     if (put) {
         uint64_t version = before->numbers[KEY_VERSION] + 1, create = version == 1 ? main : before->numbers[KEY_CREATE];
         encode_put(key, size, batch + parts[2], parts[3] - parts[2], 0, version, create, main, sub, rows, ends);
-        key_cache_set(c, key, size, version, create, main, false, ends[3] - ends[2]);
+        key_cache_set(c, key, size, version, create, main, 0, ends[3] - ends[2]);
     } else {
         encode_deletion(key, size, main, sub, rows, ends);
-        key_cache_set(c, key, size, 0, 0, 0, false, 0);
+        key_cache_set(c, key, size, 0, 0, 0, 0, 0);
     }
     for (int i = 0; i < ROW_ENDS; i++) ends[i] += (uint32_t)out->bytes;
     out->bytes = ends[ROW_ENDS - 1];

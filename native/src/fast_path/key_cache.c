@@ -8,10 +8,10 @@ enum { UNIT = 8, ENTRY_BYTES_LEAST = 32 };
 static const uint64_t INVALID = UINT64_MAX; /* as a version: the key has no entry */
 
 struct entry {
-    uint32_t hash;
-    uint16_t size, leased;
     uint64_t numbers[3];
-    uint32_t bytes;
+    int64_t lease;
+    uint32_t bytes, hash;
+    uint16_t size;
     uint8_t key[];
 };
 
@@ -59,8 +59,8 @@ static void empty(const struct key_cache *c, struct generation *g) {
 
 static void fill(struct entry *e, const struct key_meta *meta) {
     memcpy(e->numbers, meta->numbers, sizeof e->numbers);
-    e->bytes = meta->bytes;
-    e->leased = meta->leased;
+    e->bytes = (uint32_t)meta->bytes;
+    e->lease = meta->lease;
 }
 
 /* Add an entry for a key that has none in `young`, if the generation is large enough for it. */
@@ -133,7 +133,7 @@ bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct 
     if (!e || e->numbers[KEY_VERSION] == INVALID) return false;
     memcpy(meta->numbers, e->numbers, sizeof meta->numbers);
     meta->bytes = e->bytes;
-    meta->leased = e->leased;
+    meta->lease = e->lease;
     if (!young) {
         e->numbers[KEY_VERSION] = INVALID;
         add(c, h, key, size, meta);
@@ -142,9 +142,9 @@ bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct 
 }
 
 void key_cache_set(struct key_cache *c, const uint8_t *key, size_t size, uint64_t version, uint64_t create,
-                   uint64_t mod, bool leased, uint32_t bytes) {
+                   uint64_t mod, int64_t lease, uint32_t bytes) {
     if (size > KEY_CACHE_KEY_MAX) return;
-    struct key_meta meta = {{[KEY_VERSION] = version, [KEY_CREATE] = create, [KEY_MOD] = mod}, bytes, leased};
+    struct key_meta meta = {{[KEY_VERSION] = version, [KEY_CREATE] = create, [KEY_MOD] = mod}, lease, bytes};
     uint32_t h = hash(key, size);
     struct entry *e = find(c, &c->young, h, key, size);
     if (e) {

@@ -1,8 +1,8 @@
-/* A cache of key metadata: the version, revisions and size of the keys that were changed or looked up lately.
+/* A cache of key metadata: the version, revisions, lease and size of the keys that were changed or looked up lately.
  *
  * A put keeps the key's create revision and raises its version by one. Most transactions compare one of these numbers
  * or the revision of the last change. Reading the whole KeyValue from the store for three numbers is the most expensive
- * part of either. An entry takes about 55 bytes for a key of usual length. A key that doesn't exist has an entry, too,
+ * part of either. An entry takes about 60 bytes for a key of usual length. A key that doesn't exist has an entry, too,
  * with zeros.
  *
  *   young  | entry | entry | ...     new entries, and those that a look-up found in `old`
@@ -33,8 +33,8 @@ enum {
 
 struct key_meta {
     uint64_t numbers[3]; /* all 0: the key doesn't exist */
-    uint32_t bytes;      /* of its encoded KeyValue */
-    bool leased;
+    int64_t lease;       /* 0: none */
+    uint64_t bytes;      /* of its encoded KeyValue */
 };
 
 struct key_cache;
@@ -54,7 +54,7 @@ void key_cache_prefetch(const struct key_cache *c, const uint8_t *key, size_t si
 /* Copy the metadata of a key to `meta`. False: the key is not in the cache. */
 bool key_cache_get(struct key_cache *c, const uint8_t *key, size_t size, struct key_meta *meta);
 void key_cache_set(struct key_cache *c, const uint8_t *key, size_t size, uint64_t version, uint64_t create,
-                   uint64_t mod, bool leased, uint32_t bytes);
+                   uint64_t mod, int64_t lease, uint32_t bytes);
 void key_cache_drop(struct key_cache *c, const uint8_t *key, size_t size);
 
 /* cdef: end */

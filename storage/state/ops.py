@@ -1,0 +1,58 @@
+"""Puts, deletions and transactions as the state machine handles them.
+
+They have the fields of etcd's messages. Applying a request reads each field several times, and in compiled code that
+is far cheaper for these classes than for a protobuf message. A request is never modified. Pure.
+"""
+
+from __future__ import annotations
+
+from kvorum import etcd_pb2 as pb
+
+
+class Op:
+    """An operation of a transaction."""
+
+
+class Put(Op):
+    def __init__(
+        self, key: bytes, value: bytes, lease: int, prev_kv: bool, ignore_value: bool, ignore_lease: bool
+    ) -> None:
+        self.key, self.value, self.lease = key, value, lease
+        self.prev_kv, self.ignore_value, self.ignore_lease = prev_kv, ignore_value, ignore_lease
+
+
+class Delete(Op):
+    def __init__(self, key: bytes, range_end: bytes, prev_kv: bool) -> None:
+        self.key, self.range_end, self.prev_kv = key, range_end, prev_kv
+
+
+class Get(Op):
+    """A RangeRequest inside a transaction. `encoded` is the whole message, and the other attributes are the fields that
+    a member needs even if it builds no response. `filtered` is true if it has a bound on revisions."""
+
+    def __init__(self, key: bytes, range_end: bytes, encoded: bytes) -> None:
+        self.key, self.range_end, self.encoded = key, range_end, encoded
+        self.limit = self.revision = 0
+        self.serializable = self.keys_only = self.count_only = self.filtered = False
+
+    def message(self) -> pb.RangeRequest:
+        return pb.RangeRequest.FromString(self.encoded)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the response is simply the latest KeyValue of one key."""
+        return not (self.range_end or self.revision > 0 or self.keys_only or self.count_only or self.filtered)
+
+
+class Compare:
+    """`number` or `value` is the union's field for the target. A field for another target counts as unset, as in etcd,
+    so it is 0 or empty here."""
+
+    def __init__(self, key: bytes, range_end: bytes, target: int, result: int, number: int, value: bytes) -> None:
+        self.key, self.range_end, self.target, self.result = key, range_end, target, result
+        self.number, self.value = number, value
+
+
+class Txn(Op):
+    def __init__(self, compare: list[Compare], success: list[Op], failure: list[Op]) -> None:
+        self.compare, self.success, self.failure = compare, success, failure
