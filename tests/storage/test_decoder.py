@@ -70,7 +70,7 @@ def test_random_requests_and_damaged_ones() -> None:
 
 
 OWNER = range_op(b"l/", b"l0", limit=1, sort_order="ASCEND", sort_target="CREATE")
-ORDINARY = [
+ORDINARY: list[Any] = [
     pb.PutRequest(key=b"k", value=bytes(200), lease=LEASE, prev_kv=True),
     pb.DeleteRangeRequest(key=b"a", range_end=b"b", prev_kv=True),
     pb.TxnRequest(  # a mutex
