@@ -81,6 +81,7 @@ MODULES = {
         "storage.store_state",
         "storage.proposal_format",
         "storage.mvcc.compaction",
+        "storage.mvcc.dense_sweep",
         "storage.log.configuration",
         "storage.state.costs",
         "storage.engine.cursors",

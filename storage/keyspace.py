@@ -31,7 +31,7 @@ from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
-from storage.mvcc import compaction
+from storage.mvcc import compaction, dense_sweep
 from storage.mvcc.history import Change, HistoricalState, events, revision_changes
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
@@ -358,7 +358,7 @@ class Keyspace:
             if not self._cleaning:
                 self.tombstones.cleaned(tombstone)
             return True
-        step = compaction.step(self.engine, batch, self._sweep, self._sweep_goal, self.tombstones.all)
+        step = self._sweep_step(batch)
         if step is None:
             self.key_counts.extend()
             return self.sweep_held or not self.key_counts.complete or self.engine.convert_values()
@@ -374,3 +374,13 @@ class Keyspace:
             self.tombstones.remove(step.tombstone)
             self.lease_sweeps += step.tombstone.lease != 0
         return True
+
+    def _sweep_step(self, batch: Batch) -> compaction.Step | None:
+        sweep = compaction.resumed(self._sweep, self._sweep_goal, self.tombstones.all)
+        if sweep is None:
+            return None
+        if sweep.key_cursor:
+            return dense_sweep.step(self.engine, batch, sweep)
+        if dense_sweep.is_worthwhile(sweep, self.tombstones, self.key_counts, self.revision):
+            return dense_sweep.step(self.engine, batch, sweep._replace(key_cursor=row_keys.HISTORY))
+        return compaction.step(self.engine, batch, sweep, self.tombstones.all)

@@ -126,6 +126,11 @@ def history_position(key: bytes) -> tuple[int, int]:
     return _MAIN_MAX - main, SUB_MAX - sub
 
 
+def revision_key_of(change: bytes) -> bytes:
+    """The `r` key of the change with this `h` key."""
+    return b"r" + change[-POSITION_SIZE:].translate(_INVERT)
+
+
 def history_user_key(key: bytes) -> bytes:
     """The user key of an `h` key."""
     return key[1:-14].replace(b"\0\xff", b"\0")

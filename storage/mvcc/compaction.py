@@ -4,7 +4,8 @@ The state machine compacts to revision C immediately: from then on it rejects re
 later. It deletes the changes below C that are not their key's newest change up to C, and the deletions below C. All
 changes exactly at C stay, including deletions, because the history is readable from C on.
 
-The sweep does not visit all keys, only the changes since the last completed sweep that deleted or overwrote a key:
+Unless most rows are obsolete (storage.mvcc.dense_sweep), the sweep does not visit all keys, only the changes since the
+last completed sweep that deleted or overwrote a key:
 
     c   ... | done ───── visited, in order ───── target | ...
               each change replaced the previous one of its key, which is deleted if it is below the target;
@@ -60,19 +61,19 @@ class Step(NamedTuple):
     """The range tombstone that this step deleted, if any."""
 
 
-def step(
-    engine: Engine, batch: Batch, sweep: Sweep, compacted: int, tombstones: Sequence[RangeTombstone] = ()
-) -> Step | None:
-    """Add one step's deletions to `batch`, which the caller writes together with the new cursor (`save`). Returns None
-    if nothing is left to do.
+def resumed(sweep: Sweep, compacted: int, tombstones: Sequence[RangeTombstone]) -> Sweep | None:
+    """The cursor for the next step, or None if nothing is left to do. `tombstones` are all stored range tombstones, in
+    order."""
+    if sweep.target != sweep.done:
+        return sweep
+    return _next_tombstone(Sweep(sweep.done, compacted), tombstones) if compacted > sweep.done else None
 
-    A step visits STEP_CHANGES changes (fewer if the keys are long), plus the rest of the last `c` row. `tombstones` are
-    all stored range tombstones, in order.
+
+def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
+    """Add one step's deletions to `batch`, which the caller writes together with the new cursor (`save`).
+
+    A step visits STEP_CHANGES changes (fewer if the keys are long), plus the rest of the last `c` row.
     """
-    if sweep.target == sweep.done:
-        if compacted <= sweep.done:
-            return None
-        sweep = _next_tombstone(Sweep(sweep.done, compacted), tombstones)
     if sweep.range_cursor:
         return _sweep_tombstone(engine, batch, sweep, tombstones)
     target, visited, size = sweep.target, 0, 0
@@ -157,7 +158,7 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
     run_end = b""
     for visited, (change, head) in enumerate(engine.scan(sweep.range_cursor, tombstone.high)):
         if run and change >= run_end:
-            freed += _delete(batch, run)
+            freed += delete_changes(batch, run)
             run = []
         if is_step_full(visited, STEP_CHANGES, size):
             if run:
@@ -168,7 +169,7 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
             run.append((change, head))
         elif tombstone.ended(change, head):
             run, run_end = [(change, head)], row_keys.older_end(change)
-    return Step(sweep._replace(range_cursor=b""), freed + _delete(batch, run))
+    return Step(sweep._replace(range_cursor=b""), freed + delete_changes(batch, run))
 
 
 def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step:
@@ -180,15 +181,15 @@ def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step
         after = sweep._replace(range_cursor=row_keys.older_end(last), older=b"")
     else:
         after = sweep._replace(older=last)
-    return Step(after, freed + _delete(batch, rows))
+    return Step(after, freed + delete_changes(batch, rows))
 
 
-def _delete(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
+def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
     """Delete the changes with these `h` rows. Returns their size."""
     freed = 0
     for change, head in rows:
         batch.delete(change)
-        batch.delete(row_keys.revision_key(*row_keys.history_position(change)))
+        batch.delete(row_keys.revision_key_of(change))
         freed += row_keys.size_in_history(head)
     return freed
 
@@ -245,11 +246,11 @@ def _free_replaced(engine: Engine, batch: Batch, target: int, visits: list[Visit
             freed += _free(engine, batch, target, change, change)
             continue
         histories.append(row)
-        changes.append(row_keys.revision_key(row_keys.history_position(row)[0], 0))
+        changes.append(row_keys.revision_key_of(row))
         freed += row_keys.size_in_history(head)
         if age < 0:  # a deletion
             histories.append(change)
-            changes.append(row_keys.revision_key(*row_keys.history_position(change)))
+            changes.append(row_keys.revision_key_of(change))
             freed += row_keys.CHANGE_BYTES
     delete = batch.delete
     for part in (histories, changes):

@@ -1,0 +1,86 @@
+"""The sweep of a compaction that makes a large share of all changes obsolete: one pass over `h`, in key order.
+
+storage.mvcc.compaction looks up every replaced change, and deletes `h` rows in the random order of the writes. If most
+rows must go, reading all of them in order costs less than half as much. The result is the same: a change below the
+target is deleted if it is a deletion, or if its key has a later change up to the target. Then the `c` rows are deleted.
+
+Why a crash is harmless: a key's changes are deleted oldest first, as the invariant in storage.mvcc.compaction demands.
+The position in `h` is not stored, and the stored cursor stays before the first `c` row until the pass is complete. So
+either kind of sweep can resume, and finds some of its work done. Pure.
+"""
+
+from __future__ import annotations
+
+from storage import row_keys
+from storage.engine.base import Batch, Engine, is_step_full, step_keys, step_rows
+from storage.mvcc import compaction
+from storage.mvcc.compaction import Step, delete_changes
+from storage.mvcc.key_counts import KeyCounts
+from storage.mvcc.range_tombstones import RangeTombstones
+from storage.store_state import Sweep
+
+REVISIONS_MIN = 10_000
+"""A smaller sweep takes too little time to matter."""
+ROWS_PER_CHANGE = 4
+"""How many `h` rows the pass may read for each change that the other sweep would visit."""
+
+
+def is_worthwhile(sweep: Sweep, tombstones: RangeTombstones, key_counts: KeyCounts, revision: int) -> bool:
+    """Whether to begin the pass now. Revisions stand in for the number of changes."""
+    if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
+        return False
+    if tombstones.all and tombstones.all[0].main <= sweep.target:  # the changes that it has ended must stay
+        return False
+    swept = sweep.target - sweep.done
+    keys = key_counts.count(b"", None) if swept >= REVISIONS_MIN else None
+    return keys is not None and swept * ROWS_PER_CHANGE >= keys + revision - sweep.done
+
+
+def step(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+    """Like compaction.step, from `sweep.key_cursor` on."""
+    if sweep.key_cursor == row_keys.HISTORY_END:
+        return _delete_visits(engine, batch, sweep)
+    if sweep.older:
+        return _delete_oldest(engine, batch, sweep)
+    upto, below = row_keys.history_bound(sweep.target), row_keys.history_bound(sweep.target - 1)
+    changes_max = compaction.STEP_CHANGES
+    rows: list[tuple[bytes, bytes]] = []
+    whole = size = 0  # rows[:whole] belong to keys that are finished
+    end = b""  # the upper bound of the current key's rows, once one of them is at or below the target
+    for read, row in enumerate(engine.scan(sweep.key_cursor, row_keys.HISTORY_END)):
+        change = row[0]
+        replaced = change < end
+        if not replaced:
+            whole = len(rows)
+            if whole >= changes_max or is_step_full(read, ROWS_PER_CHANGE * changes_max, size):
+                return Step(sweep._replace(key_cursor=change), delete_changes(batch, rows))
+        elif len(rows) > whole and is_step_full(len(rows) - whole, changes_max, size):
+            after = sweep._replace(key_cursor=rows[whole][0], older=end)
+            return Step(after, delete_changes(batch, rows[:whole]))
+        size += len(change)
+        position = change[-row_keys.POSITION_SIZE :]
+        if position >= below and (replaced or not row[1]):
+            rows.append(row)
+        if not replaced and position >= upto:
+            end = row_keys.older_end(change)
+    return Step(sweep._replace(key_cursor=row_keys.HISTORY_END), delete_changes(batch, rows))
+
+
+def _delete_oldest(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+    """A step for a key with too many obsolete changes for one: those from `key_cursor` up to `older`."""
+    rows = step_rows(engine.scan(sweep.key_cursor, sweep.older, reverse=True), compaction.STEP_CHANGES)
+    last = rows[-1][0]
+    if last == sweep.key_cursor:
+        return Step(sweep._replace(key_cursor=row_keys.older_end(last), older=b""), delete_changes(batch, rows))
+    return Step(sweep._replace(older=last), delete_changes(batch, rows))
+
+
+def _delete_visits(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+    start, end = row_keys.visits_key(sweep.main, sweep.sub), row_keys.visits_key(sweep.target, 0)
+    rows = step_keys(engine.scan_keys(start, end), compaction.STEP_CHANGES)
+    if not rows:
+        return Step(Sweep(sweep.target, sweep.target), 0)
+    for row in rows:
+        batch.delete(row)
+    main, sub = row_keys.revision_position(rows[-1])
+    return Step(sweep._replace(main=main, sub=sub), 0)
