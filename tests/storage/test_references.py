@@ -1,0 +1,213 @@
+"""A large value is stored once (storage/engine/references.py), and no reader can tell."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from contextlib import closing
+
+import pytest
+
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Database
+from kvorum.wire import Method
+from storage import formats, proposal_format, row_keys
+from storage.engine import references
+from storage.engine.base import Batch
+from storage.engine.memory import MemoryEngine
+from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_errors import StoreDamaged
+from storage.engine.write_buffer import WriteBuffer
+from storage.keyspace import Keyspace, Scan
+from storage.mvcc import dense_sweep, limits
+from storage.snapshot import export, restore
+from tests.storage.support import batch, contents, finished
+from tests.storage.trial import TURNS, Trial, everything, swept
+
+TIMED = limits.MARK + proposal_format.time_record(1_800_000_000_000)
+"""How an entry begins once all members run this release."""
+VALUE = random.Random(1).randbytes(4096)
+
+
+def apply(keyspace, *entries):
+    """Apply entries, each a mark and requests, in one transaction."""
+    txn = keyspace.begin()
+    for mark, *requests in entries:
+        index = txn.index + 1
+        txn.apply(index, 1, proposal_format.pack_proposal(1, 1, index, mark, batch(*requests)))
+    keyspace.commit(txn)
+
+
+def puts(count, value=VALUE):
+    return [pb.PutRequest(key=b"%04d" % number, value=value) for number in range(count)]
+
+
+def stored_references(engine):
+    """The `k` rows that are references, with their targets."""
+    rows = engine._db.items(from_key=row_keys.LATEST)
+    return {row: value for row, value in rows if row[:1] == row_keys.LATEST and value[:1] == row_keys.REVISIONS}
+
+
+def format_of(keyspace):
+    return keyspace.engine.get(row_keys.STATE)[0]
+
+
+def file_bytes(path, pattern):
+    return sum(file.stat().st_size for file in path.glob(pattern))
+
+
+@pytest.fixture
+def engine(tmp_path):
+    with closing(RocksEngine(tmp_path / "store")) as opened:
+        yield opened
+
+
+class SharingTrial(Trial):
+    """The first store begins to share values at a random turn. The second one, in memory, never does."""
+
+    def __init__(self, rocks, seed, monkeypatch):
+        super().__init__(WriteBuffer(rocks, rows_max=32) if seed % 2 else rocks, seed, monkeypatch)
+        monkeypatch.setattr(row_keys, "LARGE_BYTES", self.chance.choice([16, 20, 100]))
+        monkeypatch.setattr(references, "STEP_ROWS", self.chance.choice([1, 3]))
+        monkeypatch.setattr(dense_sweep, "REVISIONS_MIN", self.chance.choice([1, 1000]))
+        self.rocks, self.reached = rocks, Counter()
+        self._turns_left = self.chance.randrange(TURNS // 2)
+
+    def _write(self):
+        if not self._turns_left:
+            self.first.engine.share_values()
+        self._turns_left -= 1
+        super()._write()
+
+    def _check(self, keyspace):
+        super()._check(keyspace)
+        if keyspace is not self.first:
+            return
+        keyspace.engine.first(b"", b"\1")  # drains the write buffer
+        found = stored_references(self.rocks)
+        assert None not in self.rocks.get_many(list(found.values()))
+        converting = self.rocks.get(row_keys.SHARING)
+        self.reached.update(
+            {
+                "references": bool(found),
+                "during the conversion": bool(found and converting),
+                "during a sweep": bool(found and keyspace.sweeping),
+                "of an ended lease": any(self._is_ended(row) for row in found),
+            }
+        )
+
+    def _is_ended(self, row):
+        return row[1:] not in self.model.states[self.model.revision]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [range(1000, 1008), pytest.param(range(1008, 1100), marks=pytest.mark.soak)])
+def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_without(seeds, tmp_path, monkeypatch):
+    reached = Counter()
+    for seed in seeds:
+        with closing(RocksEngine(tmp_path / str(seed))) as rocks:
+            trial = SharingTrial(rocks, seed, monkeypatch)
+            try:
+                trial.run()
+            except Exception as error:
+                error.add_note(f"seed {seed}")
+                raise
+            reached.update(trial.reached)
+    assert len(+reached) == 4, reached
+
+
+def test_the_format_changes_with_the_first_large_value_after_all_members_are_upgraded(engine, tmp_path):
+    keyspace = Keyspace(engine)
+    apply(keyspace, (b"", *puts(3)), (limits.MARK, *puts(3)), (TIMED, *puts(1, b"small")))
+    swept(keyspace)
+    engine.flush()
+    assert (format_of(keyspace), stored_references(engine)) == (formats.STORE, {})
+    assert not file_bytes(tmp_path / "store", "*.blob")
+    apply(keyspace, (TIMED, pb.PutRequest(key=b"large", value=VALUE)))
+    apply(keyspace, (b"", *puts(1, b"small")))
+    assert format_of(keyspace) == formats.STORE_SHARED
+    swept(keyspace)
+    assert list(stored_references(engine)) == [b"k0001", b"k0002", b"klarge"]
+
+
+def test_the_new_format_is_durable_before_the_first_reference(engine, tmp_path):
+    apply(Keyspace(WriteBuffer(engine)), (TIMED, *puts(1)))
+    with closing(RocksEngine.view(tmp_path / "store")) as view:
+        assert (format_of(Keyspace(view)), stored_references(view)) == (formats.STORE_SHARED, {})
+
+
+def test_values_are_on_disk_once_also_after_a_restart(tmp_path):
+    with closing(RocksEngine(tmp_path)) as first:
+        apply(Keyspace(first), (TIMED, *puts(1)))
+    with closing(RocksEngine(tmp_path)) as second:
+        apply(Keyspace(second), (TIMED, *puts(500)))
+        second.flush()
+    assert 500 * len(VALUE) < file_bytes(tmp_path, "*.blob") < 520 * len(VALUE)
+    assert file_bytes(tmp_path, "*.sst") < 25 * len(VALUE)
+    with closing(RocksEngine.view(tmp_path)) as view:
+        assert {pb.KeyValue.FromString(kv).value for _, kv in view.scan(b"k", b"l", reverse=True)} == {VALUE}
+
+
+def test_all_hashes_are_those_of_a_store_without_references(engine):
+    stores = Keyspace(engine), Keyspace(MemoryEngine())
+    for keyspace in stores:
+        apply(keyspace, (TIMED, *puts(20)))
+        apply(keyspace, (TIMED, *puts(10), pb.CompactionRequest(revision=25)))
+        swept(keyspace)
+    assert len(stored_references(engine)) == 20
+    for method in (Method.HASH, Method.HASH_KV):
+        assert finished(stores[0].read(method, b"")) == finished(stores[1].read(method, b""))
+
+
+def test_a_long_read_returns_values_that_are_swept_meanwhile(engine):
+    keyspace = Keyspace(engine)
+    apply(keyspace, (TIMED, *puts(1)))
+    apply(keyspace, (TIMED, *puts(600)))
+    scan = keyspace.read(Method.RANGE, everything().SerializeToString())
+    assert isinstance(scan, Scan)
+    apply(keyspace, (TIMED, *puts(600, b"new")))
+    apply(keyspace, (TIMED, pb.CompactionRequest(revision=keyspace.revision)))
+    swept(keyspace)
+    engine.flush()
+    engine._db.compact_range(None, None)
+    assert [kv.value for kv in pb.RangeResponse.FromString(finished(scan).body).kvs] == [VALUE] * 600
+
+
+def test_a_restore_stores_large_values_once(tmp_path):
+    original = Keyspace(MemoryEngine())
+    apply(original, (b"", *puts(50)))
+    data = b"".join(export.snapshot(original)[1])
+    with closing(RocksEngine.for_import(tmp_path)) as target:
+        restore.restore(Database(lambda at, size: data[at : at + size], len(data)), target)
+        target.flush()
+    with closing(RocksEngine(tmp_path)) as restored:
+        assert (format_of(Keyspace(restored)), len(stored_references(restored))) == (formats.STORE_SHARED, 50)
+        assert list(restored.scan(b"k", b"l")) == list(original.engine.scan(b"k", b"l"))
+
+
+def test_a_row_that_differs_from_its_event_is_kept_for_the_corruption_check_to_find(engine):
+    keyspace = Keyspace(engine)
+    apply(keyspace, (TIMED, *puts(2)))
+    wrong = Batch()
+    wrong.put(b"k0000", engine.get(b"k0000")[:-1] + b"?")
+    wrong.put(row_keys.revision_key(2, 0), engine.get(row_keys.revision_key(2, 0)))
+    engine.write(wrong)
+    before = contents(swept(keyspace).engine)
+    assert (before[b"k0000"], list(stored_references(engine))) == (wrong.rows[b"k0000"], [b"k0001"])
+
+
+def test_a_reference_without_its_target_is_damage(engine):
+    keyspace = Keyspace(engine)
+    apply(keyspace, (TIMED, *puts(1)))
+    swept(keyspace)
+    lost = Batch()
+    lost.delete(row_keys.revision_key(2, 0))
+    engine.write(lost)
+    for read in (
+        lambda: engine.get(b"k0000"),
+        lambda: engine.get_many([b"k0000"]),
+        lambda: engine.first(b"k", b"l"),
+        lambda: engine.values(b"k", b"l").next_batch(1, 1),
+    ):
+        with pytest.raises(StoreDamaged, match="revision 2"):
+            read()
