@@ -61,13 +61,13 @@ class PeerVersions:
             self._without_sessions_since.pop(peer, None)
 
     def without_sessions(self, peer: int, address: str) -> None:
-        """The peer has sent a RAFT message, although sessions are in use. A peer of this release stops that as soon as
+        """The peer has sent a RAFT message, although the store has format 5. A peer of this release stops that as soon as
         it gets a response."""
         now = self._clock()
         if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(
-                f"member {peer:x} at {address} seems to run a release without exactly-once writes, which this cluster "
-                "uses. It gets no entries and no votes until it is upgraded"
+                f"member {peer:x} at {address} seems to run a release without exactly-once writes, which cannot read "
+                "this cluster's data. It gets no entries and no votes until it is upgraded"
             )
 
     def _may_warn(self, key: int) -> bool:
