@@ -62,11 +62,12 @@ class Trio:
 
     def expect_service(self, load: Load, node: int, since: float, what: str, term: int) -> None:
         """Wait until the other nodes, and then `node` itself, acknowledge writes within their bounds."""
+        struck = time.monotonic()  # `node` can have answered writes after `since`, before the signal took effect
         others = max(load.served_after(other, since, 30.0) for other in self.others(node))
         splits = max(0, max(self.term(other) for other in self.others(node)) - term - 1)
         stalled = load.stalls.seconds(since, since + others)
         bound = SILENT_SECONDS_MAX + splits * SPLIT_SECONDS + stalled
-        own = load.served_after(node, since, RESTART_SECONDS_MAX)
+        own = struck - since + load.served_after(node, struck, since + RESTART_SECONDS_MAX - struck)
         self.note(f"{what}, {splits} split votes" if splits else what, others, own, stalled)
         assert others <= bound, "\n".join([self.silences[-1], *(self.cluster.log(one)[-1000:] for one in range(3))])
 

@@ -87,8 +87,8 @@ def test_watchers_get_every_event_once_although_processes_die(shared: SharedClus
     with shared.load_with_watchers(f"kill-{process}", watchers) as load:
         leader = cluster.leader()
         for node in (leader, (leader + 1) % 3, (leader + 2) % 3):
-            since = time.monotonic()
             cluster.kill(node, process)
+            since = time.monotonic()
             if process == "supervisor":
                 cluster.start(node, wait=False)
             time.sleep(0.2)

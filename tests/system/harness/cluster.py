@@ -236,14 +236,18 @@ class Cluster:
         return eventually(lambda: self.pids(node)[process], 15.0, f"{process} of node {node} running")
 
     def kill(self, node: int, process: str) -> int:
-        """Kill a process by SIGKILL. Returns its id. Without its supervisor a node ends."""
+        """Kill a process by SIGKILL. Returns its id. Without its supervisor a node ends, and without the fork server
+        its workers do. They have ended when this returns."""
         pid = self.pid(node, process)
+        ending = [pid]
+        if process == "forkserver":
+            ending += [worker for name, worker in self.pids(node).items() if worker and name != "supervisor"]
         _signal(pid, signal.SIGKILL)
         self._paused.discard(pid)
         if process == "supervisor":
             self.destroy(node)
         else:
-            eventually(lambda: not alive(pid), 5.0, f"the end of {process}")
+            eventually(lambda: not any(map(alive, ending)), 5.0, f"the end of {process}")
         return pid
 
     def pause(self, node: int, process: str) -> None:
