@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
+from storage.engine.blob_garbage import BlobBytes
+
 STEP_BYTES = 4 << 20
 """The limit on key bytes in one step of incremental work. A row count is not enough, since a key can be as large as a
 request."""
@@ -145,6 +147,15 @@ class Engine(Protocol):
 
     def size_bytes(self) -> int:
         """The approximate size on disk, including deleted or overwritten data that is not reclaimed yet."""
+        ...
+
+    def blob_bytes(self) -> BlobBytes:
+        """The part of `size_bytes` that holds large values, each of them once."""
+        ...
+
+    def collect_garbage(self, data_bytes: int) -> bool:
+        """Call this regularly with the size of the data. It starts to reclaim the space of dead large values if there
+        are too many, and returns at once whether that is in progress. Raises OSError."""
         ...
 
     def begin_defragment(self) -> None:

@@ -18,6 +18,7 @@ from itertools import islice
 from sortedcontainers import SortedDict
 
 from storage.engine.base import Batch
+from storage.engine.blob_garbage import BlobBytes
 
 
 class MemoryValues:
@@ -84,6 +85,12 @@ class MemoryEngine:
 
     def size_bytes(self) -> int:
         return sum(len(key) + len(value) for key, value in self._map.items())
+
+    def blob_bytes(self) -> BlobBytes:
+        return BlobBytes(0, 0)
+
+    def collect_garbage(self, data_bytes: int) -> bool:
+        return False
 
     def begin_defragment(self) -> None:
         pass  # what is deleted takes no space

@@ -20,22 +20,16 @@ holds because
   - a file with data never changes, and MANIFEST only grows, by records with checksums. Its last record describes one
     installed version of the store, and each flush installs a later one;
   - the view opens all files of the version at once and keeps them open. Files that the owner deletes afterwards can be
-    read until the view is closed, and vanish when its process ends;
+    read until the view is closed, and vanish when its process ends. RocksDB would open a blob file only when it needs
+    it, so a store that has any is viewed through a pinned copy (storage/engine/copies.py);
   - if the owner deletes or writes a file between the reading of MANIFEST and the opening, the opening fails and is
     tried again.
 
-A view takes no lock and leaves nothing behind. (rocksdict writes its configuration again, the same bytes to the same
+A view takes no lock and copies no data. (rocksdict writes its configuration again, the same bytes to the same
 place.) A RocksDB checkpoint would also work, but rocksdict flushes for it with the GIL held, 0.2 s for one memtable,
 and its directory has to be removed after a crash.
 
-begin_defragment has a thread compact the whole key range. RocksDB releases the GIL for it, and automatic compactions
-continue concurrently, so writes do not stall.
-
-Every failure of RocksDB is raised as an OSError (storage/engine/rocks_errors.py). rocksdict drops the status of a
-compaction, so the status is derived from RocksDB's count of background errors, and from an empty write, which fails
-with the text of an error that has stopped the store. A compaction that ran out of space does not stop the store. But
-RocksDB then refuses every compaction whose input exceeds the free space, however small its output, until the store is
-opened again.
+Every failure of RocksDB is raised as an OSError (storage/engine/rocks_errors.py).
 
 Memory is bounded: the memtables, the block cache with index and filter blocks in it, and a bounded number of open
 files. Memory use does not grow with the number of keys.
@@ -44,27 +38,26 @@ files. Memory use does not grow with the number of keys.
 from __future__ import annotations
 
 import errno
-import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import TypeVar, cast
 
-from rocksdict import AccessType, CompactOptions, Options, Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
+from rocksdict import AccessType, Options, Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
 
 from storage import formats, row_keys
-from storage.engine import references
+from storage.engine import blob_files, references
 from storage.engine.base import Batch
+from storage.engine.blob_garbage import BlobBytes
+from storage.engine.copies import PinnedCopy, data_files
 from storage.engine.cursors import Keys, Pairs, RowValues, check
 from storage.engine.references import Lookup
+from storage.engine.rocks_compactions import Compactions
 from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_options import (
     BLOCK_CACHE_BYTES,
-    MEMTABLE_BYTES,
-    MEMTABLES_MAX,
     import_options,
     store_options,
 )
@@ -72,10 +65,8 @@ from storage.engine.rocks_options import (
 T = TypeVar("T")
 
 READAHEAD_BYTES = 256 << 10
-COMPACTION_BYTES = 512 << 20
-"""The output of a compaction of level 0, with a margin."""
-FLUSHES_BYTES = 2 * MEMTABLES_MAX * MEMTABLE_BYTES
-"""The disk space that an automatic compaction must leave for concurrent flushes."""
+BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
+"""A blob file is the smallest unit of a garbage collection, so it must fit into the disk's reserve."""
 STOP_POLL_SECONDS, STOP_RETRY_SECONDS = 0.0005, 0.1
 VIEW_TRIES, VIEW_PAUSE_SECONDS = 20, 0.02
 
@@ -92,16 +83,13 @@ class RocksEngine:
 
     @classmethod
     def view(cls, path: Path, tries: int = VIEW_TRIES) -> RocksEngine:
-        """Open a read-only view of what is on disk now. Uses a file descriptor for each file of the store. One try is
-        enough if no process has the store open for writing. Raises OSError: StoreDamaged only if all tries found the
+        """Open a read-only view of what is on disk now. Uses a file descriptor for each file of the store. `tries=1`
+        means that no process has the store open for writing. Raises OSError: StoreDamaged only if all tries found the
         same damage."""
-        options = store_options()
-        options.create_if_missing(False)
-        options.set_max_open_files(-1)
         texts = set()
         for left in reversed(range(tries)):
             try:
-                return cls(path, options, AccessType.read_only(False))
+                return cls._view(path, has_owner=tries > 1)
             except OSError as error:
                 texts.add(str(error))
                 if not left and len(texts) > 1:  # the owner keeps replacing files
@@ -110,6 +98,28 @@ class RocksEngine:
                     raise
                 time.sleep(VIEW_PAUSE_SECONDS)
         raise AssertionError
+
+    @classmethod
+    def _view(cls, path: Path, *, has_owner: bool) -> RocksEngine:
+        options = store_options()
+        options.create_if_missing(False)
+        with ExitStack() as undo:
+            pinned = None
+            if has_owner and any(path.glob("*.blob")):
+                pinned = undo.enter_context(closing(PinnedCopy(path)))
+            else:
+                options.set_max_open_files(-1)
+            directory = pinned.path if pinned else path
+            view = undo.enter_context(closing(cls(directory, options, AccessType.read_only(False))))
+            blobs = view._compactions.listing().files
+            if blobs and has_owner and not pinned:
+                raise OSError(f"{path} has got its first blob file")
+            blob_files.check(directory, blobs)
+            if pinned:
+                pinned.keep_only(view.data_files())
+            view._pinned = pinned
+            undo.pop_all()
+        return view
 
     @classmethod
     def for_import(cls, path: Path) -> RocksEngine:
@@ -129,7 +139,7 @@ class RocksEngine:
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
             if families != ["default"]:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
-        elif any(path.glob("*.sst")):  # RocksDB would begin a new store, and delete them
+        elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
         wanted = options or store_options(cache_bytes)
         # Without `column_families`, rocksdict would open a store with the options with which it was created.
@@ -147,11 +157,9 @@ class RocksEngine:
         self.on_flush: Callable[[float], None] = lambda seconds: None
         """Called with the duration of each flush, in the flush thread."""
         self._flusher = _Flusher(self._db, lambda seconds: self.on_flush(seconds))
-        self._defragmenter = ThreadPoolExecutor(1, "rocks-defragment")
-        self._defragment: Future[None] | None = None
+        self._compactions = Compactions(self._db, self._set_options, self._raise_if_stopped)
+        self._pinned: PinnedCopy | None = None
         self._closed = False
-        self._errors_checked = 0
-        self._suspended = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
         self._shares = False
@@ -159,7 +167,7 @@ class RocksEngine:
             if (self._stored(row_keys.STATE) or b"")[:1] == bytes([formats.STORE_SHARED]):
                 self._shares = True
                 if access is None:
-                    self._set_options({"enable_blob_files": "true"})
+                    self._set_options(BLOB_OPTIONS)
         except OSError:
             self._flusher.close()
             raise
@@ -245,7 +253,7 @@ class RocksEngine:
         either also has the format that says so. Raises OSError."""
         if not self._shares:
             self.flush()
-            self._set_options({"enable_blob_files": "true"})
+            self._set_options(BLOB_OPTIONS)
             self._shares = True
 
     def convert_values(self) -> bool:
@@ -302,65 +310,39 @@ class RocksEngine:
         _translated(lambda: self._db.flush(True))
 
     def size_bytes(self) -> int:
-        files, memtables = "rocksdb.live-sst-files-size", "rocksdb.cur-size-all-mem-tables"
-        return (self._db.property_int_value(files) or 0) + (self._db.property_int_value(memtables) or 0)
+        return self._compactions.table_bytes() + self.blob_bytes().total
+
+    def blob_bytes(self) -> BlobBytes:
+        return self._compactions.blob_bytes()
 
     def rewriting_bytes(self) -> int:
-        """The disk space of the tables that are not part of the store: unfinished ones, and replaced ones in use."""
-        size = 0
-        for table in Path(self._db.path()).glob("*.sst"):
-            with suppress(FileNotFoundError):
-                size += 512 * table.stat().st_blocks
-        return max(0, size - (self._db.property_int_value("rocksdb.live-sst-files-size") or 0))
+        """The disk space of the files that are not part of the store: unfinished ones, and replaced ones in use."""
+        return self._compactions.rewriting_bytes()
 
     def fit_compactions(self, free_bytes: int) -> None:
         """Suspend automatic compactions while one might not fit on the disk, where it would only take the space of the
         flushes. Writes do not stall meanwhile, and the free space bounds the growth of level 0. Raises OSError."""
-        short = free_bytes < COMPACTION_BYTES + FLUSHES_BYTES and (
-            free_bytes + self.rewriting_bytes() < min(self.size_bytes(), COMPACTION_BYTES) + FLUSHES_BYTES
-        )
-        if short != self._suspended:
-            self._suspended = short
-            self._set_options({"disable_auto_compactions": str(short).lower()})
+        self._compactions.fit(free_bytes)
+
+    def collect_garbage(self, data_bytes: int) -> bool:
+        return self._compactions.collect_garbage(data_bytes)
 
     def begin_defragment(self) -> None:
-        assert self._defragment is None or self._defragment.done()
-        self._defragment = self._defragmenter.submit(self._compact)
-
-    def _compact(self) -> None:
-        options = CompactOptions()
-        options.set_exclusive_manual_compaction(False)
-        self.flush()
-        before = self._background_errors()
-        self._db.compact_range(None, None, options)
-        self._raise_if_stopped()
-        if self._background_errors() > before:
-            raise OSError(errno.ENOSPC, f"a compaction failed: {os.strerror(errno.ENOSPC)}")
+        self._compactions.begin_defragment()
 
     def defragmented(self) -> bool:
-        if self._defragment is None:
-            return True
-        if not self._defragment.done():
-            return False
-        self._defragment.result()
-        return True
+        return self._compactions.defragmented()
 
     def check(self) -> int:
         """Raises the error of an automatic flush or compaction that has stopped the store. Otherwise returns how many
         compactions have run out of space since the last call."""
-        before, self._errors_checked = self._errors_checked, self._background_errors()
-        if self._errors_checked > before:
-            self._raise_if_stopped()
-        return self._errors_checked - before
-
-    def _background_errors(self) -> int:
-        return self._db.property_int_value("rocksdb.background-errors") or 0
+        return self._compactions.check()
 
     def _raise_if_stopped(self) -> None:
         self._write(Batch())
 
     def verify(self, slice_bytes: int) -> Iterator[None]:
-        """Read all rows, so that RocksDB checks their blocks. Yields after each `slice_bytes`. Raises StoreDamaged."""
+        """Read all rows, so that RocksDB checks their bytes. Yields after each `slice_bytes`. Raises StoreDamaged."""
         options = ReadOptions()
         options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
         options.set_readahead_size(READAHEAD_BYTES)
@@ -371,8 +353,11 @@ class RocksEngine:
             yield
 
     def tables(self) -> list[str]:
-        """The names of the files that hold the data of a view."""
         return [table["name"].removeprefix("/") for table in self._db.live_files()]
+
+    def data_files(self) -> list[str]:
+        """The names of the tables and blob files that hold the data of a view."""
+        return self.tables() + [file.name for file in self._compactions.listing().files]
 
     def close(self) -> None:
         """Wait for a running flush, and close. RocksDB may flush the rest, but need not. Closing twice is harmless.
@@ -380,15 +365,15 @@ class RocksEngine:
         if not self._closed:
             self._closed = True
             self._flusher.close()
-            cancelled = self._defragment is not None and not self._defragment.done()
-            if cancelled:
-                self._db.cancel_all_background(False)
-            self._defragmenter.shutdown()
+            cancelled = self._compactions.close()
             try:
                 self._db.close()
             except Exception as error:
                 if not (cancelled and str(error).startswith("Shutdown in progress")):  # it refuses the last flush
                     raise translated(error) from error
+            finally:
+                if self._pinned is not None:
+                    self._pinned.close()
 
 
 def _bound(end: bytes) -> ReadOptions:

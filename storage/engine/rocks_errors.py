@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import re
 
-_MISSING = re.compile(r"(?s)(?=.*No such file or directory).*(\d\.sst|MANIFEST-\d)")
+_MISSING = re.compile(r"(?s)(?=.*No such file or directory).*(\d\.sst|\d\.blob|MANIFEST-\d)")
 
 
 class StoreInUse(OSError):
@@ -13,7 +13,8 @@ class StoreInUse(OSError):
 
 
 class StoreDamaged(OSError):
-    """A file of the store is missing, truncated, or has wrong content. The text names the file."""
+    """A file of the store is missing, truncated, or has wrong content. The text names the file, except for the
+    content of a blob file (storage.engine.blob_files.located)."""
 
 
 def translated(error: Exception) -> OSError:

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from storage.engine.base import Batch, Engine, Values
+from storage.engine.blob_garbage import BlobBytes
 
 ROWS_MAX: Final = 1024
 BYTES_MAX: Final = 512 << 10
@@ -83,6 +84,12 @@ class WriteBuffer:
 
     def size_bytes(self) -> int:
         return self._engine.size_bytes() + self._pending.size
+
+    def blob_bytes(self) -> BlobBytes:
+        return self._engine.blob_bytes()
+
+    def collect_garbage(self, data_bytes: int) -> bool:
+        return self._engine.collect_garbage(data_bytes)
 
     def begin_defragment(self) -> None:
         self._drained().begin_defragment()

@@ -15,6 +15,7 @@ from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from storage.engine.blob_garbage import BlobBytes
 from storage.engine.memory import MemoryEngine
 from storage.engine.rocks_errors import StoreDamaged
 from tests.apply.harness import ApplydHarness, proposals, put
@@ -29,11 +30,14 @@ class Disk(MemoryEngine):
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
         self.files, self.free, self.held = files, free, True
-        self.defragmentations = self.rewriting = 0
+        self.defragmentations = self.rewriting = self.blobs = 0
         self.failure: OSError | None = None
 
     def size_bytes(self) -> int:
         return self.files
+
+    def blob_bytes(self) -> BlobBytes:
+        return BlobBytes(self.blobs, self.blobs)
 
     def begin_defragment(self) -> None:
         self.defragmentations += 1
@@ -101,6 +105,18 @@ def test_a_full_disk_is_defragmented_once_when_that_helps(
     resize(harness, left)
     harness.tick(10)
     assert (disk.defragmentations, disk.held) == (defragmentations, held)
+
+
+def test_a_full_disk_with_large_values_recovers_when_half_of_them_are_deleted() -> None:
+    """They are stored once, so the free space is less than twice the rest."""
+    disk = Disk(1010 * MIB, 500 * MIB)
+    disk.blobs = 1000 * MIB
+    harness = member(disk, 1000 * MIB)
+    harness.tick(10)
+    assert disk.defragmentations == 0
+    resize(harness, 500 * MIB)
+    harness.tick(10)
+    assert disk.defragmentations == 1
 
 
 def test_a_caller_gets_the_reserve_and_it_is_taken_back_when_there_is_room() -> None:

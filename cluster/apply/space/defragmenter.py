@@ -2,9 +2,9 @@
 
     Defragment ──▶ wait for the sweep of the last compaction ──▶ engine.begin_defragment ──▶ respond when it is done
 
-The store holds the newest value of every key twice, so that reads are fast. The second copy counts neither in dbSize
-nor in dbSizeInUse. So the two numbers mean what they mean in etcd: after a defragmentation they are about equal, and
-their difference is what the next one would reclaim.
+The store holds the newest value of a key twice, so that reads are fast, unless the value is in a blob file. The second
+copy counts neither in dbSize nor in dbSizeInUse. So the two numbers mean what they mean in etcd: after a
+defragmentation they are about equal, and their difference is what the next one would reclaim.
 
 A full disk recovers without a Defragment call: a defragmentation starts automatically when a tenth of the data has been
 deleted and compacted, and the rest fits into the free space. Writes leave space for that
@@ -39,7 +39,8 @@ GARBAGE_BYTES_MIN = 4 << 20
 def sizes(keyspace: Keyspace) -> tuple[int, int]:
     """dbSize and dbSizeInUse. They are never 0, because etcdctl divides by them."""
     in_use = max(keyspace.size_bytes, 1)
-    return max(keyspace.engine.size_bytes() - in_use, in_use), in_use
+    second_copies = max(0, in_use - keyspace.engine.blob_bytes().live)
+    return max(keyspace.engine.size_bytes() - second_copies, in_use), in_use
 
 
 class Reserve(Protocol):
@@ -70,7 +71,8 @@ class Defragmenter:
         self._metrics, self._clock, self._began = metrics, clock, 0.0
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
-        self._peak_bytes = keyspace.engine.size_bytes() // 2  # the most data that the files can hold
+        # The most data that the files can hold.
+        self._peak_bytes = (keyspace.engine.size_bytes() + keyspace.engine.blob_bytes().total) // 2
         self._compacted = keyspace.compacted  # when the store was opened
         self.needs_reopen = False
         """A defragmentation ran out of space, so the next one can succeed only after this process has restarted."""
@@ -82,9 +84,10 @@ class Defragmenter:
         self._waiting.append(caller)
 
     def tick(self) -> None:
-        """Raises StoreDamaged."""
+        """Raises StoreDamaged, or the OSError that has stopped the store."""
         if self._running is not None:
             self._finish(self._running)
+        self._keyspace.engine.collect_garbage(self._keyspace.size_bytes)
         self._peak_bytes = max(self._peak_bytes, self._keyspace.size_bytes)
         if self._running is not None or self.needs_reopen:
             return
@@ -107,7 +110,15 @@ class Defragmenter:
         if self._reserve is not None and self._reserve.held and free < DISK_RESERVE_BYTES:
             free += RESERVE_FILE_BYTES
         worthwhile = self._peak_bytes - size >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
-        return worthwhile and min(2 * size, REWRITE_BYTES_MAX) <= free
+        return worthwhile and self._rewrite_bytes(size) <= free
+
+    def _rewrite_bytes(self, size: int) -> int:
+        """The free space that a defragmentation of `size` bytes of data needs. Blob files are rewritten a few at a
+        time, and only if they are partly live."""
+        needed, engine = min(2 * size, REWRITE_BYTES_MAX), self._keyspace.engine
+        if blobs := engine.blob_bytes().total:
+            return min(needed, engine.size_bytes() - blobs + DISK_RESERVE_BYTES)
+        return needed
 
     def _begin(self) -> None:
         callers, self._waiting = self._waiting, []

@@ -1,0 +1,120 @@
+"""Lists and checks a store's blob files (NNNNNN.blob), in which RocksDB keeps large values outside its tables.
+
+    file     header, 30 bytes | record | record ... | footer, 32 bytes
+    record   u64 key length | u64 value length | u64 0 | u32 checksum of these | u32 checksum of the rest | key | value
+    footer   u32 magic | u64 number of records | 16 bytes 0 | u32 checksum
+
+RocksDB opens a blob file only when it reads a value, so it does not notice a missing one when it opens the store. Its
+errors for a damaged one do not name the file. `check` and `located` make up for both.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+import time
+from collections.abc import Iterable
+from math import inf
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from native._wal import lib
+from storage.engine.blob_garbage import BlobFile
+from storage.engine.rocks_errors import StoreDamaged
+
+_MAGIC = 0x248F37
+_HEADER = struct.pack("<III18x", _MAGIC, 1, 0)
+_RECORD = struct.Struct("<QQ8xII")
+_FOOTER = struct.Struct("<IQ16xI")
+_BLOB_LINE = re.compile(
+    r"^blob_file_number: (\d+) total_blob_count: (\d+) total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$", re.M
+)
+_TABLE_LINE = re.compile(r"^ (\d+):\d+\[.*\] blob_file:(\d+)", re.M)
+_BLOB_ERROR = re.compile(r"(?i)\bblob (?:file|log|record|crc|size|offset)|reading blob|column family ID mismatch")
+_FILE_NAME = re.compile(r"\d\.(?:blob|sst)")
+
+
+class Listing(NamedTuple):
+    """The blob files of one version of the store."""
+
+    files: list[BlobFile]
+    """Oldest first."""
+    oldest: dict[str, int]
+    """For the name of each table that refers to blob files, the lowest of their numbers."""
+
+
+def listing(description: str) -> Listing:
+    """Parse RocksDB's property `sstables`, the only place where rocksdict reveals blob files."""
+    files = [
+        BlobFile(int(number), int(records), len(_HEADER) + int(size) + _FOOTER.size, int(garbage))
+        for number, records, size, garbage in _BLOB_LINE.findall(description)
+    ]
+    oldest = {f"{int(table):06d}.sst": int(number) for table, number in _TABLE_LINE.findall(description)}
+    if len(files) != description.count("blob_file_number") or not set(oldest.values()) <= {f.number for f in files}:
+        raise OSError("this version of RocksDB lists its blob files in an unknown form")
+    return Listing(files, oldest)
+
+
+def check(store: Path, files: Iterable[BlobFile]) -> None:
+    """Check that the files exist, and have their size and footer. Raises StoreDamaged, or OSError."""
+    for expected in files:
+        path = store / expected.name
+        try:
+            with open(path, "rb", buffering=0) as file:
+                size = os.fstat(file.fileno()).st_size
+                footer = os.pread(file.fileno(), _FOOTER.size, expected.size - _FOOTER.size)
+        except FileNotFoundError:
+            raise StoreDamaged(f"{path} is missing") from None
+        if size != expected.size:
+            raise StoreDamaged(f"{path} has {size} bytes instead of {expected.size}")
+        if footer != _footer(expected.records):
+            raise StoreDamaged(f"{path} has a damaged footer")
+
+
+def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDamaged:
+    """`damage`, with the file's name if it is about a blob file. Reads the blob files for about `seconds` at most."""
+    if not _BLOB_ERROR.search(str(damage)) or _FILE_NAME.search(str(damage)):
+        return damage
+    deadline = time.monotonic() + seconds
+    for path in sorted(store.glob("*.blob"), key=lambda path: (len(path.name), path.name)):  # unfinished ones last
+        try:
+            with open(path, "rb") as file:
+                offset = _first_damage(file)
+        except FileNotFoundError:  # deleted by the store's owner
+            continue
+        except OSError as error:
+            return StoreDamaged(f"{damage} ({path}: {error.strerror})")
+        if offset is not None:
+            return StoreDamaged(f"{damage} ({path}, offset {offset})")
+        if time.monotonic() > deadline:
+            break
+    return StoreDamaged(f"{damage} (one of {store}/*.blob)")
+
+
+def _first_damage(file: BinaryIO) -> int | None:
+    """The offset of the first part of a blob file that is damaged."""
+    end = os.fstat(file.fileno()).st_size - _FOOTER.size
+    if file.read(len(_HEADER)) != _HEADER:
+        return 0
+    at, records = len(_HEADER), 0
+    while at < end:
+        head = file.read(_RECORD.size)
+        key_size, value_size, head_checksum, checksum = _RECORD.unpack(head)
+        size = key_size + value_size
+        if head_checksum != _checksum(head[:-8]) or at + _RECORD.size + size > end:
+            return at
+        if checksum != _checksum(file.read(size)):
+            return at
+        at, records = at + _RECORD.size + size, records + 1
+    return None if file.read() == _footer(records) else at
+
+
+def _footer(records: int) -> bytes:
+    return _FOOTER.pack(_MAGIC, records, _checksum(_FOOTER.pack(_MAGIC, records, 0)[:-4]))
+
+
+def _checksum(data: bytes) -> int:
+    """CRC-32C, masked as RocksDB stores it."""
+    crc: int = lib.crc32c(0, data, len(data))
+    return ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF

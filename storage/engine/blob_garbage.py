@@ -1,0 +1,72 @@
+"""Decides when to collect the garbage in blob files, and which files to rewrite.
+
+RocksDB deletes a blob file when all its values are dead, which costs nothing. But one long-lived value keeps a whole
+file. A *collection* moves the live values to new files, and RocksDB can only do that for the oldest files. So it may
+have to rewrite all live data, and it is therefore begun only when there is as much garbage as live data. A store
+without garbage is never rewritten. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+GARBAGE_BYTES = 256 << 20
+"""The garbage that a small store may keep. Under ordinary overwrites, most files die before there is this much."""
+GARBAGE_BYTES_MIN = 16 << 20
+"""The garbage that a store may keep on a disk that is nearly full."""
+SMALL_FILE_BYTES = 1 << 20
+"""What a file lacks of this size counts as garbage. That bounds the number of files, since any flush can add one."""
+STEP_BYTES = 512 << 20
+"""The most live data that is moved before the old files are deleted."""
+
+
+class BlobFile(NamedTuple):
+    number: int
+    records: int
+    size: int
+    garbage: int
+    """The bytes of the values whose rows a compaction has dropped."""
+
+    @property
+    def name(self) -> str:
+        return f"{self.number:06d}.blob"
+
+
+class BlobBytes(NamedTuple):
+    """The size of all blob files, and that size without their garbage."""
+
+    total: int
+    live: int
+
+
+def allowance(live_bytes: int, free_bytes: int) -> int:
+    """The garbage above which a collection begins. It is lower when disk space is short."""
+    return min(max(live_bytes, GARBAGE_BYTES), max(live_bytes // 8, free_bytes // 4, GARBAGE_BYTES_MIN))
+
+
+def waste(files: int, size: int, garbage: int) -> int:
+    """The garbage of blob files with these totals, including the charge for small files."""
+    return garbage + max(0, files * SMALL_FILE_BYTES - size)
+
+
+def last_to_collect(files: Sequence[BlobFile], tolerated: int) -> int:
+    """The number of the newest file that must go so that at most `tolerated` bytes of waste remain. 0 if none must."""
+    left = 0
+    for file in reversed(files):
+        left += waste(1, file.size, file.garbage)
+        if left > tolerated:
+            return file.number
+    return 0
+
+
+def last_of_step(files: Sequence[BlobFile], last: int, spare_bytes: int) -> int:
+    """The number of the newest file, up to `last`, that the next step collects. A step uses at most half of
+    `spare_bytes` of disk space, but always takes the oldest file."""
+    room, found = min(STEP_BYTES, spare_bytes // 2), files[0].number
+    for file in files:
+        room -= file.size - file.garbage
+        if room < 0 or file.number > last:
+            break
+        found = file.number
+    return found

@@ -1,0 +1,84 @@
+"""Makes a directory with one version of a running store, without copying its data.
+
+A data file (a table or a blob file) never changes, and MANIFEST only grows. `assemble` links the data files, copies
+MANIFEST, and links the data files that have appeared since. So all files that this MANIFEST references are there,
+unless the owner has created and deleted one in between. In that case the copy fails to open, and a new one is made.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from pathlib import Path
+
+DATA_SUFFIXES = (".sst", ".blob")
+_DESCRIPTORS = Path("/proc/self/fd")
+
+
+def data_files(store: Path) -> list[Path]:
+    """The tables and blob files in a directory, which need not exist."""
+    return [path for suffix in DATA_SUFFIXES for path in store.glob(f"*{suffix}")]
+
+
+def assemble(store: Path, copy: Path, link: Callable[[Path, Path], None] = os.link) -> list[str]:
+    """Fill the empty directory `copy`. Returns the names of the files that are not data files. Raises OSError."""
+
+    def link_new_files() -> None:
+        linked = set(os.listdir(copy))
+        for path in data_files(store):
+            if path.name not in linked:
+                with suppress(FileNotFoundError):  # deleted since it was listed
+                    link(path, copy / path.name)
+
+    link_new_files()
+    small = ["CURRENT", (store / "CURRENT").read_text().strip(), "rocksdict-config.json"]
+    for name in small:
+        shutil.copyfile(store / name, copy / name)
+    link_new_files()
+    return small
+
+
+class PinnedCopy:
+    """A copy whose data files stay readable in this process, whatever the store's owner deletes.
+
+    It is store/view.PID.N/, with symbolic links to descriptors of this process. Unlike hard links, these hold no disk
+    space once the process has ended. `remove_pinned` removes the directories of a process that was killed.
+    """
+
+    def __init__(self, store: Path) -> None:
+        self._descriptors: dict[str, int] = {}
+        number = 0
+        while True:
+            self.path = store / f"view.{os.getpid()}.{number}"
+            with suppress(FileExistsError):
+                self.path.mkdir(0o700)
+                break
+            number += 1
+        try:
+            assemble(store, self.path, self._pin if _DESCRIPTORS.exists() else os.link)
+        except BaseException:
+            self.close()
+            raise
+
+    def _pin(self, file: Path, link: Path) -> None:
+        self._descriptors[file.name] = fd = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+        link.symlink_to(_DESCRIPTORS / str(fd))
+
+    def keep_only(self, names: Collection[str]) -> None:
+        for name in set(os.listdir(self.path)).difference(names):
+            (self.path / name).unlink()
+            if name in self._descriptors:
+                os.close(self._descriptors.pop(name))
+
+    def close(self) -> None:
+        shutil.rmtree(self.path, ignore_errors=True)
+        while self._descriptors:
+            os.close(self._descriptors.popitem()[1])
+
+
+def remove_pinned(store: Path, pid: str = "*") -> None:
+    """Remove the pinned copies of a process that has ended, or those of all processes."""
+    for path in store.glob(f"view.{pid}.*"):
+        shutil.rmtree(path, ignore_errors=True)

@@ -1,0 +1,224 @@
+"""Controls the compactions of a RocksDB store: it suspends them, defragments, and collects the garbage in blob files.
+
+One thread runs the manual compactions. RocksDB releases the GIL for them, and automatic compactions continue, so writes
+do not stall. A compaction changes no row and is installed atomically, so a crash at any point is harmless.
+
+RocksDB's own garbage collection would rewrite the oldest blob files in every compaction, also without garbage. So it is
+on only during a collection (storage/engine/blob_garbage.py), which compacts the tables that refer to those files.
+RocksDB counts a value as garbage only when a compaction drops its row, and tables of large values are so small that
+this can take very long. So when the blob files hold much more than the store's data, all tables are compacted first.
+
+rocksdict drops the status of a compaction, so the status is derived from RocksDB's count of background errors, and from
+an empty write, which fails with the text of an error that has stopped the store. A compaction that ran out of space
+does not stop the store. But RocksDB then refuses every compaction whose input exceeds the free space, however small its
+output, until the store is opened again.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+
+from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
+
+from storage.engine import blob_files, blob_garbage
+from storage.engine.blob_garbage import BlobBytes
+from storage.engine.copies import data_files
+from storage.engine.rocks_errors import translated
+from storage.engine.rocks_options import MEMTABLE_BYTES, MEMTABLES_MAX
+from storage.failpoint import hit
+
+COMPACTION_BYTES = 512 << 20
+"""The output of a compaction of level 0, with a margin."""
+FLUSHES_BYTES = 2 * MEMTABLES_MAX * MEMTABLE_BYTES
+"""The disk space that a compaction must leave for concurrent flushes."""
+DEFRAGMENTED_SHARE = 32
+"""A defragmentation leaves garbage of at most one part in this many, rather than rewrite all older files for it."""
+TABLE_TRIES = 3
+"""A table escapes a compaction if it is moved meanwhile, or if RocksDB silently refuses for lack of space."""
+RETRY_SECONDS = 60.0
+"""The pause after a collection that ran out of space."""
+
+
+class Compactions:
+    """Use it from one thread only.
+
+    Args:
+      set_options: changes options of the open store.
+      raise_if_stopped: raises the error that has stopped the store, if there is one.
+    """
+
+    def __init__(
+        self, db: Rdict, set_options: Callable[[dict[str, str]], None], raise_if_stopped: Callable[[], None]
+    ) -> None:
+        self._db, self._set_options, self._raise_if_stopped = db, set_options, raise_if_stopped
+        self._thread = ThreadPoolExecutor(1, "rocks-compact")
+        self._defragment: Future[None] | None = None
+        self._collection: Future[None] | None = None
+        self._collect_after = 0.0
+        self._interrupted = False  # the collection gives way to a defragmentation
+        self._closing = False
+        self._suspended = False
+        self._errors_checked = 0
+        self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
+
+    def _property(self, name: str) -> int:
+        return self._db.property_int_value(f"rocksdb.{name}") or 0
+
+    def table_bytes(self) -> int:
+        """The size of the tables and memtables."""
+        return self._property("live-sst-files-size") + self._property("cur-size-all-mem-tables")
+
+    def blob_bytes(self) -> BlobBytes:
+        total = self._property("live-blob-file-size")
+        return BlobBytes(total, total and max(0, total - self._property("live-blob-file-garbage-size")))
+
+    def listing(self) -> blob_files.Listing:
+        return blob_files.listing(self._db.property_value("rocksdb.sstables") or "")
+
+    def rewriting_bytes(self) -> int:
+        size = 0
+        for path in data_files(Path(self._db.path())):
+            with suppress(FileNotFoundError):
+                size += 512 * path.stat().st_blocks
+        return max(0, size - self._property("live-sst-files-size") - self._property("live-blob-file-size"))
+
+    def _free_bytes(self) -> int:
+        found = os.statvfs(self._db.path())
+        return found.f_bavail * found.f_frsize
+
+    def fit(self, free_bytes: int) -> None:
+        """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
+        short = free_bytes < COMPACTION_BYTES + FLUSHES_BYTES and (
+            free_bytes + self.rewriting_bytes() < min(self.table_bytes(), COMPACTION_BYTES) + FLUSHES_BYTES
+        )
+        if short != self._suspended:
+            self._suspended = short
+            self._set_options({"disable_auto_compactions": str(short).lower()})
+
+    def check(self) -> int:
+        """See RocksEngine.check."""
+        before, self._errors_checked = self._errors_checked, self._property("background-errors")
+        if self._errors_checked > before:
+            self._raise_if_stopped()
+        return self._errors_checked - before
+
+    def begin_defragment(self) -> None:
+        assert self._defragment is None or self._defragment.done()
+        self._interrupted = True
+        self._defragment = self._thread.submit(self._run_defragment)
+
+    def defragmented(self) -> bool:
+        if self._defragment is None:
+            return True
+        if not self._defragment.done():
+            return False
+        self._defragment.result()
+        return True
+
+    def _run_defragment(self) -> None:
+        self._interrupted = False
+        self._compact_all()
+        self._collect((self.blob_bytes().live + self.table_bytes()) // DEFRAGMENTED_SHARE)
+
+    def collect_garbage(self, data_bytes: int) -> bool:
+        """See Engine.collect_garbage."""
+        if self._collection is not None:
+            if not self._collection.done():
+                return True
+            self._end_collection(self._collection)
+        blobs = self.blob_bytes()
+        if not blobs.total or self._suspended or self._busy or time.monotonic() < self._collect_after:
+            return False
+        self._overhead = min(self._overhead, max(0, blobs.live - data_bytes))
+        uncounted = blobs.live - data_bytes - self._overhead
+        waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
+        allowance = blob_garbage.allowance(min(blobs.live, data_bytes) + self.table_bytes(), self._free_bytes())
+        if uncounted > allowance // 2:
+            self._collection = self._thread.submit(self._count_garbage, data_bytes)
+        elif waste > allowance:
+            self._collection = self._thread.submit(self._collect, allowance // 2)
+        return self._collection is not None
+
+    def _end_collection(self, collection: Future[None]) -> None:
+        self._collection = None
+        try:
+            collection.result()
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):  # `check` reports a lack of space
+                raise
+            self._collect_after = time.monotonic() + RETRY_SECONDS
+
+    def _count_garbage(self, data_bytes: int) -> None:
+        self._compact_all()
+        self._overhead = max(0, self.blob_bytes().live - data_bytes)
+
+    def _collect(self, tolerated: int) -> None:
+        """Rewrite the oldest blob files, a few at a time, until at most `tolerated` bytes of today's waste remain."""
+        files, oldest = self.listing()
+        last = blob_garbage.last_to_collect(files, tolerated)
+        if not last:
+            return
+        step = failures = 0
+        try:
+            while files and files[0].number <= last and not (self._interrupted or self._closing):
+                if step < files[0].number:
+                    step = blob_garbage.last_of_step(files, last, self._free_bytes() - FLUSHES_BYTES)
+                # RocksDB takes a share of the current number of files, and rounds down.
+                cutoff = min(1.0, (sum(file.number <= step for file in files) + 0.5) / len(files))
+                self._set_options(
+                    {"enable_blob_garbage_collection": "true", "blob_garbage_collection_age_cutoff": f"{cutoff:.9f}"}
+                )
+                table = min(oldest, key=oldest.__getitem__)
+                self._compact_table(table)
+                hit("engine.collecting")
+                files, oldest = self.listing()
+                failures = failures + 1 if table in oldest else 0
+                if failures == TABLE_TRIES:
+                    raise _no_space()
+        finally:
+            self._set_options({"enable_blob_garbage_collection": "false"})
+
+    def _compact_table(self, name: str) -> None:
+        """Rewrite a table, unless an automatic compaction has just done so."""
+        options = CompactOptions()
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        for table in self._db.live_files():
+            if table["name"] == f"/{name}":
+                self._compact(table["start_key"], table["end_key"], options)
+
+    def _compact_all(self) -> None:
+        try:
+            self._db.flush(True)
+        except Exception as error:
+            raise translated(error) from error
+        self._compact(None, None, CompactOptions())
+
+    def _compact(self, first: bytes | None, last: bytes | None, options: CompactOptions) -> None:
+        options.set_exclusive_manual_compaction(False)
+        before = self._property("background-errors")
+        self._db.compact_range(first, last, options)
+        self._raise_if_stopped()
+        if self._property("background-errors") > before:
+            raise _no_space()
+
+    @property
+    def _busy(self) -> bool:
+        return any(job is not None and not job.done() for job in (self._defragment, self._collection))
+
+    def close(self) -> bool:
+        """Returns whether a compaction was cancelled, after which RocksDB does no more background work."""
+        self._closing, cancelled = True, self._busy
+        if cancelled:
+            self._db.cancel_all_background(False)
+        self._thread.shutdown()
+        return cancelled
+
+
+def _no_space() -> OSError:
+    return OSError(errno.ENOSPC, f"a compaction failed: {os.strerror(errno.ENOSPC)}")
