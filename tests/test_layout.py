@@ -55,9 +55,13 @@ IMPURE_IN_THEM = {
     "storage/migrations/steps.py",
     "storage/migrations/wal_1.py",
     "storage/snapshot/replacement.py",
+    "storage/engine/blob_files.py",
+    "storage/engine/copies.py",
     "storage/engine/rocks.py",
+    "storage/engine/rocks_compactions.py",
     "storage/engine/rocks_options.py",
     "storage/snapshot/store_dir.py",
+    "storage/snapshot/tags.py",
 }
 FORBIDDEN_IN_PURE = {
     *("time", "datetime", "secrets", "uuid"),  # different in every run
@@ -66,6 +70,7 @@ FORBIDDEN_IN_PURE = {
     *("threading", "multiprocessing", "concurrent", "queue", "subprocess", "signal"),  # other threads and processes
     *("logging", "sys", "prometheus_client", "ctypes", "rocksdict", "storage.engine.rocks_options"),
     *("cluster.runtime.log", "cluster.runtime.metrics", "storage.failpoint", "storage.engine.rocks", "storage.log.wal"),
+    *("storage.engine.blob_files", "storage.engine.copies", "storage.engine.rocks_compactions"),
 }
 FORBIDDEN_CALLS_IN_PURE = {"open", "print", "input", "id", "hash"}
 
@@ -215,11 +220,11 @@ def test_pure_modules_are_pure() -> None:
 
 
 def test_only_their_adapters_import_sockets_and_rocksdb() -> None:
-    """So one file shows the limits of all sockets, and one file must change for another storage engine."""
+    """So one file shows the limits of all sockets, and only these files must change for another storage engine."""
     node = modules("cluster", "storage", "native")
     assert list(faulty(node, lambda path: sockets_made(tree(path)))) == ["cluster/ipc/sockets.py"]
     users = faulty(node, lambda path: [name for name in imported(tree(path)) if is_within(name, "rocksdict")])
-    assert list(users) == ["storage/engine/rocks.py", "storage/engine/rocks_options.py"]
+    assert list(users) == [f"storage/engine/{name}.py" for name in ("rocks", "rocks_compactions", "rocks_options")]
 
 
 def test_only_the_fork_server_forks() -> None:

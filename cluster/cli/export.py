@@ -17,6 +17,7 @@ from cluster.cli.wal import format_obstacle
 from cluster.runtime.exits import Exit
 from cluster.startup.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
 from kvorum.ctl import progress
+from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
 from storage.keyspace import Keyspace
@@ -36,7 +37,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
         return _refused(f"a restore into {where} is incomplete")
     if not (where / "store" / "CURRENT").exists():
         interrupted = (where / "store.old").exists() or store_dir.is_being_replaced(where / "store")
-        if not interrupted and any((where / "store").glob("*.sst")):
+        if not interrupted and copies.data_files(where / "store"):
             return _damaged(where, "its file CURRENT is missing")
         why = (
             "the installation of a snapshot was interrupted: start the node and stop it with SIGTERM"
@@ -77,7 +78,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
         print(f"{target}: {size} bytes, revision {keyspace.revision}, {len(keyspace.leases.granted)} leases")
     except StoreDamaged as error:
         part.unlink(missing_ok=True)
-        return _damaged(where, str(error))
+        return _damaged(where, str(blob_files.located(where / "store", error)))
     except (OSError, UnknownFormat, UnusableDataDir) as error:
         return _refused(str(error))
     finally:

@@ -35,6 +35,7 @@ from google.protobuf.message import DecodeError
 
 from native import segments
 from storage import formats, row_keys, store_state
+from storage.engine.copies import DATA_SUFFIXES
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
@@ -220,10 +221,10 @@ def _batches(entries: Iterator[Entry], bytes_max: int) -> Iterator[list[Entry]]:
 
 
 def _copy_store(store: Path, copy: Path) -> None:
-    """RocksDB never changes a table, so both directories can share them."""
+    """RocksDB never changes a table or a blob file, so both directories can share them."""
     copy.mkdir(0o700)
     for path in _store_files(store):
-        if path.suffix == ".sst":
+        if path.suffix in DATA_SUFFIXES:
             try:
                 os.link(path, copy / path.name)
             except OSError as error:

@@ -3,10 +3,7 @@
     store/ ──hard links──▶ store.copy.N/ ──opened read-only──▶ the files, held open ──▶ stream
                                  └── removed before the first byte is sent
 
-The copy is consistent because a table (*.sst) never changes, and MANIFEST only grows. `Checkpoint.create` links the
-tables, copies MANIFEST, and links the tables that have appeared since. So all tables that this MANIFEST references are
-there, unless the owner has deleted one in between. In that case the copy fails to open, and a new one is made. The
-owner's next flush or compaction does not wait, and no table is copied.
+The owner's next flush or compaction does not wait, and no table or blob file is copied (storage/engine/copies.py).
 
 No files are left behind. The files are open when the links are removed, so the kernel frees them when the process ends.
 A process that is killed earlier leaves a directory of links, which `remove_copies` removes.
@@ -14,9 +11,8 @@ A process that is killed earlier leaves a directory of links, which `remove_copi
     stream   u32 length | plan | content of a file | its SHA-256 | content | SHA-256 ... | SHA-256 of plan and checksums
     plan     JSON: [[name, bytes, tag, whether its content follows], ...]
 
-A tag identifies the content of a table: it is a checksum of the size and the last 4 KiB, where RocksDB writes the
-random id of the session that made the table. So a receiver can list the tables that it has, from whatever source, and
-they are not sent again (storage/snapshot/replacement.py).
+A tag identifies the content of a table or blob file (storage/snapshot/tags.py). So a receiver can list the files that
+it has, from whatever source, and they are not sent again (storage/snapshot/replacement.py).
 """
 
 from __future__ import annotations
@@ -33,9 +29,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from storage import row_keys, store_state
+from storage.engine import copies
 from storage.engine.rocks import RocksEngine
 from storage.failpoint import hit
 from storage.snapshot.store_dir import auxiliary
+from storage.snapshot.tags import Tags
 from storage.state import membership
 from storage.state.membership import Contents
 
@@ -43,7 +41,6 @@ TRIES, PAUSE_SECONDS = 20, 0.05
 READ_BYTES = 256 << 10
 CHECKSUM_BYTES = 32
 LENGTH = struct.Struct("<I")
-_TAIL_BYTES = 4096
 
 
 class File(NamedTuple):
@@ -57,14 +54,15 @@ class File(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The name under which a receiver keeps a table, and reports that it has it."""
+        """The name under which a receiver keeps a data file, and reports that it has it."""
         return f"{self.name}.{self.tag}"
 
 
 class Checkpoint:
     """The files of a store at one moment, open for reading."""
 
-    def __init__(self, directory: Path, names: Collection[str]) -> None:
+    def __init__(self, directory: Path, names: Collection[str], tags: Tags) -> None:
+        self._tags = tags
         self._files = [(name, os.open(directory / name, os.O_RDONLY | os.O_CLOEXEC)) for name in names]
 
     @classmethod
@@ -85,23 +83,18 @@ class Checkpoint:
     @classmethod
     def _create(cls, store: Path, copy: Path, mark: int) -> Checkpoint:
         copy.mkdir(0o700)
-        _link_tables(store, copy)
-        manifest = (store / "CURRENT").read_text().strip()
-        small = ["CURRENT", manifest, "rocksdict-config.json"]
-        for name in small:
-            shutil.copyfile(store / name, copy / name)
-        _link_tables(store, copy)
+        small = copies.assemble(store, copy)
         hit("checkpoint.linked")
-        contents, tables = inspect(copy)
+        contents, data = inspect(copy)
         if contents.index < mark:
             raise OSError(f"the copy of the store ends at entry {contents.index}, before entry {mark}")
-        return cls(copy, [*small, *tables])
+        return cls(copy, [*small, *data], Tags(store))
 
     def stream(self, have: Collection[str]) -> tuple[int, Iterator[bytes]]:
-        """The size of the stream without its last checksum, and its bytes. `have`: labels of the receiver's tables."""
+        """The size of the stream without its last checksum, and its bytes. `have`: labels of the receiver's files."""
         files = []
         for name, fd in self._files:
-            file = File(name, os.fstat(fd).st_size, table_tag(fd) if name.endswith(".sst") else "", True)
+            file = File(name, os.fstat(fd).st_size, self._tags.of(name, fd), True)
             files.append(file._replace(follows=not file.tag or file.label not in have))
         plan = json.dumps(files).encode()
         size = LENGTH.size + len(plan) + sum(file.size + CHECKSUM_BYTES for file in files if file.follows)
@@ -132,21 +125,15 @@ class Checkpoint:
 
 
 def inspect(directory: Path) -> tuple[Contents, list[str]]:
-    """Open a store that no process writes, with all its tables. Returns what it contains, and the names of its tables.
-    Raises OSError."""
+    """Open a store that no process writes, and check that it has all its data files. Returns what it contains, and the
+    names of these files. Raises OSError."""
     with closing(RocksEngine.view(directory, tries=1)) as view:
         stored = view.get(row_keys.STATE)
         try:
             state = store_state.State() if stored is None else store_state.unpack_state(stored)
         except store_state.UnknownFormat as unknown:  # the sender is of another version
             raise OSError(f"{directory}: {unknown}") from unknown
-        return Contents(state.applied, state.term, view.get(membership.ROW) or b""), view.tables()
-
-
-def table_tag(fd: int) -> str:
-    size = os.fstat(fd).st_size
-    tail = os.pread(fd, _TAIL_BYTES, max(0, size - _TAIL_BYTES))
-    return hashlib.sha256(size.to_bytes(8, "little") + tail).hexdigest()[:16]
+        return Contents(state.applied, state.term, view.get(membership.ROW) or b""), view.data_files()
 
 
 def copy_path(store: Path, suffix: str) -> Path:
@@ -155,15 +142,8 @@ def copy_path(store: Path, suffix: str) -> Path:
 
 
 def remove_copies(store: Path, suffix: str = "*") -> None:
-    """Remove the temporary directory with this suffix, or all of them."""
+    """Remove the temporary directory with this suffix and the views of this process id, or all of them."""
+    copies.remove_pinned(store, suffix)
     pattern = copy_path(store, suffix)
     for copy in pattern.parent.glob(pattern.name):
         shutil.rmtree(copy, ignore_errors=True)
-
-
-def _link_tables(store: Path, copy: Path) -> None:
-    for table in store.glob("*.sst"):
-        try:
-            os.link(table, copy / table.name)
-        except (FileExistsError, FileNotFoundError):  # linked before; or deleted since it was listed
-            continue

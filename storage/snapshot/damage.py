@@ -50,8 +50,8 @@ def read_note(store: Path) -> Note | None:
 
 
 def verify(store: Path) -> None:
-    """Check that all tables are there, and that the store has applied the index in its note. No process may have it
-    open. Changes no table. Raises StoreDamaged, UnknownFormat, or OSError."""
+    """Check that all data files are there, and that the store has applied the index in its note. No process may have
+    it open. Changes no file. Raises StoreDamaged, UnknownFormat, or OSError."""
     note = read_note(store)
     flushed = note.flushed if note else 0
     if not (store / "CURRENT").exists():

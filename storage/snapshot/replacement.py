@@ -2,9 +2,9 @@
 
     stream ──▶ store.next/ ──complete, opened, synced──▶ store.ready/ ──the log begins there──▶ store/
 
-`Incoming` writes the stream of storage/snapshot/checkpoint.py to disk. A table counts as received when its checksum
+`Incoming` writes the stream of storage/snapshot/checkpoint.py to disk. A file counts as received when its checksum
 matches and it is synced; it is then named NAME.TAG. So an interrupted transfer resumes with the files that are missing.
-Tables that this member's own store has in common with the source are linked, not sent. store.ready appears by one
+Files that this member's own store has in common with the source are linked, not sent. store.ready appears by one
 rename, after RocksDB has opened the copy and everything is synced. Its file CONTENTS records its applied index.
 
 `install` puts it in place of the store. The log must begin at that entry by then, durably: the store must never be
@@ -32,17 +32,20 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
 from storage.snapshot import store_dir
-from storage.snapshot.checkpoint import CHECKSUM_BYTES, LENGTH, READ_BYTES, File, inspect, remove_copies, table_tag
+from storage.snapshot.checkpoint import CHECKSUM_BYTES, LENGTH, READ_BYTES, File, inspect, remove_copies
 from storage.snapshot.store_dir import auxiliary, sync
+from storage.snapshot.tags import Tags, record_origins
 from storage.state.membership import Contents
 
 PLAN_BYTES_MAX = 16 << 20
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*(\.sst|\.json)?")
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*(\.sst|\.blob|\.json)?")
+_LABEL = re.compile(r".+\.(sst|blob)\.[0-9a-f]+")
 _HEX = frozenset("0123456789abcdef")
 SYNC_BYTES = 8 << 20
-"""A table is synced after each SYNC_BYTES, so that a WAL sync does not wait behind a whole table."""
+"""A file is synced after each SYNC_BYTES, so that a WAL sync does not wait behind a whole file."""
 ROOM_BYTES = 256 << 20
 """A transfer leaves this much of the disk free."""
 
@@ -58,17 +61,17 @@ class Incoming:
         self._store, self._next = store, auxiliary(store, "next")
         self._next.mkdir(0o700, exist_ok=True)
         for path in self._next.iterdir():
-            if path.name.endswith(".sst"):  # complete, but a crash interrupted the transfer's last step
-                path.rename(path.with_name(f"{path.name}.{_tag_of(path)}"))
-            elif ".sst." not in path.name or path.name.endswith(".part"):
+            if not _LABEL.fullmatch(path.name):
                 path.unlink()
-        for table in store.glob("*.sst"):
-            with contextlib.suppress(FileExistsError, FileNotFoundError):  # linked before; or deleted by its owner
-                os.link(table, self._next / f"{table.name}.{_tag_of(table)}")
+        tags = Tags(store)
+        for path in data_files(store):
+            # A file can be linked already, or be deleted by its owner.
+            with contextlib.suppress(FileExistsError, FileNotFoundError), open(path, "rb") as file:
+                os.link(path, self._next / f"{path.name}.{tags.of(path.name, file.fileno())}")
 
     @property
     def have(self) -> list[str]:
-        """The labels of the tables that are complete."""
+        """The labels of the data files that are complete."""
         return sorted(path.name for path in self._next.iterdir())
 
     def receive(self, read: Callable[[int], bytes], received: Callable[[int, int], None]) -> Contents:
@@ -86,9 +89,10 @@ class Incoming:
             raise Rejected(f"the plan is too large: {length} bytes")
         text = _exactly(read, length)
         plan = _plan(text, set(self.have))
-        self._check_free_space(sum(file.size for file in plan if file.follows))
+        self._make_room(plan)
         whole = hashlib.sha256(text)
         done, total = sum(file.size for file in plan if not file.follows), sum(file.size for file in plan)
+        received(done, total)
         for file in plan:
             if not file.follows:
                 continue
@@ -100,10 +104,22 @@ class Incoming:
             raise Rejected("the checksum of the whole stream is wrong")
         return self._finish(plan)
 
-    def _check_free_space(self, wanted: int) -> None:
-        found = os.statvfs(self._next)
-        if found.f_bavail * found.f_frsize < wanted + ROOM_BYTES:
+    def _make_room(self, plan: list[File]) -> None:
+        """Files that are not in the plan are kept while there is space, in case their source is asked again."""
+        wanted = sum(file.size for file in plan if file.follows)
+        if self._free_bytes() < wanted + ROOM_BYTES:
+            self._remove_all_but({file.label for file in plan})
+        if self._free_bytes() < wanted + ROOM_BYTES:
             raise OSError(errno.ENOSPC, f"the snapshot needs {wanted} more bytes, but the disk has too little space")
+
+    def _free_bytes(self) -> int:
+        found = os.statvfs(self._next)
+        return found.f_bavail * found.f_frsize
+
+    def _remove_all_but(self, names: set[str]) -> None:
+        for path in self._next.iterdir():
+            if path.name not in names:
+                path.unlink()
 
     def _receive_file(
         self, file: File, read: Callable[[int], bytes], account: Callable[[bytes], None]
@@ -133,14 +149,12 @@ class Incoming:
 
     def _finish(self, plan: list[File]) -> Contents:
         for file in plan:
-            if file.tag:
-                (self._next / file.label).rename(self._next / file.name)
-        names = {file.name for file in plan}
-        for path in self._next.iterdir():  # tables that the source has replaced since they were sent
-            if path.name not in names:
-                path.unlink()
+            if file.tag:  # the label stays until the store has opened, so that the next attempt finds the file
+                os.link(self._next / file.label, self._next / file.name)
         hit("replacement.complete")
         contents, _ = inspect(self._next)
+        self._remove_all_but({file.name for file in plan})
+        record_origins(self._next, {file.name: file.tag for file in plan})
         (self._next / "CONTENTS").write_text(json.dumps([*contents[:2], contents.membership.hex()]))
         for path in self._next.iterdir():
             sync(path)
@@ -199,11 +213,6 @@ def remove_old(store: Path) -> None:
     shutil.rmtree(auxiliary(store, "old"), ignore_errors=True)
 
 
-def _tag_of(table: Path) -> str:
-    with open(table, "rb") as file:
-        return table_tag(file.fileno())
-
-
 def _exactly(read: Callable[[int], bytes], size: int) -> bytes:
     data = b""
     while len(data) < size:
@@ -216,7 +225,7 @@ def _plan(text: bytes, have: set[str]) -> list[File]:
     try:
         plan = [File(*line) for line in json.loads(text)]
         for name, size, tag, follows in plan:
-            if not _NAME.fullmatch(name) or size < 0 or bool(tag) != name.endswith(".sst") or set(tag) - _HEX:
+            if not _NAME.fullmatch(name) or size < 0 or bool(tag) != name.endswith(DATA_SUFFIXES) or set(tag) - _HEX:
                 raise Rejected(f"the plan has an invalid file: {name!r}")
             if not follows and f"{name}.{tag}" not in have:
                 raise Rejected(f"{name} is not sent, and this member does not have it")

@@ -1,4 +1,4 @@
-"""An export that meets a damaged table reports it to the apply process, and sends no complete snapshot."""
+"""An export that meets a damaged file reports it to the apply process, and sends no complete snapshot."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from storage.snapshot import damage
 from storage.snapshot.export import CHECKSUM_BYTES
+from tests.storage.blob_support import upgraded
 
 
 def is_complete(store: Path, member: int) -> bool:
@@ -29,9 +30,10 @@ def is_complete(store: Path, member: int) -> bool:
 
 
 @pytest.mark.parametrize("member", [0, 2], ids=["backup", "member"])
-def test_an_export_reports_a_damaged_table(tmp_path: Path, member: int) -> None:
+@pytest.mark.parametrize("suffix", [".sst", ".blob"])
+def test_an_export_reports_a_damaged_file(tmp_path: Path, member: int, suffix: str) -> None:
     store = tmp_path / "store"
-    with closing(RocksEngine(store)) as engine:
+    with closing(upgraded(store) if suffix == ".blob" else RocksEngine(store)) as engine:
         puts = [pb.PutRequest(key=b"%d" % at, value=b"<%d>" % at + os.urandom(2000)) for at in range(60)]
         batch = b"".join(wire.encode(wire.Method.PUT, wire.Kind.CALL, 0, 1, put.SerializeToString()) for put in puts)
         keyspace = Keyspace(engine)
@@ -40,7 +42,7 @@ def test_an_export_reports_a_damaged_table(tmp_path: Path, member: int) -> None:
         keyspace.commit(turn)
     assert is_complete(store, member)
     damage.raise_reported(store)
-    (table,) = store.glob("*.sst")
+    (table,) = store.glob(f"*{suffix}")
     table.write_bytes(table.read_bytes().replace(b"<30>", b"<31>"))
     assert not is_complete(store, member)
     with pytest.raises(StoreDamaged, match=table.name):

@@ -16,6 +16,7 @@ from cluster.apply.snapshots.sender import HAVE_MAX, SIZE_BYTES, ExportOptions
 from cluster.ipc.transport import Sockets, Ticker
 from native.poller import SOURCES_MAX
 from storage.snapshot.checkpoint import LENGTH, File
+from tests.storage.blob_support import BlobStore
 from tests.storage.test_checkpoint import Owner
 
 
@@ -64,10 +65,18 @@ def tables_of_export(store: Path, have: list[str]) -> list[File]:
     return [file for file in files if file.tag]
 
 
+def test_an_export_omits_the_blob_files_that_the_member_has(tmp_path: Path) -> None:
+    with closing(BlobStore(tmp_path / "store")) as store:
+        store.put(range(3))
+        labels = [file.label for file in tables_of_export(store.path, [])]
+        assert any(".blob." in label for label in labels)
+        assert [file.follows for file in tables_of_export(store.path, labels)] == [False] * len(labels)
+
+
 def test_no_list_of_tables_keeps_an_export_from_starting(store: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """The list is passed as arguments of the process, which have a limited size and cannot contain NUL."""
     (table,) = tables_of_export(store, ["\0", "x" * 200_000])
     assert table.follows
     others = [f"{number:06d}.sst.{number:016x}" for number in range(5 * HAVE_MAX)]
     assert tables_of_export(store, [table.label, *others]) == [table._replace(follows=False)]
-    assert f"member 2 reports {5 * HAVE_MAX + 1} existing tables" in capfd.readouterr().err
+    assert f"member 2 reports {5 * HAVE_MAX + 1} existing files" in capfd.readouterr().err

@@ -7,7 +7,7 @@
 Another member of the cluster gets the store's files in place of a database (storage/snapshot/checkpoint.py).
 
 The export has a process of its own, with low priority, so that nothing else waits for it: a thread would compete with
-apply for the GIL. The pipe is the only flow control: the export sleeps while it is full. The export writes no files, so
+apply for the GIL. The pipe is the only flow control: the export sleeps while it is full. The export writes no data, so
 it cannot fill a disk, and it can be killed at any time. The apply process kills it when it is no longer needed, and the
 kernel kills it when the apply process ends (cluster/runtime/child.py).
 """
@@ -28,6 +28,7 @@ from cluster.apply.snapshots.sender import HAVE_MAX, NO_SIZE, SIZE_BYTES, Export
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.process_manager import spawn
+from storage.engine import blob_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
@@ -45,8 +46,8 @@ WRITE_BYTES = 64 << 10
 VERIFY_BYTES = 1 << 20
 """The bytes of rows that are verified for each piece of a file. This exceeds the size of a piece, because tables are
 compressed."""
-_LABEL = re.compile(r"[0-9]{1,20}\.sst\.[0-9a-f]{16}")
-"""storage.snapshot.checkpoint.File.label of a table."""
+_LABEL = re.compile(r"[0-9]{1,20}\.(sst|blob)\.[0-9a-f]{16}")
+"""storage.snapshot.checkpoint.File.label of a table or a blob file."""
 
 Wake = Callable[[int, bool], None]
 """(descriptor, wanted): start or stop waking this process when the descriptor is readable."""
@@ -92,11 +93,11 @@ class Exporter:
 
 
 def _labels(order: ExportOptions) -> list[str]:
-    """The labels of the tables that the receiver already has, as command-line arguments. HAVE_MAX of them use at most
+    """The labels of the files that the receiver already has, as command-line arguments. HAVE_MAX of them use at most
     half of the 2 MiB that Linux allows. Malformed labels are dropped, because they match no table."""
     labels = [label for label in order.have if _LABEL.fullmatch(label)]
     if len(labels) > HAVE_MAX:
-        log.warn(f"member {order.member:x} reports {len(labels)} existing tables; only the first {HAVE_MAX} are reused")
+        log.warn(f"member {order.member:x} reports {len(labels)} existing files; only the first {HAVE_MAX} are reused")
     return labels[:HAVE_MAX]
 
 
@@ -153,7 +154,7 @@ def main(argv: Sequence[str]) -> int:
     except BrokenPipeError:  # the apply process has closed the pipe
         return 0
     except StoreDamaged as found:
-        damage.report(store, found)  # the apply process logs it, and has the store replaced
+        damage.report(store, blob_files.located(store, found))  # apply logs it, and has the store replaced
         return 1
     return 0
 
@@ -171,7 +172,7 @@ def _files(store: Path, mark: int, have: Sequence[str]) -> tuple[int, Iterator[b
 
 def _verified(pieces: Iterator[bytes], view: RocksEngine) -> Iterator[bytes]:
     """Hold back the last piece until all rows have been read. The stream's checksums are computed from the files as
-    they are, so they would let a damaged table spread to another member. Raises StoreDamaged."""
+    they are, so they would let a damaged file spread to another member. Raises StoreDamaged."""
     slices, held = view.verify(VERIFY_BYTES), next(pieces)
     for piece in pieces:
         yield held

@@ -47,6 +47,9 @@ SILENCE_SECONDS = 10.0
 with an empty piece."""
 READY_SECONDS = 120.0
 """The time that the source is given to flush its store and link the files."""
+VERIFIED_BYTES_PER_SECOND = 20 << 20
+"""The source holds back the end of a snapshot until it has read all its rows, also those of the files that it does not
+send. It is given the time for that at this rate."""
 FIRST_CALL_BYTES_MAX = 4096
 """A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
 _NO_SNAPSHOT = (1 << 64) - 1
@@ -146,6 +149,8 @@ class Reader:
             self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
         self._id = self._request(request).snapshot
         self._held = b""
+        self.store_bytes = 0
+        """The size of the source's store, once it is known."""
         self._bytes, self._began = 0, time.monotonic()
 
     def read(self, size_max: int) -> bytes:
@@ -157,7 +162,7 @@ class Reader:
         return data
 
     def _next(self) -> bytes:
-        deadline = time.monotonic() + READY_SECONDS
+        deadline = time.monotonic() + READY_SECONDS + self.store_bytes / VERIFIED_BYTES_PER_SECOND
         while time.monotonic() < deadline:
             blob = self._request(pb.SnapshotRequest(snapshot=self._id)).blob
             if blob:
@@ -221,9 +226,9 @@ class ProgressReporter:
 
 
 def request_for(config: NodeConfig, index: int, have: Sequence[str]) -> pb.SnapshotRequest:
-    """The request for a snapshot that contains entry `index`, without the tables in `have`."""
+    """The request for a snapshot that contains entry `index`, without the files in `have`."""
     if len(have) > HAVE_MAX:
-        log.warn(f"a request names at most {HAVE_MAX} tables, so {len(have) - HAVE_MAX} are fetched again")
+        log.warn(f"a request names at most {HAVE_MAX} files, so {len(have) - HAVE_MAX} are fetched again")
     return pb.SnapshotRequest(member=config.member_id, applied=index, have=have[:HAVE_MAX])
 
 
@@ -231,7 +236,13 @@ def fetch(config: NodeConfig, source: Source, index: int, report: ProgressReport
     """Fetch a snapshot that contains entry `index`. Raises SourceFailed, Rejected, or OSError."""
     incoming = Incoming(Path(config.store_dir))
     request = request_for(config, index, incoming.have)
-    return incoming.receive(Reader(config, source, request).read, report)
+    reader = Reader(config, source, request)
+
+    def received(done: int, total: int) -> None:
+        reader.store_bytes = total
+        report(done, total)
+
+    return incoming.receive(reader.read, received)
 
 
 def main(argv: Sequence[str]) -> int:

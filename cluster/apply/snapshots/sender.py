@@ -15,7 +15,7 @@ hashes it. This process only passes on a piece of PIECE_BYTES for each request o
 client by one piece and the contents of a pipe, and then sleeps. So memory is bounded, and a client that stops asking
 costs only a sleeping process.
 
-What it leaves behind: nothing, because it writes no files. The export only has the store's own files open, until it
+What it leaves behind: nothing, because it copies no data. The export only has the store's own files open, until it
 ends. It ends when it has sent everything, when its client cancels, disconnects or is silent for long, when it fails,
 and when this process ends (cluster/runtime/child.py). Until then, files that the store has replaced still take space.
 So when the disk is nearly full, all snapshots are aborted.
@@ -40,8 +40,8 @@ PIECE_BYTES = 256 << 10
 SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots."""
 HAVE_MAX = 20_000
-"""The number of tables that a member can list as already present, about 1 TB. Further ones are sent although the member
-has them."""
+"""The number of files that a member can list as already present: 1 TB of tables, or 300 GB of blob files. Further ones
+are sent although the member has them."""
 WAIT_ELECTIONS = 1
 """Election timeouts after which a request without data gets an empty piece, so that it does not time out."""
 SILENCE_ELECTIONS = 30

@@ -20,11 +20,15 @@ from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import ApplyMetrics
 from cluster.runtime.process import Process, exit_for
+from storage.engine import blob_files
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
 from storage.snapshot import damage
 from storage.snapshot.damage import Note
 from storage.state.membership import Membership
+
+LOCATE_SECONDS = 3.0
+"""How long the search for a damaged blob file may delay the repair."""
 
 
 class StoreRepair:
@@ -63,7 +67,7 @@ class StoreRepair:
         """Handle the damage before this process exits. `keyspace` is None if it could not be opened. Returns the exit
         code."""
         self._metrics.store_damages.add()
-        what = f"the store in {self._store} is damaged: {found}"
+        what = f"the store in {self._store} is damaged: {blob_files.located(self._store, found, LOCATE_SECONDS)}"
         if keyspace is not None:
             voters = self._other_voters(keyspace.membership)
         else:

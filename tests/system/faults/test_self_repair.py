@@ -17,6 +17,7 @@ import kvorum
 from cluster.runtime.exits import Exit
 from cluster.runtime.process_manager import CRASH_LOOP_FAILURES
 from kvorum import errors
+from storage.engine.copies import data_files
 from storage.snapshot import damage
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.disk import fill, small_disk
@@ -39,8 +40,8 @@ def put_keys(cluster: Cluster) -> None:
 
 
 def flip_a_value(store: Path) -> Path:
-    """Damage each copy of one value in one table."""
-    table = next(path for path in store.glob("*.sst") if b"<30>" in path.read_bytes())
+    """Damage each copy of one value in one table or blob file."""
+    table = next(path for path in data_files(store) if b"<30>" in path.read_bytes())
     table.write_bytes(table.read_bytes().replace(b"<30>", b"<31>"))
     return table
 
@@ -69,7 +70,7 @@ def test_the_only_member_stops_with_65_and_keeps_its_damaged_store(tmp_path: Pat
         if finder == "start":
             cluster.stop(0)
         store = cluster.data_dir(0) / "store"
-        sound = {path: path.read_bytes() for path in store.glob("*.sst")}
+        sound = {path: path.read_bytes() for path in data_files(store)}
         table = flip_a_value(store)
         if finder == "start":
             os.truncate(table, 1000)

@@ -34,7 +34,7 @@ def usage(pid: int) -> Usage:
     process, descriptors, threads, children = Path(f"/proc/{pid}"), 0, 0, 0
     for fd in (process / "fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # closed since it was listed
-            descriptors += not os.readlink(fd).endswith((".sst", ".wal"))
+            descriptors += not os.readlink(fd).endswith((".sst", ".blob", ".wal"))
     for task in (process / "task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             threads += not (task / "comm").read_text().startswith("rocksdb")

@@ -87,8 +87,8 @@ def some_keys(client: kvorum.sync.Client, count: int, size: int = 100) -> None:
 
 
 ROCKSDB = re.compile(
-    r"\d+\.(sst|log)|(MANIFEST|OPTIONS)-\d+|LOG(\.old\.\d+)?|CURRENT|IDENTITY|LOCK|rocksdict-config.json"
-    r"|FORMAT|NOTE(\.\d+\.new)?"
+    r"\d+\.(sst|blob|log)|(MANIFEST|OPTIONS)-\d+|LOG(\.old\.\d+)?|CURRENT|IDENTITY|LOCK|rocksdict-config.json"
+    r"|FORMAT|ORIGINS|NOTE(\.\d+\.new)?"
 )
 
 
