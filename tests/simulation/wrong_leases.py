@@ -13,11 +13,11 @@ from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.session.callers import Confirmation
 from cluster.applyd import Applyd
 from kvorum import etcd_pb2 as pb
-from storage import protobuf
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace, WriteTxn
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.membership import Membership
+from storage.state.ops import Put
 from tests.simulation.world import World
 
 # ---- the lessor, which counts the time
@@ -229,11 +229,12 @@ class _NeverDetaches(LeaseChanges):
 
 
 class _PutsWithoutDetaching(WriteTxn):
-    def _write(self, key: bytes, value: bytes, lease: int, old: bytes | None, prev: bytes) -> None:
-        if not lease and old is not None and protobuf.lease_of(old):
+    def put(self, request: Put) -> bytes:
+        if not request.lease:
             self.leases.__class__ = _NeverDetaches
-        super()._write(key, value, lease, old, prev)
+        response = super().put(request)
         self.leases.__class__ = LeaseChanges
+        return response
 
 
 class _EndsInAnyOrder(WriteTxn):
@@ -246,7 +247,7 @@ class _EndsInAnyOrder(WriteTxn):
 
 class _PutsOnTheDead(WriteTxn):
     def _dispatch(self, request: object) -> bytes:
-        if isinstance(request, pb.PutRequest):
+        if isinstance(request, Put):
             return self.put(request)
         return super()._dispatch(request)
 

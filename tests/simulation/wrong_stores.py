@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+from native.key_cache import KeyMeta
 from storage import row_keys
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Commit, Keyspace, WriteTxn
@@ -58,9 +59,9 @@ class WritesTheIndexApart(Keyspace):
 class _OwnMindedTurn(WriteTxn):
     """Has a result that depends on the member."""
 
-    def _store(self, key: bytes, value: bytes, lease: int, create: int, mod: int, version: int, prev: bytes) -> None:
+    def _store(self, key: bytes, value: bytes, lease: int, was: KeyMeta, prev: bytes) -> None:
         value += b"!" if self.revision % 7 == 0 and self._own else b""
-        super()._store(key, value, lease, create, mod, version, prev)
+        super()._store(key, value, lease, was, prev)
 
     _own = False
 

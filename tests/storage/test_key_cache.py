@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 
 import pytest
 
+from kvorum import etcd_pb2 as pb
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
 from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
-from tests.storage.support import contents
+from tests.storage.support import Store, contents, delete_op, entry, exists, put_op, range_op
 from tests.storage.test_determinism import a_log
 
 
@@ -40,3 +42,40 @@ def test_remembering_changes_nothing_that_is_written_or_answered(seed: int, size
         assert [(change.revision, change.event) for change in remembering.commit(quick).changes] == told
         at = until
     assert contents(looking.engine) == contents(remembering.engine)
+
+
+class CountingEngine(MemoryEngine):
+    """Counts the lookups of latest values."""
+
+    lookups = 0
+
+    def get(self, key: bytes) -> bytes | None:
+        self.lookups += key.startswith(b"k")
+        return super().get(key)
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [self.get(key) for key in keys]
+
+
+@pytest.mark.parametrize(
+    ("compare", "ops", "responds", "lookups"),
+    [
+        (exists(b"k"), [put_op(b"k", lease=8), range_op(b"k")], True, 0),
+        (exists(b"k"), [put_op(b"k", ignore_lease=True)], True, 0),
+        (pb.Compare(key=b"k", target="LEASE", lease=7), [delete_op(b"k")], True, 0),
+        (exists(b"k"), [range_op(b"k"), put_op(b"k", prev_kv=True)], False, 0),
+        (exists(b"k"), [range_op(b"k"), put_op(b"k", prev_kv=True)], True, 1),
+        (pb.Compare(key=b"k", target="VALUE", value=b"v"), [put_op(b"k")], False, 1),
+    ],
+)
+def test_the_general_path_reads_a_cached_key_only_for_its_value(
+    compare: pb.Compare, ops: list[pb.RequestOp], responds: bool, lookups: int
+) -> None:
+    engine = CountingEngine()
+    store = Store(engine)
+    store.grant(7)
+    store.grant(8)
+    store.put(b"k", b"v", lease=7)
+    engine.lookups, txn = 0, store.keyspace.begin(prev=False)
+    txn.apply(4, 1, entry(4, pb.TxnRequest(compare=[compare], success=ops)), needs_results=responds)
+    assert (engine.lookups, len(txn.changes), txn.counts.fast_txns) == (lookups, 1, 0)
