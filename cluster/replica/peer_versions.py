@@ -61,8 +61,8 @@ class PeerVersions:
             self._without_sessions_since.pop(peer, None)
 
     def without_sessions(self, peer: int, address: str) -> None:
-        """The peer has sent a RAFT message, although the store has format 5. A peer of this release stops that as soon as
-        it gets a response."""
+        """The peer has sent a RAFT message, although the store has format 5. A peer of this release stops that as
+        soon as it gets a response."""
         now = self._clock()
         if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(

@@ -77,8 +77,26 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
                 return False
             return True
 
-        for node, source in (0, ROOT), (1, ROOT), (1, earlier), (2, ROOT), (1, ROOT):
+        def hashes(revision: int) -> set[int]:
+            asked = pb.HashKVRequest(revision=revision)
+            return {cluster.request(node, Method.HASH_KV, asked).hash for node in range(3)}  # type: ignore[attr-defined]
+
+        def put_large(key: str) -> None:
+            """Returns once all members have the value, and the same hash."""
+            large[key] = key.encode() * 2000
+            revision = client.put(key, large[key]).header.revision
+            for node in range(3):
+                assert cluster.request(node, Method.RANGE, pb.RangeRequest(key=key.encode())).kvs[0].value == large[key]
+            assert len(hashes(revision)) == 1
+
+        def with_blob_files() -> list[int]:
+            return [node for node in range(3) if any((cluster.data_dir(node) / "store").glob("*.blob"))]
+
+        large: dict[str, bytes] = {}
+        for step, (node, source) in enumerate([(0, ROOT), (1, ROOT), (1, earlier), (2, ROOT), (1, ROOT)]):
+            put_large(f"large/{step}")
             assert not opens_session()
+            assert not with_blob_files()
             cluster.source = source
             assert cluster.stop(node) == 0
             cluster.start(node)
@@ -86,13 +104,13 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
         for writer in writers:
             writer.stop()
             assert writer.last > 10
-        revision = client.status_response().header.revision
-
-        def hashes() -> set[int]:
-            asked = pb.HashKVRequest(revision=revision)
-            return {cluster.request(node, Method.HASH_KV, asked).hash for node in range(3)}  # type: ignore[attr-defined]
-
-        eventually(lambda: len(hashes()) == 1, what="the same data on all members")
+        put_large("large/last")
+        for node in range(3):
+            cluster.request(node, Method.DEFRAGMENT, pb.DefragmentRequest())
+            listed = cluster.request(node, Method.RANGE, pb.RangeRequest(key=b"large/", range_end=b"large0"))
+            assert {kv.key.decode(): kv.value for kv in listed.kvs} == large
+        assert with_blob_files() == [0, 1, 2]
+        assert len(hashes(listed.header.revision)) == 1
 
 
 @pytest.mark.soak
