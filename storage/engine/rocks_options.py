@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 from pathlib import Path
 
 from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, MemtableFactory, Options
@@ -14,7 +15,8 @@ MEMTABLE_BYTES = 16 << 20
 MEMTABLES_MAX = 2
 IMPORT_MEMTABLE_BYTES = 64 << 20
 BLOCK_CACHE_BYTES = 16 << 20
-OPEN_FILES_MAX = 256
+OPEN_FILES_MAX = 1024
+"""Tables and blob files together: enough for about 15 GB of large values. Beyond that, reads reopen files."""
 
 
 def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
@@ -40,7 +42,7 @@ def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
     # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
     options.set_memtable_prefix_bloom_ratio(0.01)
     options.set_memtable_whole_key_filtering(True)
-    options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_max_open_files(min(OPEN_FILES_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4))
     options.set_max_background_jobs(2)
     options.set_level_compaction_dynamic_level_bytes(True)
     # Every flush covers the whole range of keys, so compacting level 0 rewrites all of level 1. Compacting eight files
