@@ -150,12 +150,14 @@ def test_a_full_disk_takes_writes_again_after_a_deletion_and_a_compaction(tmp_pa
                 return True
             return False
 
-        for number in range(1000 if filler == "puts" else 200):
-            if not accepts(f"key/{number * 37 % 1000}", 500_000):
-                break
-        if filler != "puts":
+        if filler == "puts":
+            assert not all(accepts(f"key/{number * 37 % 1000}", 500_000) for number in range(1000))
+        else:
+            with client.pipeline() as pipeline:  # small values, because blob files are rewritten in little space
+                for number in range(70_000):
+                    pipeline.put(f"key/{number}", os.urandom(940))
             client.defragment()  # so no running compaction frees space later
-            client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 200 MB")
+            client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 140 MB")
             apply = cluster.pid(0, "apply")
             fill(disk, but=30 << 20)
             with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):

@@ -93,7 +93,8 @@ ROCKSDB = re.compile(
 
 
 def content(directory: Path) -> set[str]:
-    """The names in a data directory, without the files of RocksDB and of the log."""
+    """The names in a data directory, without the files of RocksDB and of the log. No export may be running."""
+    eventually(lambda: not any(directory.glob("store/view.*")), what="the removal of an ended export's links")
     strange = {path.name for path in (directory / "store").iterdir() if not ROCKSDB.fullmatch(path.name)}
     return strange | {path.name for path in directory.iterdir() if path.suffix != ".new"}
 
