@@ -12,6 +12,9 @@
     etcdload/    the load generator for gRPC: Go, etcd's official client
     nativeload   the load generator for the native protocol; `watchers` has its watchers
     programs     builds etcd/, the newest release, and etcdload/
+    rounds       lets the systems take turns at a workload
+    members      starts members one by one, for `slow` and `large`
+    delay/       simulates a slow disk or a distant member
     bursts       compares the put rates of two Python clients
 
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`

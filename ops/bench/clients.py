@@ -14,7 +14,7 @@ def run(options: Options) -> list[Table]:
     bindings.check_built()
     with running(Kvorum(), 3, options.directory) as cluster:
         sessions = exactly_once(cluster.endpoints, 1 if options.quick else PAIRS_PER_MEMBER)
-        method = "Exactly-once writes have a cost per batch, so it is higher for a client with one write in flight."
+        method = "The cost of exactly-once writes is per batch, so it is higher for a client with one write in flight."
         return [bindings.table(cluster, options.quick), Table("Python client", method, [sessions], bursts.COLUMNS)]
 
 

@@ -26,7 +26,7 @@ from ops.bench.watchers import WatchClients
 from ops.bench.workloads import Plan, Workload
 
 CONNECTIONS = 100
-IDLE_CONNECTIONS, WATCHERS, LEASES = 1000, 100_000, 200_000
+IDLE_CONNECTIONS, WATCHERS, LEASES = 1000, 100_000, 100_000
 IN_FLIGHT = 1000
 
 clock = time.perf_counter

@@ -1,6 +1,6 @@
 """What users, an audit log and encryption cost.
 
-A cluster of three nodes of each kind takes turns with a plain one:
+A new cluster of three nodes of each kind takes turns with a new plain one:
 
     plain        no users, no encryption
     users        auth is enabled, and the client is a user who may write this range only
@@ -89,9 +89,13 @@ def leader(cluster: Cluster, who: dict[str, str]) -> str:
     raise RuntimeError("the cluster has no leader")
 
 
-def measure(kind: str, plain: Client, pairs: int, under: Path) -> Row:
+def measure(kind: str, pairs: int, under: Path) -> Row:
     print(KINDS[kind])
-    with running(Nodes(kind, under), 3, under) as cluster:
+    with (
+        running(Nodes("plain", under), 3, under) as baseline,
+        Client(leader(baseline, {}), discover=False, timeout=30) as plain,
+        running(Nodes(kind, under), 3, under) as cluster,
+    ):
         who = {}
         if kind in ("users", "audited"):
             enable_users(cluster.endpoints[0])
@@ -107,8 +111,4 @@ def rows(options: Options) -> list[Row]:
     with tempfile.TemporaryDirectory(dir=options.directory) as directory:
         under = Path(directory)
         keygen.main(f"{under}/server", "")
-        with (
-            running(Nodes("plain", under), 3, under) as cluster,
-            Client(leader(cluster, {}), discover=False, timeout=30) as plain,
-        ):
-            return [measure(kind, plain, 1 if options.quick else PAIRS, under) for kind in KINDS]
+        return [measure(kind, 1 if options.quick else PAIRS, under) for kind in KINDS]
