@@ -17,6 +17,8 @@ from ops.bench.figures import Options, Table
 from ops.bench.systems import descendants
 
 _PR_SET_CHILD_SUBREAPER = 36
+SECONDS_MAX, QUICK_SECONDS_MAX = 3600, 600
+"""A section that hangs must not hold up the others forever."""
 _RESULT = "tables.pickle"
 
 
@@ -76,6 +78,12 @@ def _kill_descendants() -> None:
 
 
 def _main(module: str, directory: str, length: str) -> int:
+    def time_out(*_: object) -> NoReturn:
+        raise SystemExit(f"{module} has not ended in {limit} s")
+
+    limit = QUICK_SECONDS_MAX if length == "quick" else SECONDS_MAX
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(limit)
     interrupt_on_signals()
     try:
         tables = importlib.import_module(module).run(Options(Path(directory), quick=length == "quick"))
