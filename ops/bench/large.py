@@ -26,7 +26,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import grpc  # type: ignore[import-untyped]
+import grpc
 
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
