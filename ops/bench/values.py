@@ -12,10 +12,11 @@ from ops.bench.figures import Options, Row, Table
 from ops.bench.workloads import Plan, Workload
 
 METHOD = (
-    "Three members: 20,000 keys of 4 KB with 64 requests in flight and a compaction every 8 s, and 1,000 keys of "
-    "100 KB with 32 in flight and a compaction every 5 s; keys are written in random order and overwritten before they "
-    "are read, and one client lists them. CPU time and bytes (`write_bytes` minus `cancelled_write_bytes` in "
-    "`/proc/PID/io`) are those of all members' processes, from before the puts until the members are at rest again."
+    "Three members: 20,000 keys of 4 KB with 64 puts in flight and a compaction every 8 s, and 1,000 keys of 100 KB "
+    "with 32 in flight and a compaction every 5 s. Keys are written in random order and overwritten before they are "
+    "read, with 64 gets in flight, and one client lists them. CPU time and bytes (`write_bytes` minus "
+    "`cancelled_write_bytes` in `/proc/PID/io`) are those of all members' processes, from before the puts until the "
+    "members are at rest again."
 )
 
 
@@ -33,6 +34,7 @@ SIZES = {
     "4 KB": Size(4096, 20_000, 64, 8.0, rate_goal=1.8, p99_goal=None, listed=True),
     "100 KB": Size(102_400, 1000, 32, 5.0, rate_goal=1.3, p99_goal=1.0, listed=False),
 }
+GETS_IN_FLIGHT = 64
 BYTES_GOAL, READ_GOAL = 1.2, 1.0
 LISTS = {"list": "in one response", "list-pages": "in pages of 500"}
 
@@ -58,8 +60,9 @@ def measure(
     found = {}
     with rounds.filled(plan, under, systems) as clusters:
         for name in workloads:
-            workload = Workload(name, 1 if name in LISTS else sized.in_flight, f"{name}, {size}")
-            warmup, window = 0.3, seconds or (1.5 if name in LISTS else 1.0)
+            in_flight = {"put": sized.in_flight, "get": GETS_IN_FLIGHT}.get(name, 1)
+            workload = Workload(name, in_flight, f"{name}, {size}")
+            warmup, window = 0.3, seconds or (5.0 if name in LISTS else 1.5)
             if name == "put":
                 window = seconds or 2 * sized.compaction_seconds
                 warmup = min(1.5, window / 2)

@@ -20,7 +20,7 @@ const (
 // grant creates the leases that the workers keep alive.
 func (l *load) grant() {
 	for range leasesKept {
-		r, err := l.clients[0].Grant(context.Background(), leaseSeconds)
+		r, err := l.clients[0].Grant(untimed(), leaseSeconds)
 		if err != nil {
 			panic(err)
 		}
@@ -39,7 +39,7 @@ func (l *load) grantMany() {
 		go func() {
 			defer group.Done()
 			for left.Add(-1) >= 0 {
-				if _, err := l.clients[n%len(l.clients)].Grant(context.Background(), leaseSeconds); err != nil {
+				if _, err := l.clients[n%len(l.clients)].Grant(untimed(), leaseSeconds); err != nil {
 					log.Fatal(err)
 				}
 			}

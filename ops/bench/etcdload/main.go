@@ -115,6 +115,13 @@ type worker struct {
 	owned     owned
 }
 
+// untimed is the context of a call outside the measured loop. Without a deadline, it would wait forever for a dead cluster.
+func untimed() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	time.AfterFunc(2*time.Minute, cancel)
+	return ctx
+}
+
 func main() {
 	log.SetFlags(0)
 	l := &load{samples: map[int]written{}}
@@ -128,7 +135,7 @@ func main() {
 		c := l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
 		defer c.Close()
 		l.clients = append(l.clients, c)
-		if _, err := c.Get(context.Background(), "connected", clientv3.WithSerializable()); err != nil {
+		if _, err := c.Get(untimed(), "connected", clientv3.WithSerializable()); err != nil {
 			log.Fatal(err)
 		}
 	}
@@ -178,7 +185,7 @@ func (l *load) fill() {
 				for i := start; i < min(start+step, l.spec.Keys); i++ {
 					puts = append(puts, clientv3.OpPut(name(i), string(w.value(name(i)))))
 				}
-				if _, err := l.clients[n%len(l.clients)].Txn(context.Background()).Then(puts...).Commit(); err != nil {
+				if _, err := l.clients[n%len(l.clients)].Txn(untimed()).Then(puts...).Commit(); err != nil {
 					log.Fatal(err)
 				}
 			}
@@ -456,7 +463,7 @@ func (l *load) readBack() (read, lost int) {
 		if read == readBackMax {
 			break
 		}
-		r, err := l.clients[read%len(l.clients)].Get(context.Background(), key(i))
+		r, err := l.clients[read%len(l.clients)].Get(untimed(), key(i))
 		read++
 		switch {
 		case err != nil:

@@ -79,7 +79,7 @@ func credit(stm concurrency.STM, account string, amount int) error {
 }
 
 func (l *load) checkBalances() {
-	r, err := l.clients[0].Get(context.Background(), accounts, clientv3.WithPrefix())
+	r, err := l.clients[0].Get(untimed(), accounts, clientv3.WithPrefix())
 	if err != nil {
 		l.failed(err)
 		return
