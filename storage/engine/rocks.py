@@ -125,7 +125,9 @@ class RocksEngine:
     def for_import(cls, path: Path) -> RocksEngine:
         """A new store that is filled by many batches and hardly read meanwhile. Writes take half of the normal time.
         The memtables take up to MEMTABLES_MAX * IMPORT_MEMTABLE_BYTES."""
-        return cls(path, import_options())
+        engine = cls(path, import_options())
+        engine._is_import = True
+        return engine
 
     def __init__(
         self,
@@ -162,7 +164,7 @@ class RocksEngine:
         self._closed = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
-        self._shares = False
+        self._shares = self._is_import = False
         try:
             if (self._stored(row_keys.STATE) or b"")[:1] == bytes([formats.STORE_SHARED]):
                 self._shares = True
@@ -199,6 +201,8 @@ class RocksEngine:
         """Looks up the targets of the references in [start, end) as of this call. None if there cannot be any."""
         if not self._shares or end <= row_keys.LATEST or start >= row_keys.LATEST_END:
             return None
+        if self._is_import:  # every get would sort the memtable, but a cursor does so only once
+            return _seeking(self._db.iter())
         snapshot = self._db.snapshot()
 
         def get(key: bytes) -> bytes | None:
@@ -382,6 +386,18 @@ def _bound(end: bytes) -> ReadOptions:
     options = ReadOptions()
     options.set_iterate_upper_bound(end)
     return options
+
+
+def _seeking(cursor: RdictIter) -> Lookup:
+    """Looks up rows as of the cursor's creation."""
+
+    def get(key: bytes) -> bytes | None:
+        cursor.seek(key)
+        check(cursor)
+        value: bytes | None = cursor.value() if cursor.valid() and cursor.key() == key else None
+        return value
+
+    return get
 
 
 def _backwards(
