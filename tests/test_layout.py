@@ -60,6 +60,7 @@ IMPURE_IN_THEM = {
     "storage/engine/rocks.py",
     "storage/engine/rocks_compactions.py",
     "storage/engine/rocks_options.py",
+    "storage/engine/rocks_tables.py",
     "storage/snapshot/store_dir.py",
     "storage/snapshot/tags.py",
 }
@@ -71,6 +72,7 @@ FORBIDDEN_IN_PURE = {
     *("logging", "sys", "prometheus_client", "ctypes", "rocksdict", "storage.engine.rocks_options"),
     *("cluster.runtime.log", "cluster.runtime.metrics", "storage.failpoint", "storage.engine.rocks", "storage.log.wal"),
     *("storage.engine.blob_files", "storage.engine.copies", "storage.engine.rocks_compactions"),
+    "storage.engine.rocks_tables",
 }
 FORBIDDEN_CALLS_IN_PURE = {"open", "print", "input", "id", "hash"}
 
@@ -224,7 +226,8 @@ def test_only_their_adapters_import_sockets_and_rocksdb() -> None:
     node = modules("cluster", "storage", "native")
     assert list(faulty(node, lambda path: sockets_made(tree(path)))) == ["cluster/ipc/sockets.py"]
     users = faulty(node, lambda path: [name for name in imported(tree(path)) if is_within(name, "rocksdict")])
-    assert list(users) == [f"storage/engine/{name}.py" for name in ("rocks", "rocks_compactions", "rocks_options")]
+    adapters = ("rocks", "rocks_compactions", "rocks_options", "rocks_tables")
+    assert list(users) == [f"storage/engine/{name}.py" for name in adapters]
 
 
 def test_only_the_fork_server_forks() -> None:

@@ -23,6 +23,7 @@ from native._wal import lib
 from storage.engine.blob_garbage import BlobFile
 from storage.engine.rocks_errors import StoreDamaged
 
+_READ_BYTES = 256 << 10
 _MAGIC = 0x248F37
 _HEADER = struct.pack("<III18x", _MAGIC, 1, 0)
 _RECORD = struct.Struct("<QQ8xII")
@@ -70,6 +71,16 @@ def check(store: Path, files: Iterable[BlobFile]) -> None:
             raise StoreDamaged(f"{path} has {size} bytes instead of {expected.size}")
         if footer != _footer(expected.records):
             raise StoreDamaged(f"{path} has a damaged footer")
+
+
+def verify(path: Path, fd: int) -> None:
+    """Check every record of the blob file that is open as `fd`. `path` is where the store has or had it. Raises
+    StoreDamaged, or OSError."""
+    with open(fd, "rb", _READ_BYTES, closefd=False) as file:
+        file.seek(0)
+        offset = _first_damage(file)
+    if offset is not None:
+        raise StoreDamaged(f"checksum mismatch ({path}, offset {offset})")
 
 
 def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDamaged:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 DATA_SUFFIXES = (".sst", ".blob")
@@ -49,13 +49,7 @@ class PinnedCopy:
 
     def __init__(self, store: Path) -> None:
         self._descriptors: dict[str, int] = {}
-        number = 0
-        while True:
-            self.path = store / f"view.{os.getpid()}.{number}"
-            with suppress(FileExistsError):
-                self.path.mkdir(0o700)
-                break
-            number += 1
+        self.path = _new_directory(store)
         try:
             assemble(store, self.path, self._pin if _DESCRIPTORS.exists() else os.link)
         except BaseException:
@@ -76,6 +70,33 @@ class PinnedCopy:
         shutil.rmtree(self.path, ignore_errors=True)
         while self._descriptors:
             os.close(self._descriptors.popitem()[1])
+
+
+@contextmanager
+def isolated(path: Path, fd: int) -> Iterator[Path]:
+    """A temporary directory, named like a pinned copy, with only the data file that is open as `fd`. The store's owner
+    may have deleted it from `path`. Without /proc, the file is copied."""
+    directory = _new_directory(path.parent)
+    try:
+        if _DESCRIPTORS.exists():
+            (directory / path.name).symlink_to(_DESCRIPTORS / str(fd))
+        else:
+            with open(fd, "rb", closefd=False) as file, open(directory / path.name, "wb") as copy:
+                file.seek(0)
+                shutil.copyfileobj(file, copy)
+        yield directory
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _new_directory(store: Path) -> Path:
+    number = 0
+    while True:
+        path = store / f"view.{os.getpid()}.{number}"
+        with suppress(FileExistsError):
+            path.mkdir(0o700)
+            return path
+        number += 1
 
 
 def remove_pinned(store: Path, pid: str = "*") -> None:

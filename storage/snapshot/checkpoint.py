@@ -13,6 +13,10 @@ A process that is killed earlier leaves a directory of links, which `remove_copi
 
 A tag identifies the content of a table or blob file (storage/snapshot/tags.py). So a receiver can list the files that
 it has, from whatever source, and they are not sent again (storage/snapshot/replacement.py).
+
+The stream's checksums are computed from the files as they are, so they would let a damaged file spread. Each data file
+is therefore verified after its content is sent and before its SHA-256, without which the receiver does not keep it.
+Files that are not sent are not read, so the cost of a repeated snapshot does not grow with the size of the store.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from storage import row_keys, store_state
-from storage.engine import copies
+from storage.engine import blob_files, copies, rocks_tables
 from storage.engine.rocks import RocksEngine
 from storage.failpoint import hit
 from storage.snapshot.store_dir import auxiliary
@@ -61,8 +65,8 @@ class File(NamedTuple):
 class Checkpoint:
     """The files of a store at one moment, open for reading."""
 
-    def __init__(self, directory: Path, names: Collection[str], tags: Tags) -> None:
-        self._tags = tags
+    def __init__(self, directory: Path, names: Collection[str], store: Path) -> None:
+        self._store, self._tags = store, Tags(store)
         self._files = [(name, os.open(directory / name, os.O_RDONLY | os.O_CLOEXEC)) for name in names]
 
     @classmethod
@@ -88,10 +92,11 @@ class Checkpoint:
         contents, data = inspect(copy)
         if contents.index < mark:
             raise OSError(f"the copy of the store ends at entry {contents.index}, before entry {mark}")
-        return cls(copy, [*small, *data], Tags(store))
+        return cls(copy, [*small, *data], store)
 
     def stream(self, have: Collection[str]) -> tuple[int, Iterator[bytes]]:
-        """The size of the stream without its last checksum, and its bytes. `have`: labels of the receiver's files."""
+        """The size of the stream without its last checksum, and its bytes. `have`: labels of the receiver's files.
+        The iterator raises StoreDamaged, or OSError."""
         files = []
         for name, fd in self._files:
             file = File(name, os.fstat(fd).st_size, self._tags.of(name, fd), True)
@@ -114,6 +119,10 @@ class Checkpoint:
                 checksum.update(piece)
                 at += len(piece)
                 yield piece
+            if file.name.endswith(".blob"):
+                blob_files.verify(self._store / file.name, fd)
+            elif file.name.endswith(".sst"):
+                rocks_tables.verify(self._store / file.name, fd)
             whole.update(checksum.digest())
             yield checksum.digest()
         yield whole.digest()

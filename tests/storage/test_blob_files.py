@@ -18,7 +18,6 @@ from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot import checkpoint, damage, replacement
 from storage.snapshot.checkpoint import Checkpoint
 from storage.snapshot.replacement import Incoming
-from storage.snapshot.tags import Tags
 from tests.storage.blob_support import VALUE_BYTES, BlobStore, values_in
 from tests.storage.test_checkpoint import Crash, crash_at, receive
 from tests.storage.test_damage import HARMS, flip
@@ -196,7 +195,7 @@ def test_a_checkpoint_without_a_blob_file_is_not_made(owner: BlobStore, monkeypa
 def test_a_snapshot_without_a_blob_file_is_not_accepted(owner: BlobStore, receiver: Path) -> None:
     missing = second_file(owner).name
     names = ["CURRENT", (owner.path / "CURRENT").read_text().strip(), *set(owner.engine.data_files()) - {missing}]
-    with closing(Checkpoint(owner.path, names, Tags(owner.path))) as copy, pytest.raises(StoreDamaged, match=missing):
+    with closing(Checkpoint(owner.path, names, owner.path)) as copy, pytest.raises(StoreDamaged, match=missing):
         receive(Incoming(receiver), b"".join(copy.stream([])[1]))
     assert replacement.ready(receiver) is None
 

@@ -43,9 +43,6 @@ PIPE_BYTES = 1 << 20
 _F_SETPIPE_SZ = 1031  # portable builds of Python may lack fcntl.F_SETPIPE_SZ
 
 WRITE_BYTES = 64 << 10
-VERIFY_BYTES = 1 << 20
-"""The bytes of rows that are verified for each piece of a file. This exceeds the size of a piece, because tables are
-compressed."""
 _LABEL = re.compile(r"[0-9]{1,20}\.(sst|blob)\.[0-9a-f]{16}")
 """storage.snapshot.checkpoint.File.label of a table or a blob file."""
 
@@ -156,6 +153,9 @@ def main(argv: Sequence[str]) -> int:
     except StoreDamaged as found:
         damage.report(store, blob_files.located(store, found))  # apply logs it, and has the store replaced
         return 1
+    except OSError as error:
+        log.warn(f"cannot export the store: {error}")
+        return 1
     return 0
 
 
@@ -166,21 +166,7 @@ def _database(store: Path, mark: int) -> tuple[int, Iterator[bytes]]:
 
 
 def _files(store: Path, mark: int, have: Sequence[str]) -> tuple[int, Iterator[bytes]]:
-    size, pieces = Checkpoint.create(store, mark).stream(frozenset(have))
-    return size, _verified(pieces, RocksEngine.view(store))
-
-
-def _verified(pieces: Iterator[bytes], view: RocksEngine) -> Iterator[bytes]:
-    """Hold back the last piece until all rows have been read. The stream's checksums are computed from the files as
-    they are, so they would let a damaged file spread to another member. Raises StoreDamaged."""
-    slices, held = view.verify(VERIFY_BYTES), next(pieces)
-    for piece in pieces:
-        yield held
-        held = piece
-        next(slices, None)
-    for _ in slices:
-        pass
-    yield held
+    return Checkpoint.create(store, mark).stream(frozenset(have))
 
 
 if __name__ == "__main__":

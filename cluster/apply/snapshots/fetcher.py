@@ -48,8 +48,8 @@ with an empty piece."""
 READY_SECONDS = 120.0
 """The time that the source is given to flush its store and link the files."""
 VERIFIED_BYTES_PER_SECOND = 20 << 20
-"""The source holds back the end of a snapshot until it has read all its rows, also those of the files that it does not
-send. It is given the time for that at this rate."""
+"""A source of an earlier release holds back the end of a snapshot until it has read all its rows, also those of the
+files that it does not send. It is given the time for that at this rate."""
 FIRST_CALL_BYTES_MAX = 4096
 """A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
 _NO_SNAPSHOT = (1 << 64) - 1
