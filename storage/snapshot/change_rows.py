@@ -84,6 +84,11 @@ class ChangeRows:
         self._engine.write(self._batch)
         self._batch = Batch()
 
+    def clean(self) -> None:
+        """Write all rows, and delete the `k` rows of ended leases. Call this before a sweep, which deletes the `r` rows
+        that they can refer to (storage.engine.references)."""
+        self.attach_keys(())
+
     def attach_keys(self, granted: Collection[int]) -> None:
         """Delete the `k` rows that the range tombstones of leases have ended, and index the keys of granted leases."""
         self.write()
@@ -98,3 +103,4 @@ class ChangeRows:
             if self.full:
                 self.write()
         self.write()
+        self._ending.clear()

@@ -150,7 +150,7 @@ class Replay:
     def _sweep(self) -> None:
         if self._swept >= self.compacted:
             return
-        self._rows.write()
+        self._rows.clean()
         self._write_state(self._state())
         keyspace = Keyspace(self._engine)
         while keyspace.sweeping:
