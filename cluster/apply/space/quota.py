@@ -16,6 +16,9 @@ ones are deleted. So writes must leave DISK_RESERVE_BYTES free, and half of the 
 REWRITE_BYTES_MAX: enough to rewrite the rest after half of the data is deleted. The space that a running rewrite uses
 counts towards that half.
 
+Long keys need more. Each is twice in the tables and once in a blob file, and deleting it writes it twice more: in the
+sweep and in the rewrite. So the room is at least the size of the tables, up to twice that of the blob files.
+
 Disk space and quota are checked before a request is proposed, so a refused request had no effect. The disk concerns
 only this member, and it accepts writes again as soon as there is space. The quota works as in etcd: the member that
 reaches its quota raises the alarm, and the alarm stays until an operator disarms it, even if deletions and a compaction
@@ -107,7 +110,8 @@ class Quota:
     def _reserved_bytes(self) -> int:
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
-        rewrite = min(self._keyspace.engine.size_bytes() // 2, REWRITE_BYTES_MAX)
+        size, blobs = self._keyspace.engine.size_bytes(), self._keyspace.engine.blob_bytes().total
+        rewrite = min(max(size // 2, min(size - blobs, 2 * blobs)), REWRITE_BYTES_MAX)
         if self.disk_free_bytes < 2 * DISK_RESERVE_BYTES + rewrite:  # only near the limit: it lists a directory
             rewrite = max(0, rewrite - self._rewriting_bytes())
         return DISK_RESERVE_BYTES + rewrite

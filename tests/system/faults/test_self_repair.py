@@ -135,41 +135,64 @@ def test_a_founder_whose_store_does_not_open_finds_the_members_that_joined_later
 # ---- a full disk
 
 
-@pytest.mark.parametrize("filler", [pytest.param("puts", marks=soak), "another program"])
-def test_a_full_disk_takes_writes_again_after_a_deletion_and_a_compaction(tmp_path: Path, filler: str) -> None:
+def accepts(client: kvorum.Client, key: str | bytes, size: int) -> bool:
+    with contextlib.suppress(errors.NoSpace):
+        client.put(key, os.urandom(size))
+        return True
+    return False
+
+
+def expect_recovery(cluster: Cluster, client: kvorum.Client, prefix: str, *, defragment: bool = False) -> None:
+    eventually(lambda: not accepts(client, "key/last", 1 << 20), what="a refusal")
+    client.compact(client.delete_prefix(prefix).header.revision, physical=True)
+    if defragment:
+        client.defragment()
+    eventually(lambda: retry(lambda: [accepts(client, "after", 1)])[0], 60.0, "room")
+    assert "Traceback" not in cluster.log(0)
+
+
+@soak
+@pytest.mark.parametrize(("mebibytes", "key_bytes", "value_bytes"), [(700, 0, 500_000), (1500, 500_000, 1)])
+def test_a_disk_full_of_puts_takes_writes_again_after_a_deletion_and_a_compaction(
+    tmp_path: Path, mebibytes: int, key_bytes: int, value_bytes: int
+) -> None:
     cluster = Cluster(tmp_path, nodes=1)
-    with (
-        small_disk(cluster.data_dir(0), 700 if filler == "puts" else 1100) as disk,
-        cluster,
-        tied(cluster, 0, 60.0) as client,
-    ):
+    with small_disk(cluster.data_dir(0), mebibytes), cluster, tied(cluster, 0, 60.0) as client:
+        keys = (b"key/%d/" % (number * 37 % 1000) + os.urandom(key_bytes) for number in range(1000))
+        assert not all(accepts(client, key, value_bytes) for key in keys)
+        expect_recovery(cluster, client, "key/", defragment=True)
 
-        def accepts(key: str, size: int) -> bool:
-            with contextlib.suppress(errors.NoSpace):
-                client.put(key, os.urandom(size))
-                return True
-            return False
 
-        if filler == "puts":
-            assert not all(accepts(f"key/{number * 37 % 1000}", 500_000) for number in range(1000))
-        else:
-            with client.pipeline() as pipeline:  # small values, because blob files are rewritten in little space
-                for number in range(70_000):
-                    pipeline.put(f"key/{number}", os.urandom(940))
-            client.defragment()  # so no running compaction frees space later
-            client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 140 MB")
-            apply = cluster.pid(0, "apply")
-            fill(disk, but=30 << 20)
-            with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
-                client.defragment()
-            eventually(lambda: cluster.pid(0, "apply") != apply, what="a reopened store")
-            retry(lambda: client.get("key/0"))
-        eventually(lambda: not accepts("key/last", 1 << 20), what="a refusal")
-        client.compact(client.delete_prefix("key/").header.revision, physical=True)
-        if filler == "puts":
+def test_small_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, nodes=1)
+    with small_disk(cluster.data_dir(0), 1100) as disk, cluster, tied(cluster, 0, 60.0) as client:
+        with client.pipeline() as pipeline:
+            for number in range(70_000):
+                pipeline.put(f"key/{number}", os.urandom(940))
+        client.defragment()  # so no running compaction frees space later
+        client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 140 MB")
+        apply = cluster.pid(0, "apply")
+        fill(disk, but=30 << 20)
+        with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
             client.defragment()
-        eventually(lambda: retry(lambda: [accepts("after", 1)])[0], 60.0, "room")
-        assert "Traceback" not in cluster.log(0)
+        eventually(lambda: cluster.pid(0, "apply") != apply, what="a reopened store")
+        retry(lambda: client.get("key/0"))
+        expect_recovery(cluster, client, "key/")
+
+
+@pytest.mark.parametrize("deleted", [pytest.param("key/", marks=soak, id="all"), pytest.param("key/1/", id="half")])
+def test_large_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path, deleted: str) -> None:
+    """The two halves alternate, so every blob file must be rewritten to free one of them."""
+    cluster = Cluster(tmp_path, nodes=1)
+    with small_disk(cluster.data_dir(0), 1100) as disk, cluster, tied(cluster, 0, 60.0) as client:
+        values = {f"key/{number % 2}/{number * 37 % 1000}": os.urandom(500_000) for number in range(200)}
+        for key, value in values.items():
+            client.put(key, value)
+        client.defragment()
+        fill(disk, but=30 << 20)
+        expect_recovery(cluster, client, deleted)
+        for key, value in values.items():
+            assert client.get(key)[0] == (None if key.startswith(deleted) else value)
 
 
 # ---- the run directory, and crash loops
