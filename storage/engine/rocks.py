@@ -345,17 +345,6 @@ class RocksEngine:
     def _raise_if_stopped(self) -> None:
         self._write(Batch())
 
-    def verify(self, slice_bytes: int) -> Iterator[None]:
-        """Read all rows, so that RocksDB checks their bytes. Yields after each `slice_bytes`. Raises StoreDamaged."""
-        options = ReadOptions()
-        options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
-        options.set_readahead_size(READAHEAD_BYTES)
-        cursor = self._db.iter(options)
-        cursor.seek_to_first()
-        rows = RowValues(cursor, options, None)
-        while rows.next_batch(slice_bytes // 64, slice_bytes):
-            yield
-
     def tables(self) -> list[str]:
         return [table["name"].removeprefix("/") for table in self._db.live_files()]
 

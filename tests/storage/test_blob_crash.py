@@ -81,7 +81,7 @@ def test_a_kill_leaves_an_exact_prefix(tmp_path: Path, kills: int) -> None:
                 model |= puts(index)
             modelled = applied
             assert values_in(engine) == model
-            assert list(engine.verify(1 << 20))
+            assert sum(1 for _ in engine.scan(b"", b"\xff")) > len(model)
 
 
 if __name__ == "__main__":

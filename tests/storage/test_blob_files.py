@@ -223,7 +223,6 @@ READS: dict[str, Callable[[RocksEngine], object]] = {
     "scan": values_in,
     "reverse": lambda engine: list(engine.scan(b"r", b"s", reverse=True)),
     "values": lambda engine: engine.values(b"r", b"s", once=True).next_batch(1000, 1 << 30),
-    "verify": lambda engine: list(engine.verify(4096)),
 }
 
 

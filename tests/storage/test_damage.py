@@ -92,7 +92,6 @@ READS: dict[str, Callable[[RocksEngine], object]] = {
     "scan_keys": lambda engine: list(engine.scan_keys(b"k", b"l")),
     "values": lambda engine: engine.values(b"k", b"l", once=True).next_batch(1000, 1 << 30),
     "first": lambda engine: engine.first(KEYS[100], b"l"),
-    "verify": lambda engine: list(engine.verify(4096)),
     "defragment": defragment,
     "compaction": compact_automatically,
 }
