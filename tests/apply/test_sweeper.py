@@ -15,7 +15,9 @@ from storage.state.commit import Commit
 
 def commit(*, changes: int = 0, compacted: bool = False) -> Commit:
     """The fields of a Commit that the sweeper reads."""
-    return cast(Commit, SimpleNamespace(changes=[None] * changes, compacted=compacted, range_tombstones=[]))
+    return cast(
+        Commit, SimpleNamespace(changes=[None] * changes, upgraded=False, compacted=compacted, range_tombstones=[])
+    )
 
 
 class Bench:
