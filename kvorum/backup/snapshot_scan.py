@@ -1,4 +1,4 @@
-"""Finds the position of a kvorum snapshot while the file streams by, so that it needs neither memory nor a disk.
+"""Finds the position of a kvorum snapshot while the file streams by, holding only one page at a time.
 
 The member writes the pages in order (storage/snapshot/bolt.py): bucket after bucket by name, each with its leaves in
 key order. The revision is that of the last change, or the compaction point if that is later. Pure.
@@ -19,19 +19,22 @@ _INDEX, _COMPACTED = b"consistent_index", b"scheduledCompactRev"
 
 class SnapshotScan:
     def __init__(self) -> None:
-        self._rest = b""
-        self._skip = 0
+        self._rest = bytearray()
         self._revision = 1
         self._meta: dict[bytes, bytes] = {}
 
     def feed(self, chunk: bytes) -> None:
-        data, at = self._rest + chunk, self._skip
+        data, at = self._rest, 0
+        data += chunk
         while at + PAGE_BYTES <= len(data):
             _, flags, count, overflow = PAGE.unpack_from(data, at)
+            end = at + (1 + overflow) * PAGE_BYTES  # a leaf's last key can be anywhere in it
+            if end > len(data):
+                break
             if flags == LEAF and count:
-                self._leaf(data[at : at + PAGE_BYTES], count)
-            at += (1 + overflow) * PAGE_BYTES
-        self._rest, self._skip = data[at:], max(at - len(data), 0)
+                self._leaf(bytes(data[at:end]), count)
+            at = end
+        del data[:at]
 
     def position(self) -> Position:
         """Call it after the last chunk. Raises Damaged."""
