@@ -31,8 +31,8 @@ and its directory has to be removed after a crash.
 
 Every failure of RocksDB is raised as an OSError (storage/engine/rocks_errors.py).
 
-Memory is bounded: the memtables, the block cache with index and filter blocks in it, and a bounded number of open
-files. Memory use does not grow with the number of keys.
+Memory is bounded: the memtables, the block cache with index and filter blocks in it, the value cache, and a bounded
+number of open files. Memory use does not grow with the number of keys.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import TypeVar, cast
 
@@ -61,9 +62,11 @@ from storage.engine.rocks_options import (
     import_options,
     store_options,
 )
+from storage.engine.value_cache import ValueCache
 
 T = TypeVar("T")
 
+VALUE_CACHE_BYTES = 128 << 20
 READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
 """A blob file is the smallest unit of a garbage collection, so it must fit into the disk's reserve."""
@@ -136,6 +139,7 @@ class RocksEngine:
         access: AccessType | None = None,
         *,
         cache_bytes: int = BLOCK_CACHE_BYTES,
+        value_cache_bytes: int = VALUE_CACHE_BYTES,
     ) -> None:
         if (path / "CURRENT").exists():
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
@@ -165,6 +169,7 @@ class RocksEngine:
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
         self._shares = self._is_import = False
+        self._values = ValueCache(value_cache_bytes if access is None else 0)  # a view is read from end to end
         try:
             if (self._stored(row_keys.STATE) or b"")[:1] == bytes([formats.STORE_SHARED]):
                 self._shares = True
@@ -182,10 +187,13 @@ class RocksEngine:
             raise translated(error) from error
         return value
 
+    def _target(self, reference: bytes) -> bytes | None:
+        return self._values.get(self._stored, reference)
+
     def get(self, key: bytes) -> bytes | None:
         value = self._stored(key)
         if value is not None and len(value) == references.SIZE and self._shares:
-            return references.resolved(key, value, self._stored)
+            return references.resolved(key, value, self._target)
         return value
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
@@ -194,7 +202,7 @@ class RocksEngine:
         except Exception as error:
             raise translated(error) from error
         if self._shares:
-            references.resolve_all(keys, values, self._stored)
+            references.resolve_all(keys, values, self._target)
         return values
 
     def _targets(self, start: bytes, end: bytes) -> Lookup | None:
@@ -214,7 +222,7 @@ class RocksEngine:
                 raise translated(error) from error
             return value
 
-        return get
+        return partial(self._values.get, get)
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:

@@ -90,6 +90,7 @@ class SharingTrial(Trial):
         self.reached.update(
             {
                 "references": bool(found),
+                "cached": bool(self.rocks._values.size),
                 "during the conversion": bool(found and converting),
                 "during a sweep": bool(found and keyspace.sweeping),
                 "of an ended lease": any(self._is_ended(row) for row in found),
@@ -105,7 +106,7 @@ class SharingTrial(Trial):
 def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_without(seeds, tmp_path, monkeypatch):
     reached = Counter()
     for seed in seeds:
-        with closing(RocksEngine(tmp_path / str(seed))) as rocks:
+        with closing(RocksEngine(tmp_path / str(seed), value_cache_bytes=[0, 1000, 1 << 20][seed % 3])) as rocks:
             trial = SharingTrial(rocks, seed, monkeypatch)
             try:
                 trial.run()
@@ -113,7 +114,7 @@ def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_w
                 error.add_note(f"seed {seed}")
                 raise
             reached.update(trial.reached)
-    assert len(+reached) == 4, reached
+    assert len(+reached) == 5, reached
 
 
 def test_the_format_changes_with_the_first_large_value_after_all_members_are_upgraded(engine, tmp_path):
