@@ -99,6 +99,7 @@ class NodeConfig(NamedTuple):
     election_ms: int
     quota_backend_bytes: int  # 0: none
     cache_bytes: int
+    value_cache_bytes: int
     auto_compaction_mode: str  # periodic | revision
     auto_compaction_retention: int  # seconds or revisions; 0: no auto-compaction
     auto_reclaim: bool
@@ -262,6 +263,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         election_ms=election_ms,
         quota_backend_bytes=_quota(number("quota-backend-bytes", get)),
         cache_bytes=between("cache-bytes", get, 1 << 20, 1 << 40),
+        value_cache_bytes=between("value-cache-bytes", get, 0, 1 << 40),
         auto_compaction_mode=auto_compaction_mode,
         auto_compaction_retention=_retention(get, auto_compaction_mode, warn),
         auto_reclaim=boolean("auto-reclaim", get),

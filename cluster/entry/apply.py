@@ -93,7 +93,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         replacement.recover(store)
         damage.verify(store)
-        engine = RocksEngine(store, cache_bytes=config.cache_bytes)
+        engine = RocksEngine(store, cache_bytes=config.cache_bytes, value_cache_bytes=config.value_cache_bytes)
         engine.on_write = StoreWrites(metrics, config.warning_apply_ms / 1000).written
         engine.on_flush = metrics.flush_seconds.observe
         keyspace = Keyspace(WriteBuffer(engine), first_members(config))

@@ -182,6 +182,7 @@ THREE = "a=http://h1:2380,b=http://h2:2380,c=http://h3:2380"
         ({"log-format": "xml"}, "--log-format 'xml': expected one of console, json"),
         ({"cache-bytes": "1048575"}, "--cache-bytes 1048575: expected 1048576 to 1099511627776"),
         ({"cache-bytes": "1099511627777"}, "--cache-bytes 1099511627777: expected 1048576 to 1099511627776"),
+        ({"value-cache-bytes": "1099511627777"}, "--value-cache-bytes 1099511627777: expected 0 to 1099511627776"),
         ({"gateway-processes": "0"}, "--gateway-processes 0: expected 1 to 64"),
         ({"log-level": "loud"}, "expected one of debug, info, warn, error"),
         ({**TRACED, "distributed-tracing-sampling-rate": "1000001"}, "expected 0 to 1000000"),
