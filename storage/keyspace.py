@@ -107,6 +107,8 @@ class Keyspace:
         self.journal = journal.stored(engine)
         self.sweep_limit: int | None = None
         """If set, the sweep keeps every event from this revision on, although it may be compacted."""
+        self.sweep_share = 1.0
+        """The size of the sweep's next steps, as a share of the largest."""
         self.read_operations = Operations()
         """Operations of read-only transactions. The metrics code resets the counts when it reads them."""
         self.swept_changes = 0
@@ -383,4 +385,4 @@ class Keyspace:
             return dense_sweep.step(self.engine, batch, sweep)
         if dense_sweep.is_worthwhile(sweep, self.tombstones, self.key_counts, self.revision):
             return dense_sweep.step(self.engine, batch, sweep._replace(key_cursor=row_keys.HISTORY))
-        return compaction.step(self.engine, batch, sweep, self.tombstones.all)
+        return compaction.step(self.engine, batch, sweep, self.tombstones.all, self.sweep_share)

@@ -71,6 +71,7 @@ class Sweep(NamedTuple):
     range_cursor: if set, (main, sub) is a range tombstone, and this is the next `h` key to visit in its range.
     older: that user key's changes from this `h` key on are already deleted. It only shortens a scan and is not stored.
     key_cursor: if set, the next `h` key of storage.mvcc.dense_sweep. It is not stored.
+    visited: how many changes of the next `c` row are done. It is not stored.
     """
 
     done: int = 0
@@ -80,6 +81,7 @@ class Sweep(NamedTuple):
     range_cursor: bytes = b""
     older: bytes = b""
     key_cursor: bytes = b""
+    visited: int = 0
 
 
 _SWEEP = struct.Struct("<QQQI")

@@ -69,14 +69,17 @@ def resumed(sweep: Sweep, compacted: int, tombstones: Sequence[RangeTombstone]) 
     return _next_tombstone(Sweep(sweep.done, compacted), tombstones) if compacted > sweep.done else None
 
 
-def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
+def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone], share: float) -> Step:
     """Add one step's deletions to `batch`, which the caller writes together with the new cursor (`save`).
 
-    A step visits STEP_CHANGES changes (fewer if the keys are long), plus the rest of the last `c` row.
+    A step visits STEP_CHANGES changes (fewer if the keys are long), plus the rest of the last `c` row. With a `share`
+    below 1 it visits only that part of them, and can end inside a row. The row is then visited again after a crash,
+    which finds nothing left to delete for its first changes.
     """
     if sweep.range_cursor:
         return _sweep_tombstone(engine, batch, sweep, tombstones)
-    target, visited, size = sweep.target, 0, 0
+    target, visited, size, skipped = sweep.target, 0, 0, sweep.visited
+    visits_max = max(1, int(share * STEP_CHANGES)) if share < 1 else STEP_CHANGES + row_keys.VISITS_MAX
     after = Sweep(target, target)
     looked_up: dict[bytes, Visit] = {}  # by key
     scanned: dict[bytes, tuple[bytes, bytes]] = {}  # by key: the oldest and newest change to visit
@@ -85,7 +88,9 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
         if is_step_full(visited, STEP_CHANGES, size):
             after = Sweep(sweep.done, target, main, sub)
             break
-        for change, age in row_keys.visits_in(packed):
+        visits = row_keys.visits_in(packed)
+        end = skipped + visits_max - visited
+        for change, age in visits[skipped:end]:
             revision, key = row_keys.history_position(change)[0], change[: -row_keys.POSITION_SIZE]
             if revision > target:
                 break
@@ -104,6 +109,10 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
                 looked_up[key] = change, age
             else:
                 scanned[key] = change, change
+        if end < len(visits) and row_keys.history_position(visits[end][0])[0] <= target:
+            after = Sweep(sweep.done, target, main, sub, visited=end)
+            break
+        skipped = 0
         if main < target:
             batch.delete(row)
         elif main > target:

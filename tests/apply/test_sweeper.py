@@ -5,8 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import cast
 
+import pytest
+
 from cluster.apply.session.callers import Caller
-from cluster.apply.space.sweeper import PAUSE, Sweeper
+from cluster.apply.space.sweeper import PAUSE, STEP_SECONDS, Sweeper
 from kvorum.wire import Method
 from storage.keyspace import Result
 from storage.mvcc.compaction import STEP_CHANGES
@@ -63,6 +65,21 @@ def test_a_pause_ends_before_old_values_pile_up() -> None:
         changes += 100
         bench.sweeper.turn(served=True)
     assert (steps - bench.steps) * STEP_CHANGES >= 1.6 * changes
+
+
+def test_steps_shrink_while_they_are_slow_and_keep_up_with_new_changes() -> None:
+    bench = Bench(1000, 0.0)
+
+    def step(whole_seconds: float) -> float:
+        bench.sweep = lambda: setattr(bench, "now", bench.now + whole_seconds * bench.sweep_share) or True
+        bench.now += 10
+        bench.sweeper.turn(served=True)
+        return bench.sweep_share
+
+    assert [step(10 * STEP_SECONDS) for _ in range(3)] == pytest.approx([1, 0.1, 0.1])
+    bench.sweeper.on_commit(commit(changes=STEP_CHANGES // 4))
+    assert [step(10 * STEP_SECONDS) for _ in range(2)] == pytest.approx([0.5, 0.1])
+    assert [step(0) for _ in range(6)] == pytest.approx([0.1, 0.2, 0.4, 0.8, 1, 1])
 
 
 def test_a_compaction_is_answered_when_all_is_deleted() -> None:

@@ -62,6 +62,8 @@ RARE = (
     "export during the sweep of overwritten values",
     "restart during cleaning",
     "restart during a sweep",
+    "a step of the sweep ends inside a row of changes",
+    "restart inside a row of changes",
     "restart with a checkpoint of the counts",
     "a crash loses entries",
     "a read in slices outlasts background work",
@@ -167,6 +169,7 @@ class Trial:
         self.model, self.lossy = Model(), LossyEngine()
         self.first, self.second = Keyspace(engine), Keyspace(self.lossy)
         self.log: list[bytes] = []
+        self._shares = random.Random(seed)
         self.seen: Counter[str] = Counter()
         self._paces = self.chance.sample([[0, 0, 0, 1, 2], [0, 1, 2, 4], [0, 0, 0, 30], [3, 10, 30]], 2)
         self._lease_was_swept: dict[Engine, int] = {}  # the target of the last sweep that has deleted a lease's span
@@ -289,6 +292,7 @@ class Trial:
     def _reopened(self, keyspace: Keyspace) -> Keyspace:
         """Nothing but the engine matters."""
         opened = Keyspace(keyspace.engine)
+        self._note("restart inside a row of changes", keyspace._sweep.visited)
         self._note("restart during cleaning", opened.tombstones.unclean)
         self._note("restart during a sweep", cursor(opened).target > opened.swept)
         self._note("restart with a checkpoint of the counts", opened.key_counts.complete)
@@ -309,7 +313,9 @@ class Trial:
         steps = 0
         for left in reversed(range(self.chance.choice(pace))):
             before, tombstones, cleans = cursor(keyspace), keyspace.tombstones.all, keyspace.tombstones.unclean
+            keyspace.sweep_share = self._shares.choice([0.01, 0.5, 1.0, 1.0])
             more = keyspace.sweep()
+            self._note("a step of the sweep ends inside a row of changes", keyspace._sweep.visited)
             steps += more
             span_gone = [span for span in tombstones if span not in keyspace.tombstones.all]
             if any(span.lease for span in span_gone):

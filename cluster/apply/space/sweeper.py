@@ -7,7 +7,8 @@
 All members sweep at the same time. After 200,000 overwrites they need seconds of CPU time for it, and without pauses
 clients would wait for each step. So while there are requests or entries, the sweep takes a quarter of the time. A pause
 ends early once the number of new changes reaches half of what one step visits. So old values cannot pile up, however
-busy the node is. No I/O apart from a failpoint.
+busy the node is. In a large store each visit misses the cache, so steps shrink until they take about STEP_SECONDS, but
+never below two visits for each new change. No I/O apart from a failpoint.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ PAUSE = 3
 """The length of a pause, as a multiple of the duration of the preceding step."""
 CHANGES_MAX = STEP_CHANGES // 2
 """A pause ends early after this many changes."""
+STEP_SECONDS, SHARE_MIN = 0.004, 1 / 32
 
 
 class Sweeper:
@@ -39,6 +41,7 @@ class Sweeper:
         """Writes are about to be refused for lack of space, so there are no pauses, and no backup delays the sweep."""
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
+        self._share = 1.0  # of a whole step, which fits into STEP_SECONDS
         self._changes = 0  # applied since the last step
         self._physical: list[tuple[Caller, int]] = []
 
@@ -72,10 +75,12 @@ class Sweeper:
         hit("applyBeforeSweep")
         if self.urgent:
             self._keyspace.sweep_limit = None
+        share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
         began = self._clock()
         self.sweeping = self._keyspace.sweep()
         now = self._clock()
         self._on_step(began, now)
+        self._share = max(SHARE_MIN, share * STEP_SECONDS / max(now - began, STEP_SECONDS / 2))
         self._next = now + PAUSE * (now - began) if self._served else now
         self._served, self._changes = False, 0
         if self.sweeping or not self._physical:
