@@ -106,6 +106,7 @@ class RocksEngine:
     def _view(cls, path: Path, *, has_owner: bool) -> RocksEngine:
         options = store_options()
         options.create_if_missing(False)
+        options.set_advise_random_on_open(False)  # a backup reads blob files in order, and needs the kernel's readahead
         with ExitStack() as undo:
             pinned = None
             if has_owner and any(path.glob("*.blob")):
