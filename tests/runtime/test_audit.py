@@ -18,6 +18,7 @@ from cluster.audit import Audit, AuditFile, _Files
 from cluster.ipc.origins import Origin
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
+from tests.system.harness.cluster import eventually
 
 ADA = Origin("10.0.0.7", "grpc")
 SECRET = "s3cret"
@@ -110,10 +111,9 @@ def test_only_the_owner_can_read_the_files_and_the_oldest_is_removed(tmp_path: P
     path.touch(0o644)
     files = AuditFile(str(path), pytest.fail, bytes_max=10, files_max=3)
     for number in range(5):
-        files.write(f"line {number}\n")
-        written(path, 1)
-        while path.read_text() != f"line {number}\n":
-            time.sleep(0.01)
+        line = f"line {number}\n"
+        files.write(line)
+        eventually(lambda line=line: path.read_text() == line)  # during a rotation, the file is missing for a moment
     files.write("last\n")
     files.close()
     found = {one.name: one.read_text() for one in tmp_path.iterdir()}
