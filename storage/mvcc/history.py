@@ -87,6 +87,9 @@ class HistoricalState:
     def values(self, start: bytes, end: bytes | None, *, limited: bool) -> None:
         return None
 
+    def keys(self, start: bytes, end: bytes | None) -> None:
+        return None
+
     def entries(self, start: bytes, end: bytes | None) -> Entries:
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         return self._newest(self._engine.scan(row_keys.history_start(start), upper))

@@ -112,6 +112,9 @@ class Overlay:
     def values(self, start: bytes, end: bytes | None, *, limited: bool) -> None:
         return None
 
+    def keys(self, start: bytes, end: bytes | None) -> None:
+        return None
+
     def entries(self, start: bytes, end: bytes | None) -> Entries:
         """See State. The iterator is valid only until the commit. Each pair's first item is one byte plus the user
         key."""

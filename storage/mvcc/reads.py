@@ -73,6 +73,10 @@ class State(Protocol):
         means that the caller might need only the first few."""
         ...
 
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
+        """The range's engine keys, to count them without reading large values. None exactly if `values` is."""
+        ...
+
     def count(self, start: bytes, end: bytes | None) -> int | None:
         """The number of keys in [start, end) as of this call, or None if counting them requires a scan."""
         ...
@@ -133,6 +137,11 @@ class LatestState:
             return None
         once = not limited and self._key_counts is not None and self._key_counts.is_large(start, end)
         return self._engine.values(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end, once=once)
+
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
+        if self._ending:
+            return None
+        return self._engine.scan_keys(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
 
     def rows(self, start: bytes, end: bytes) -> Entries:
         """Like `entries`, for a range of engine keys."""
@@ -231,15 +240,17 @@ def range_steps(
         known = state.count(request.key, end)
         if known is not None:
             return _completed(_count(known))
-        return _counted(state.entries(request.key, end), meter)
+        keys = state.keys(request.key, end)
+        return _counted(state.entries(request.key, end) if keys is None else keys, meter)
     passes, rank = revision_filter(request), _rank(request)
     if passes is not None or rank is not None:
         return _selected(state.entries(request.key, end), state, request, meter, passes, rank)
     limited = request.limit > 0
     known = state.count(request.key, end) if limited else None
-    values = None if limited and known is None else state.values(request.key, end, limited=limited)
+    keys = state.keys(request.key, end) if limited and known is None else None
+    values = state.values(request.key, end, limited=limited)
     entries = state.entries(request.key, end) if values is None else iter(())
-    return _page(values, entries, state, request, meter, counts or PageCounts(), view.head, known, parts)
+    return _page(values, keys, entries, state, request, meter, counts or PageCounts(), view.head, known, parts)
 
 
 def page_steps(
@@ -346,13 +357,19 @@ def _one(kv: bytes | None, request: pb.RangeRequest) -> bytes:
     return protobuf.single_kv_response(protobuf.without_value(kv) if request.keys_only else kv)
 
 
-def _counted(entries: Entries, meter: Meter) -> Steps[bytes]:
+def _counted(entries: Iterator[object], meter: Meter) -> Steps[bytes]:
+    count = yield from _number(entries, meter)
+    return _count(count)
+
+
+def _number(entries: Iterator[object], meter: Meter) -> Steps[int]:
+    """How many of the entries are not None."""
     count = 0
     for entry in entries:
         count += entry is not None
         if meter.charge(KEY_COST):
             yield
-    return _count(count)
+    return count
 
 
 def _count(count: int) -> bytes:
@@ -361,6 +378,7 @@ def _count(count: int) -> bytes:
 
 def _page(
     values: Values | None,
+    keys: Iterator[bytes] | None,
     entries: Entries,
     state: State,
     request: pb.RangeRequest,
@@ -371,7 +389,7 @@ def _page(
     parts: list[bytes] | None,
 ) -> Steps[bytes]:
     """The first keys in key order, from `values` if given and otherwise from `entries`. `known` is the number of keys
-    in the range, if known. For `parts`, see `range_steps`."""
+    in the range, if known; otherwise `keys` are counted, if given. For `parts`, see `range_steps`."""
     start, end, revision = request.key, request.range_end, request.revision if request.revision > 0 else head
     limit = request.limit if request.limit > 0 else NO_LIMIT
     if known is None:
@@ -413,6 +431,8 @@ def _page(
         last = kvs[-1]
     if known is not None:
         count = known
+    elif keys is not None and count == limit:
+        count = yield from _number(keys, meter)
     if count > limit:
         counts.remember(pb.KeyValue.FromString(last).key + b"\0", end, revision, count - limit)
         body.append(_MORE)

@@ -17,6 +17,7 @@ from storage.engine.base import Batch
 from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
+from storage.engine.value_cache import ValueCache
 from storage.engine.write_buffer import WriteBuffer
 from storage.keyspace import Keyspace, Scan
 from storage.mvcc import dense_sweep, limits
@@ -172,6 +173,19 @@ def test_a_long_read_returns_values_that_are_swept_meanwhile(engine):
     engine.flush()
     engine._db.compact_range(None, None)
     assert [kv.value for kv in pb.RangeResponse.FromString(finished(scan).body).kvs] == [VALUE] * 600
+
+
+@pytest.mark.parametrize(("options", "returned"), [({"count_only": True}, 0), ({"limit": 3}, 3), ({"limit": 50}, 50)])
+def test_a_count_reads_no_values_before_the_keys_are_recounted(engine, options, returned):
+    keyspace = Keyspace(engine)
+    apply(keyspace, (TIMED, *puts(1)))
+    apply(keyspace, (TIMED, *puts(50)))
+    keyspace.key_counts.reset()
+    engine._values = ValueCache(1 << 20)
+    request = pb.RangeRequest(key=b"0", range_end=b"1", **options)
+    response = pb.RangeResponse.FromString(finished(keyspace.read(Method.RANGE, request.SerializeToString())).body)
+    assert (response.count, len(response.kvs), response.more) == (50, returned, returned == 3)
+    assert len(engine._values._kvs) == returned
 
 
 def test_a_restore_stores_large_values_once(tmp_path):
