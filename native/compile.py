@@ -86,6 +86,7 @@ MODULES = {
         "storage.state.costs",
         "storage.engine.cursors",
         "storage.engine.references",
+        "storage.engine.value_cache",
         "storage.mvcc.ended_rows",
         "storage.engine.base",
         "storage.log.entry",

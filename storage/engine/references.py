@@ -34,22 +34,28 @@ _REVISION: Final = ord("r")
 Lookup = Callable[[bytes], bytes | None]
 
 
-def resolved(row: bytes | None, stored: bytes, get: Lookup) -> bytes:
-    """The value of a row. Raises StoreDamaged if it is a reference without a target."""
+def target(get: Lookup, reference: bytes) -> bytes | None:
+    """The KeyValue that a reference stands for. `get` looks up a row."""
+    event = get(reference)
+    return None if event is None else protobuf.event_kv(event)
+
+
+def resolved(row: bytes | None, stored: bytes, targets: Lookup) -> bytes:
+    """The value of a row. Raises StoreDamaged if it is a reference for which `targets` has no KeyValue."""
     if len(stored) != SIZE or stored[0] != _REVISION or not row or row[0] != _LATEST:
         return stored
-    event = get(stored)
-    if event is None:
+    kv = targets(stored)
+    if kv is None:
         main, sub = row_keys.revision_position(stored)
         raise StoreDamaged(f"the value of a key is missing: revision {main}, sub-revision {sub}")
-    return protobuf.event_kv(event)
+    return kv
 
 
-def resolve_all(rows: Sequence[bytes], values: list[bytes | None], get: Lookup) -> None:
+def resolve_all(rows: Sequence[bytes], values: list[bytes | None], targets: Lookup) -> None:
     """Like `resolved`, in place."""
     for at, stored in enumerate(values):
         if stored is not None and len(stored) == SIZE:
-            values[at] = resolved(rows[at], stored, get)
+            values[at] = resolved(rows[at], stored, targets)
 
 
 def shared(batch: Batch) -> Batch:
@@ -84,8 +90,8 @@ def convert(
             key = row[1:]
             newest = first(row_keys.history_start(key), row_keys.history_end(key))
             if newest is not None:
-                target = row_keys.revision_key(*row_keys.history_position(newest[0]))
-                if get(target) == protobuf.put_event(kv):
-                    batch.put(row, target)
+                reference = row_keys.revision_key_of(newest[0])
+                if get(reference) == protobuf.put_event(kv):
+                    batch.put(row, reference)
     batch.put(row_keys.SHARING, CONVERTED)
     return batch

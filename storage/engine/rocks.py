@@ -189,7 +189,7 @@ class RocksEngine:
         return value
 
     def _target(self, reference: bytes) -> bytes | None:
-        return self._values.get(self._stored, reference)
+        return self._values.get(partial(references.target, self._stored), reference)
 
     def get(self, key: bytes) -> bytes | None:
         value = self._stored(key)
@@ -211,7 +211,7 @@ class RocksEngine:
         if not self._shares or end <= row_keys.LATEST or start >= row_keys.LATEST_END:
             return None
         if self._is_import:  # every get would sort the memtable, but a cursor does so only once
-            return _seeking(self._db.iter())
+            return partial(references.target, _seeking(self._db.iter()))
         snapshot = self._db.snapshot()
 
         def get(key: bytes) -> bytes | None:
@@ -223,7 +223,7 @@ class RocksEngine:
                 raise translated(error) from error
             return value
 
-        return partial(self._values.get, get)
+        return partial(self._values.get, partial(references.target, get))
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:

@@ -8,30 +8,31 @@ store is open, so an entry is never wrong. A replaced value stays until it is ev
 from __future__ import annotations
 
 from collections import OrderedDict
+from typing import Final
 
 from storage.engine.references import Lookup
 
-ENTRY_BYTES = 200
+ENTRY_BYTES: Final = 200
 """The memory of an entry, besides its value."""
 
 
 class ValueCache:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
-        self._events: OrderedDict[bytes, bytes] = OrderedDict()  # least recently used first
+        self._kvs: OrderedDict[bytes, bytes] = OrderedDict()  # least recently used first
         self.size = 0
 
     def get(self, read: Lookup, reference: bytes) -> bytes | None:
-        """The target of a reference. `read` fetches it if it is not cached."""
-        events = self._events
-        event = events.get(reference)
-        if event is not None:
-            events.move_to_end(reference)
-            return event
-        event = read(reference)
-        if event is not None and ENTRY_BYTES + len(event) <= self._bytes_max:
-            events[reference] = event
-            self.size += ENTRY_BYTES + len(event)
+        """The KeyValue that a reference stands for. `read` fetches it if it is not cached."""
+        kvs = self._kvs
+        kv = kvs.get(reference)
+        if kv is not None:
+            kvs.move_to_end(reference)
+            return kv
+        kv = read(reference)
+        if kv is not None and ENTRY_BYTES + len(kv) <= self._bytes_max:
+            kvs[reference] = kv
+            self.size += ENTRY_BYTES + len(kv)
             while self.size > self._bytes_max:
-                self.size -= ENTRY_BYTES + len(events.popitem(last=False)[1])
-        return event
+                self.size -= ENTRY_BYTES + len(kvs.popitem(last=False)[1])
+        return kv
