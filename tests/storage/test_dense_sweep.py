@@ -47,11 +47,7 @@ def test_the_store_answers_as_the_model_does(seeds, monkeypatch):
     reached = Counter()
     for seed in seeds:
         trial = DenseTrial(seed, monkeypatch)
-        try:
-            trial.run()
-        except Exception as error:
-            error.add_note(f"seed {seed}")
-            raise
+        trial.run()
         reached.update(trial.reached)
     assert len(+reached) == 6, reached
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -33,14 +34,8 @@ def test_the_store_answers_as_the_model_does(group: int, tmp_path: Path, monkeyp
     rare state."""
     seen: Counter[str] = Counter()
     for seed in range(group * SEEDS, (group + 1) * SEEDS):
-        engine = ENGINES[seed % len(ENGINES)](tmp_path / str(seed))
-        try:
+        with closing(ENGINES[seed % len(ENGINES)](tmp_path / str(seed))) as engine:
             trial = Trial(engine, seed, monkeypatch)
             trial.run()
-        except Exception as error:
-            error.add_note(f"seed {seed}")
-            raise
-        finally:
-            engine.close()
         seen += trial.seen
     assert [state for state in RARE if not seen[state]] == []

@@ -109,11 +109,7 @@ def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_w
     for seed in seeds:
         with closing(RocksEngine(tmp_path / str(seed), value_cache_bytes=[0, 1000, 1 << 20][seed % 3])) as rocks:
             trial = SharingTrial(rocks, seed, monkeypatch)
-            try:
-                trial.run()
-            except Exception as error:
-                error.add_note(f"seed {seed}")
-                raise
+            trial.run()
             reached.update(trial.reached)
     assert len(+reached) == 5, reached
 

@@ -169,12 +169,19 @@ class Trial:
         self.model, self.lossy = Model(), LossyEngine()
         self.first, self.second = Keyspace(engine), Keyspace(self.lossy)
         self.log: list[bytes] = []
-        self._shares = random.Random(seed)
+        self._seed, self._shares = seed, random.Random(seed)
         self.seen: Counter[str] = Counter()
         self._paces = self.chance.sample([[0, 0, 0, 1, 2], [0, 1, 2, 4], [0, 0, 0, 30], [3, 10, 30]], 2)
         self._lease_was_swept: dict[Engine, int] = {}  # the target of the last sweep that has deleted a lease's span
 
     def run(self) -> None:
+        try:
+            self._run()
+        except Exception as error:
+            error.add_note(f"seed {self._seed}")
+            raise
+
+    def _run(self) -> None:
         for _ in range(TURNS):
             in_flight = self._begin_slow_read()
             self._write()
