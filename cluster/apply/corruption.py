@@ -147,7 +147,8 @@ class CorruptionCheck:
         while isinstance(found, Scan):
             yield
             found = found.step() or found
-        if found.status:  # the revision was compacted meanwhile
+        if found.status:
+            log.warn(f"the corruption check at revision {revision} is abandoned: a compaction has overtaken it")
             return
         history = pb.HashKVResponse.FromString(found.body)
         state = yield from state_steps

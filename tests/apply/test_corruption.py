@@ -192,6 +192,19 @@ def alarmed(harness: ApplydHarness) -> list[int]:
     return [alarm.memberID for _, _, alarm in sent(harness)]
 
 
+def test_a_check_that_a_compaction_overtakes_is_logged(capfd):
+    harness = leading([0.0])
+    for number in range(5):
+        harness.turn(ClientFrame(b"c", b"".join(put(1, b"%d.%d" % (number, n)) for n in range(2000))))
+        harness.commit(*proposals(harness))
+    committed(harness, pb.CompactionRequest(revision=10_001))
+    committed(harness, pb.HashCheck(), pb.PutRequest(key=b"a"), pb.CompactionRequest(revision=10_002))
+    while not harness.apply.idle:
+        harness.turn()
+    assert sent(harness) == []
+    assert "the corruption check at revision 10001 is abandoned" in capfd.readouterr().err
+
+
 def test_an_answer_describes_the_store_as_of_the_entry_that_asked() -> None:
     alone, followed = leading([0.0]), leading([0.0])
     later = pb.LeaseGrantRequest(ID=7, TTL=60), pb.PutRequest(key=b"b", lease=7)
