@@ -67,6 +67,33 @@ def test_a_pause_ends_before_old_values_pile_up() -> None:
     assert (steps - bench.steps) * STEP_CHANGES >= 1.6 * changes
 
 
+@pytest.mark.parametrize("changes", [STEP_CHANGES, 1600, 10_000])
+def test_the_sweep_keeps_up_with_turns_of_many_changes(changes: int) -> None:
+    bench = Bench(1000, 60.0)
+    bench.sweeper.on_commit(commit(changes=changes))
+    bench.sweeper.turn(served=True)
+    assert 1.6 * changes <= (1000 - bench.steps) * STEP_CHANGES <= 2 * changes
+
+
+def test_no_step_follows_the_last_one() -> None:
+    bench = Bench(2, 0.001)
+    bench.sweeper.on_commit(commit(changes=10_000))
+    bench.sweeper.turn(served=True)
+    assert (bench.steps, bench.sweeper.sweeping) == (0, False)
+
+
+@pytest.mark.parametrize("held", [False, True])
+def test_changes_before_a_sweep_can_run_do_not_lengthen_its_first_turn(held: bool) -> None:
+    bench = Bench(1000, 0.001)
+    bench.sweeper.sweeping = bench.sweep_held = held
+    bench.sweeper.on_commit(commit(changes=10_000))
+    bench.sweeper.turn(served=True)
+    bench.sweep_held = False
+    bench.sweeper.on_commit(commit(compacted=True))
+    bench.sweeper.turn(served=True)
+    assert bench.steps == 999
+
+
 def test_steps_shrink_while_they_are_slow_and_keep_up_with_new_changes() -> None:
     bench = Bench(1000, 0.0)
 

@@ -6,9 +6,10 @@
 
 All members sweep at the same time. After 200,000 overwrites they need seconds of CPU time for it, and without pauses
 clients would wait for each step. So while there are requests or entries, the sweep takes a quarter of the time. A pause
-ends early once the number of new changes reaches half of what one step visits. So old values cannot pile up, however
-busy the node is. In a large store each visit misses the cache, so steps shrink until they take about STEP_SECONDS, but
-never below two visits for each new change. No I/O apart from a failpoint.
+ends early once the number of new changes reaches half of what one step visits, and a turn with several times as many
+gets as many steps. So old values cannot pile up, however busy the node is. In a large store each visit misses the
+cache, so steps shrink until they take about STEP_SECONDS, but never below two visits for each new change. No I/O apart
+from a failpoint.
 """
 
 from __future__ import annotations
@@ -67,11 +68,24 @@ class Sweeper:
         self._physical.append((caller, revision))
 
     def turn(self, *, served: bool) -> bool:
-        """Run the next step if it is due. `served`: this turn had requests or entries. Returns whether any responses
-        were sent."""
+        """Run the steps that are due. `served`: this turn had requests or entries. Returns whether any responses were
+        sent."""
         self._served = self._served or served
         if not self.busy:
+            self._changes = min(self._changes, CHANGES_MAX)  # catching up on a long wait at once would stall clients
             return False
+        for _ in range(max(1, 2 * self._changes // STEP_CHANGES)):
+            if self.sweeping:
+                self._step()
+        self._served, self._changes = False, 0
+        if self.sweeping or not self._physical:
+            return False
+        for caller, revision in self._physical:
+            self._replies.reply(caller, Result(0, revision, b""))
+        self._physical.clear()
+        return True
+
+    def _step(self) -> None:
         hit("applyBeforeSweep")
         if self.urgent:
             self._keyspace.sweep_limit = None
@@ -82,10 +96,3 @@ class Sweeper:
         self._on_step(began, now)
         self._share = max(SHARE_MIN, share * STEP_SECONDS / max(now - began, STEP_SECONDS / 2))
         self._next = now + PAUSE * (now - began) if self._served else now
-        self._served, self._changes = False, 0
-        if self.sweeping or not self._physical:
-            return False
-        for caller, revision in self._physical:
-            self._replies.reply(caller, Result(0, revision, b""))
-        self._physical.clear()
-        return True
