@@ -316,7 +316,7 @@ class Trial:
         result = run_load(endpoints, workload, self._plan.window_seconds, **shape)
         if result["errors"]:
             raise RuntimeError(f"{result['errors']} requests failed: {result['first_errors']}")
-        return result
+        return result | {"p99_ms": p99_with_late(result, rate)}
 
     def _command(self, words: list[str]) -> tuple[float, float]:
         """Run a command. Returns its seconds and its peak memory in MB."""
@@ -346,6 +346,14 @@ class Trial:
 
     def _say(self, text: str) -> None:
         print(f"  [{time.monotonic() - self._began:4.0f} s] {text}", flush=True)
+
+
+def p99_with_late(result: Mapping[str, Any], rate: float) -> float:
+    """The p99 of a load at a fixed rate, in ms. The generator omits requests that are answered after its window, so it
+    misses a stall that lasts until then. Of n such requests, the oldest has been due for at least n / rate seconds."""
+    due = rate * result["seconds"]
+    late = due - result["operations"]
+    return float(max(result["p99_ms"], 1000 * (late - 0.01 * due) / rate))
 
 
 def _key(number: int) -> bytes:
