@@ -150,6 +150,7 @@ class Monitor(threading.Thread):
         self._history = History()
         self._stopped = threading.Event()
         self._ticks = _machine_ticks()
+        self._complete = False
 
     def run(self) -> None:
         before, began, last = processes(), time.monotonic(), False
@@ -158,11 +159,15 @@ class Monitor(threading.Thread):
             after, now = processes(), time.monotonic()
             self._history.add(Usage(used_by_others(before, after, os.getpid()), now - began))
             before, began = after, now
+        self._complete = True
 
     def stop(self) -> tuple[Usage, float]:
-        """Return the busiest period, and the share of the CPUs' time that the host has stolen."""
+        """Return the busiest period, and the share of the CPUs' time that the host has stolen. Raises RuntimeError if
+        the sampling has failed."""
         self._stopped.set()
         self.join()
+        if not self._complete:
+            raise RuntimeError("the load of the machine is unknown; the cause is above")
         ticks = [now - then for now, then in zip(_machine_ticks(), self._ticks, strict=True)]
         return self._history.worst, ticks[-1] / max(1, sum(ticks))
 

@@ -156,11 +156,11 @@ def started(under: Path, systems: Sequence[str]) -> Iterator[list[Node]]:
         yield nodes
 
 
-def paged(ask: Ask, count: int, revision: int) -> None:
-    """Read the first keys as Kubernetes does: page by page, at one revision."""
+def paged(ask: Ask, count: int, revision: int) -> int:
+    """Read the first keys as Kubernetes does: page by page, at one revision. Returns the size of the answers."""
     _, end = group(0, count // GROUP)
-    for first in range(0, count, PAGE):
-        ask(pb.RangeRequest(key=key(first), range_end=end, limit=PAGE, revision=revision))
+    firsts = range(0, count, PAGE)
+    return sum(ask(pb.RangeRequest(key=key(first), range_end=end, limit=PAGE, revision=revision)) for first in firsts)
 
 
 def whole(count: int) -> pb.RangeRequest:
@@ -168,16 +168,28 @@ def whole(count: int) -> pb.RangeRequest:
     return pb.RangeRequest(key=key(0), range_end=group(0, count // GROUP)[1])
 
 
-def reads(channel: grpc.Channel, keys: int) -> dict[str, Callable[[], object]]:
-    """The ways to read ranges, by their titles."""
-    ask, listed = by_grpc(channel), min(keys, 10 * GROUP)
+def _listed(read: Callable[[], int], count: int) -> None:
+    """Read so many keys. Parsing the answers would take longer than the server does, so only their size is checked."""
+    size, least = read(), count * (len(key(0)) + VALUE_BYTES)
+    if not least < size < 1.2 * least:
+        raise RuntimeError(f"a list of {count:,} keys has {size:,} bytes")
+
+
+def _counted(channel: grpc.Channel, request: pb.RangeRequest, count: int) -> None:
+    if (found := _range(channel, request).count) != count:
+        raise RuntimeError(f"{found:,} of {count:,} keys were counted")
+
+
+def reads(channel: grpc.Channel, keys: int) -> dict[str, Callable[[], None]]:
+    """The ways to read ranges, by their titles. Each raises RuntimeError if keys are missing."""
+    ask, listed, revision = by_grpc(channel), min(keys, 10 * GROUP), 1 + keys // PUTS_IN_TXN
     everything = partial(pb.RangeRequest, key=key(0), range_end=whole(keys).range_end)
     return {
-        "first page of all keys": partial(ask, everything(limit=PAGE)),
-        "count all keys": partial(ask, everything(count_only=True)),
-        f"list {listed:,} keys in one response": partial(ask, whole(listed)),
-        f"list {listed:,} keys in pages": partial(paged, ask, listed, 1 + keys // PUTS_IN_TXN),
-        f"list {listed:,} keys by RangeStream": partial(by_stream(channel), whole(listed)),
+        "first page of all keys": partial(_listed, partial(ask, everything(limit=PAGE)), PAGE),
+        "count all keys": partial(_counted, channel, everything(count_only=True), keys),
+        f"list {listed:,} keys in one response": partial(_listed, partial(ask, whole(listed)), listed),
+        f"list {listed:,} keys in pages": partial(_listed, partial(paged, ask, listed, revision), listed),
+        f"list {listed:,} keys by RangeStream": partial(_listed, partial(by_stream(channel), whole(listed)), listed),
     }
 
 

@@ -379,16 +379,16 @@ def _peak_memory(root: int) -> Iterator[list[float]]:
         while True:
             total = 0.0
             for pid in [root, *descendants(root)]:
-                with suppress(OSError):  # it has ended
+                with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
                     total += memory_mb([pid])["pss"]
             samples.append(total)
             if done.wait(0.5):
                 return
 
-    thread = threading.Thread(target=sample)
-    thread.start()
-    try:
-        yield samples
-    finally:
-        done.set()
-        thread.join()
+    with ThreadPoolExecutor(1) as pool:
+        sampling = pool.submit(sample)
+        try:
+            yield samples
+        finally:
+            done.set()
+    sampling.result()

@@ -43,7 +43,6 @@ CONDITIONS = (Condition("100 ms for each sync", 100, 0, 48), Condition("50 ms be
 
 class Found(NamedTuple):
     elections: int
-    errors: int
     rate: float
     p50_ms: float
     p99_ms: float
@@ -123,8 +122,10 @@ def _measure(seconds: float, condition: Condition, cluster: Cluster) -> Found:
         value_bytes=VALUE_BYTES,
         warmup_seconds=WARMUP_SECONDS,
     )
+    if result["errors"]:
+        raise RuntimeError(f"{condition.title}: {result['errors']} puts failed: {result['first_errors']}")
     rate = result["operations"] / result["seconds"]
-    return Found(_term(cluster) - before, result["errors"], rate, result["p50_ms"], result["p99_ms"])
+    return Found(_term(cluster) - before, rate, result["p50_ms"], result["p99_ms"])
 
 
 def _term(cluster: Cluster) -> int:
@@ -138,10 +139,9 @@ def _call(endpoint: str, path: str, request: dict[str, str]) -> Any:
 
 
 def _rows(condition: Condition, etcd: Found, kvorum: Found) -> list[Row]:
-    title, none = condition.title, Goal(0, absolute=True)
+    title = condition.title
     return [
-        Row(f"{title}: leader changes", "", [etcd.elections], [kvorum.elections], goal=none),
-        Row(f"{title}: failed puts", "", [etcd.errors], [kvorum.errors], goal=none),
+        Row(f"{title}: leader changes", "", [etcd.elections], [kvorum.elections], goal=Goal(0, absolute=True)),
         Row(
             f"{title}: puts a second, {condition.in_flight} in flight",
             "/s",
