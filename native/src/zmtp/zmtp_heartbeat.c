@@ -134,6 +134,7 @@ static void start_stand_in(struct zmtp *z) {
     pthread_sigmask(SIG_SETMASK, &all, &before);
     s->runs = !pthread_create(&s->thread, NULL, stand_in, z);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (s->runs) pthread_setname_np(s->thread, "kvorum-pongs");
     if (!s->runs) pthread_cond_destroy(&s->stop);
 }
 

@@ -18,7 +18,8 @@ DESCRIPTORS_MAX = 2
 
 
 class Usage(NamedTuple):
-    """Without the files of the store and the WAL that still exist, and without RocksDB's pool of threads."""
+    """Without the files of the store and the WAL that still exist, RocksDB's pool of threads, and one thread for PONGs.
+    That one starts when any client is connected for long enough to send a PING."""
 
     descriptors: int
     threads: int
@@ -31,14 +32,15 @@ class Usage(NamedTuple):
 
 
 def usage(pid: int) -> Usage:
-    process, descriptors, threads, children = Path(f"/proc/{pid}"), 0, 0, 0
+    process, descriptors, names, children = Path(f"/proc/{pid}"), 0, list[str](), 0
     for fd in (process / "fd").iterdir():
         with contextlib.suppress(FileNotFoundError):  # closed since it was listed
             descriptors += not os.readlink(fd).endswith((".sst", ".blob", ".wal"))
     for task in (process / "task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            threads += not (task / "comm").read_text().startswith("rocksdb")
+            names.append((task / "comm").read_text().strip())
             children += len((task / "children").read_text().split())
+    threads = sum(not name.startswith("rocksdb") for name in names) - ("kvorum-pongs" in names)
     (kilobytes,) = re.findall(r"RssAnon:\s*(\d+)", (process / "status").read_text())
     return Usage(descriptors, threads, children, int(kilobytes) << 10)
 
