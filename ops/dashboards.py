@@ -86,6 +86,7 @@ def down() -> int:
 def make_calls(nodes: list[local.LocalNode], seconds: float) -> None:
     """Some of everything that the panels show, by kvorum's client and by etcd's JSON API. Leaves no keys."""
     client = kvorum.client(nodes[0].url(local.STEP_NATIVE))
+    readers = [kvorum.client(node.url(local.STEP_NATIVE), discover=False) for node in nodes]
     gateways = [f"http://127.0.0.1:{node.port + local.STEP_GATEWAY}/v3" for node in nodes]
     deadline, prefix, i = time.monotonic() + seconds, "dashboards/", 0
     _, stop_watching = client.watch_prefix(prefix)
@@ -94,7 +95,7 @@ def make_calls(nodes: list[local.LocalNode], seconds: float) -> None:
             i += 1
             key = f"{prefix}{i % 100}"
             client.put(key, "x" * 200, lease=lease)
-            client.get(key)
+            readers[i % 3].get(key)
             body = {"key": base64.b64encode(key.encode()).decode()}
             _post(f"{gateways[i % 3]}/kv/range", body)
             if i % 50 == 0:
@@ -105,7 +106,8 @@ def make_calls(nodes: list[local.LocalNode], seconds: float) -> None:
             time.sleep(0.01)
     stop_watching()
     client.delete_prefix(prefix)
-    client.close()
+    for each in (client, *readers):
+        each.close()
 
 
 def _post(url: str, body: Mapping[str, str]) -> None:
