@@ -28,6 +28,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import segments
+from storage import row_keys
 from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
@@ -109,7 +110,9 @@ def compare_with_log(data: Path) -> int:
             turn.apply(each, *entries[each])
             keyspace.commit(turn)
         assert keyspace.applied == (index, term)
-        assert list(store.scan(b"", b"\xff" * 9)) == list(keyspace.engine.scan(b"", b"\xff" * 9))
+        stored = dict(store.scan(b"", b"\xff" * 9))
+        stored.pop(row_keys.SHARING, None)  # a cursor of the engine on disk, which the log does not determine
+        assert stored == dict(keyspace.engine.scan(b"", b"\xff" * 9))
     finally:
         store.close()
     return index
