@@ -19,12 +19,13 @@ from storage.state.results import Result
 from storage.state.session_writes import SessionWrites
 from tests.storage.session_trial import RARE, Trial, record
 
-SEEDS = 12
+SEEDS = range(12)
+MORE_SEEDS = [pytest.param(range(first, first + 60), marks=pytest.mark.soak) for first in range(12, 240, 60)]
 
 
-def run_trials(first: int, patch: pytest.MonkeyPatch) -> Counter[str]:
+def run_trials(seeds: range, patch: pytest.MonkeyPatch) -> Counter[str]:
     seen: Counter[str] = Counter()
-    for seed in range(first, first + SEEDS):
+    for seed in seeds:
         trial = Trial(seed, patch)
         try:
             trial.run()
@@ -35,9 +36,9 @@ def run_trials(first: int, patch: pytest.MonkeyPatch) -> Counter[str]:
     return seen
 
 
-@pytest.mark.parametrize("group", [0, *(pytest.param(group, marks=pytest.mark.soak) for group in range(1, 20))])
-def test_each_write_is_applied_once_and_retries_get_its_result(group: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    seen = run_trials(group * SEEDS, monkeypatch)
+@pytest.mark.parametrize("seeds", [SEEDS, *MORE_SEEDS])
+def test_each_write_is_applied_once_and_retries_get_its_result(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen = run_trials(seeds, monkeypatch)
     assert [state for state in RARE if not seen[state]] == []
 
 
@@ -84,7 +85,7 @@ MUTANTS: dict[str, tuple[Any, str, Any]] = {
 def test_the_model_catches(mutant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTANTS[mutant])
     with pytest.raises(AssertionError):
-        run_trials(0, monkeypatch)
+        run_trials(SEEDS, monkeypatch)
 
 
 def write(table: ClientSessions, name: bytes, id: int, size: int) -> None:
