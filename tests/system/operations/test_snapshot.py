@@ -304,7 +304,8 @@ def kvorumctl(cluster: Cluster, *words: str | Path) -> subprocess.CompletedProce
 @pytest.mark.soak
 def test_kvorumctl_and_the_clients_take_the_same_and_read_what_etcd_has_saved(small: Cluster, tmp_path: Path) -> None:
     saved = [tmp_path / name for name in ("etcdctl", "kvorumctl", "sync", "aio")]
-    with kvorum.client(small.endpoints, timeout=30) as client:
+    # A snapshot records the last log index, which the end of a session would change.
+    with kvorum.client(small.endpoints, timeout=30, exactly_once=False) as client:
         client.lease_grant(600, 7)
         client.delete("key000007")
         assert save(small, saved[0]).returncode == 0
