@@ -12,7 +12,7 @@ flush may survive, but never a batch without those before it, and never a part o
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from sortedcontainers import SortedDict
@@ -22,7 +22,7 @@ from storage.engine.blob_garbage import BlobBytes
 
 
 class MemoryValues:
-    def __init__(self, values: list[bytes]) -> None:
+    def __init__(self, values: Iterable[bytes]) -> None:
         self._values = iter(values)
 
     def next_batch(self, count_max: int, bytes_max: int) -> list[bytes]:

@@ -7,7 +7,7 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.engine.memory import MemoryEngine
+from storage.engine.memory import MemoryEngine, MemoryValues
 from storage.keyspace import Keyspace, Result, Scan
 from storage.mvcc.reads import Page
 from tests.storage.support import Store, answer, exists, finished, put_op, range_op
@@ -159,13 +159,24 @@ def test_what_is_no_read_is_refused(store: Store) -> None:
 def test_pages_tell_how_many_are_left_without_counting_again(past: bool) -> None:
     """Each page says the count of all that is left; what lies beyond the page is visited for the first one alone."""
 
+    def counted(rows):
+        for row in rows:
+            Counting.visited += 1
+            yield row
+
     class Counting(MemoryEngine):
+        """Counts the rows that are taken from any kind of cursor."""
+
         visited = 0
 
-        def scan(self, start: bytes, end: bytes, *, reverse: bool = False):  # type: ignore[no-untyped-def]
-            for pair in super().scan(start, end, reverse=reverse):
-                Counting.visited += 1
-                yield pair
+        def scan(self, start, end, *, reverse=False):
+            return counted(super().scan(start, end, reverse=reverse))
+
+        def scan_keys(self, start, end):
+            return counted(super().scan_keys(start, end))
+
+        def values(self, start, end, *, once=False):
+            return MemoryValues(value for _, value in self.scan(start, end))
 
     store = filled(Store(Counting()))
     revision = store.keyspace.revision if past else 0
