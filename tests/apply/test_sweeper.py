@@ -9,10 +9,14 @@ import pytest
 
 from cluster.apply.session.callers import Caller
 from cluster.apply.space.sweeper import PAUSE, STEP_SECONDS, Sweeper
+from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.keyspace import Result
+from storage.engine.memory import MemoryEngine
+from storage.keyspace import Keyspace, Result
 from storage.mvcc.compaction import STEP_CHANGES
+from storage.proposal_format import pack_proposal
 from storage.state.commit import Commit
+from tests.storage.support import batch, put_op
 
 
 def commit(*, changes: int = 0, compacted: bool = False) -> Commit:
@@ -120,3 +124,17 @@ def test_a_compaction_is_answered_when_all_is_deleted() -> None:
     assert bench.sweeper.busy
     assert not bench.sweeper.turn(served=True), "it was answered once"
     assert len(bench.answered) == 1
+
+
+def test_a_store_does_not_grow_under_large_transactions_and_regular_compactions():
+    keyspace = Keyspace(MemoryEngine())
+    sweeper, sizes = Sweeper(keyspace, None, lambda: 0.0, lambda began, ended: None), []
+    puts = [pb.TxnRequest(success=[put_op(b"%d.%d" % (group, n)) for n in range(100)]) for group in range(16)]
+    for index in range(1, 21):
+        compaction = [pb.CompactionRequest(revision=keyspace.revision)] if index % 4 == 0 else []
+        txn = keyspace.begin()
+        txn.apply(index, 1, pack_proposal(1, 1, index, b"", batch(*puts, *compaction)))
+        sweeper.on_commit(keyspace.commit(txn))
+        sweeper.turn(served=True)
+        sizes.append(keyspace.size_bytes)
+    assert max(sizes[12:]) < 1.1 * max(sizes[4:12])
