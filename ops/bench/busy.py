@@ -4,8 +4,8 @@ Three kinds of CPU time do not count:
 
 - That of this process and its descendants.
 - That of kernel threads. Writeback, reclaim and the network stack work for the benchmark itself.
-- The time that the host of a virtual machine steals. A user cannot stop it, it hits both systems, and it grows
-  with the benchmark's own load. The page states its share instead.
+- The time that the host of a virtual machine steals. A user cannot stop it, and it grows with the benchmark's own
+  load. The page states its share instead.
 
 Processes outside this one's PID namespace are not visible.
 """

@@ -18,6 +18,9 @@ from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
 ROUNDS, KEYS, WARMUP_SECONDS = 3, 100_000, 0.3
 WRITE_SECONDS = 4.0
+SEQUENTIAL_TURNS, SEQUENTIAL_SECONDS = 7, 0.5
+"""The systems' sequential latencies differ by less than the machine's speed does from one second to the next, so these
+loads take several short turns in each round."""
 COLUMNS = ("etcd", "gRPC", "native")
 
 
@@ -27,6 +30,11 @@ class Load(NamedTuple):
     rows: dict[str, str]
     """The title of the row for each field of loads.Measured that is shown."""
     on_one_member: bool = False
+
+    @property
+    def turns(self) -> int:
+        """The number of measurements of each system in a round."""
+        return SEQUENTIAL_TURNS if self.workload.clients == 1 else 1
 
 
 RATE, CPU, P50, P99 = "operations_per_second", "server_cpu_us", "p50_ms", "p99_ms"
@@ -40,8 +48,8 @@ LOADS = (
     Load(Workload("mixed", IN_FLIGHT, ""), 1.0, {RATE: "requests/s, 90 % gets and 10 % puts"}),
     Load(Workload("keep-alive", IN_FLIGHT, ""), 1.0, {RATE: "lease keep-alives/s"}, True),
     Load(Workload("put", IN_FLIGHT, "", watchers=100), 1.0, {RATE: "events/s to 100 watchers"}),
-    Load(Workload("put", 1, ""), 1.0, {P50: "sequential put, p50", P99: "sequential put, p99"}, True),
-    Load(Workload("get", 1, ""), 0.5, {P50: "sequential linearizable get, p50"}),
+    Load(Workload("put", 1, ""), SEQUENTIAL_SECONDS, {P50: "sequential put, p50", P99: "sequential put, p99"}, True),
+    Load(Workload("get", 1, ""), SEQUENTIAL_SECONDS, {P50: "sequential linearizable get, p50"}),
     Load(
         Workload("put", 16, "", watchers=100, rate=1000.0),
         1.0,
@@ -52,7 +60,8 @@ LOADS = (
 METHOD = (
     f"{KEYS:,} keys, values of 256 bytes, {IN_FLIGHT} requests in flight. Puts and transactions are bursts of "
     f"{WRITE_SECONDS:g} s, which leave part of the stores' background work for the pause after them; the other loads "
-    "last a second or less. One kvorum cluster serves both clients."
+    f"last a second or less. Each load is measured {ROUNDS} times, a sequential one {ROUNDS * SEQUENTIAL_TURNS} times. "
+    "One kvorum cluster serves both clients."
 )
 
 
@@ -77,9 +86,11 @@ def measure(members: int, options: Options) -> list[Row]:
             print(f"members: {members}, round {round_ + 1}")
             for number, load in enumerate(chosen):
                 timed = replace(plan, window_seconds=0.2 if options.quick else load.seconds)
-                for system, cluster in sides[:: -1 if round_ % 2 else 1]:
-                    measured = _measure(timed, load, system, cluster, seed=2 + 100 * round_ + number)
-                    found.setdefault((number, system.name), []).append(measured)
+                turns = 1 if options.quick else load.turns
+                for turn in range(round_ * turns, (round_ + 1) * turns):
+                    for system, cluster in sides[:: -1 if turn % 2 else 1]:
+                        measured = _measure(timed, load, system, cluster, seed=2 + 100 * turn + number)
+                        found.setdefault((number, system.name), []).append(measured)
         memory = [[statistics.mean(memory_mb(pids)["pss"] for pids in each.processes())] for each in (etcd, kvorum)]
     rows = []
     for number, load in enumerate(chosen):
