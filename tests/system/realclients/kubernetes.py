@@ -33,7 +33,8 @@ Json = dict[str, Any]
 
 
 def program() -> str:
-    """The API server. To build it takes ten minutes, so it is kept below build/. $KUBE_APISERVER names another."""
+    """The API server. To build it takes ten minutes, so it is kept below build/. $KUBE_APISERVER names another,
+    which suits the benchmark. One test needs this build, which compares its cache with the store more often."""
     if given := os.environ.get("KUBE_APISERVER"):
         return given
     if not Path(GO).exists():
