@@ -78,7 +78,7 @@ def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int
     assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])
 
 
-@pytest.mark.parametrize(("blobs", "rewrite"), [(30, 150), (90, 180), (100, 200), (120, 180), (290, 150)])
+@pytest.mark.parametrize(("blobs", "rewrite"), [(30, 150), (90, 225), (100, 250), (120, 225), (290, 150)])
 @pytest.mark.parametrize("spare", [0, MIB])
 def test_writes_leave_more_room_if_the_store_can_consist_of_long_keys(blobs: int, rewrite: int, spare: int) -> None:
     disk = Disk(300 * MIB, DISK_RESERVE_BYTES + rewrite * MIB + spare)

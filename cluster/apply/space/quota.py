@@ -17,7 +17,8 @@ REWRITE_BYTES_MAX: enough to rewrite the rest after half of the data is deleted.
 counts towards that half.
 
 Long keys need more. Each is twice in the tables and once in a blob file, and deleting it writes it twice more: in the
-sweep and in the rewrite. So the room is at least the size of the tables, up to twice that of the blob files.
+sweep and in the rewrite. So the room is at least the size of the tables, up to twice that of the blob files. A quarter
+is added, because each flush and each new file also repeats keys: in RocksDB's MANIFEST, and in the sweep's position.
 
 Disk space and quota are checked before a request is proposed, so a refused request had no effect. The disk concerns
 only this member, and it accepts writes again as soon as there is space. The quota works as in etcd: the member that
@@ -111,7 +112,8 @@ class Quota:
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
         size, blobs = self._keyspace.engine.size_bytes(), self._keyspace.engine.blob_bytes().total
-        rewrite = min(max(size // 2, min(size - blobs, 2 * blobs)), REWRITE_BYTES_MAX)
+        long_keys = min(size - blobs, 2 * blobs) * 5 // 4
+        rewrite = min(max(size // 2, long_keys), REWRITE_BYTES_MAX)
         if self.disk_free_bytes < 2 * DISK_RESERVE_BYTES + rewrite:  # only near the limit: it lists a directory
             rewrite = max(0, rewrite - self._rewriting_bytes())
         return DISK_RESERVE_BYTES + rewrite

@@ -152,7 +152,9 @@ def expect_recovery(cluster: Cluster, client: kvorum.Client, prefix: str, *, def
 
 
 @soak
-@pytest.mark.parametrize(("mebibytes", "key_bytes", "value_bytes"), [(700, 0, 500_000), (1500, 500_000, 1)])
+@pytest.mark.parametrize(
+    ("mebibytes", "key_bytes", "value_bytes"), [(700, 0, 500_000), (1500, 500_000, 1), (1500, 1_400_000, 1)]
+)
 def test_a_disk_full_of_puts_takes_writes_again_after_a_deletion_and_a_compaction(
     tmp_path: Path, mebibytes: int, key_bytes: int, value_bytes: int
 ) -> None:
