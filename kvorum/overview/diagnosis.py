@@ -185,8 +185,9 @@ def _disks(survey: Survey) -> Iterator[Problem]:
             free = disk_free(one, directory)
             if free is not None and free < needed:
                 remedy = (
-                    f"Free space on the disk of its --{directory}-dir. Below 64 MiB it refuses writes. A member that "
-                    "was down for long receives a snapshot of the whole store, which also needs space."
+                    f"Free space on the disk of its --{directory}-dir. It refuses writes when the rest is needed to "
+                    "rewrite the store: 64 MiB to about 2 GiB. A member that was down for long receives a snapshot of "
+                    "the whole store, which also needs space."
                 )
                 yield Problem(one.name, f"Its disk is nearly full: {size(free)} are free.", remedy)
                 break

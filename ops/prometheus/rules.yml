@@ -145,6 +145,8 @@ groups:
         expr: |
           kvorum_disk_free_bytes{job=~".*kvorum.*"} < 20e9
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.1
+          or kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} < 3e9
+            and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
