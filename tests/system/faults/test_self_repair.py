@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import itertools
 import json
 import os
 import shutil
@@ -163,6 +164,16 @@ def test_a_disk_full_of_puts_takes_writes_again_after_a_deletion_and_a_compactio
         keys = (b"key/%d/" % (number * 37 % 1000) + os.urandom(key_bytes) for number in range(1000))
         assert not all(accepts(client, key, value_bytes) for key in keys)
         expect_recovery(cluster, client, "key/", defragment=True)
+
+
+@soak
+def test_a_disk_full_of_long_keys_recovers_by_itself_when_half_of_them_are_deleted(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, nodes=1)
+    with small_disk(cluster.data_dir(0), 900), cluster, tied(cluster, 0, 60.0) as client:
+        keys = (b"key/%d/" % (number % 2) + os.urandom(500_000) for number in range(1000))
+        stored = list(itertools.takewhile(lambda key: accepts(client, key, 1), keys))
+        expect_recovery(cluster, client, "key/1/")
+        assert [client.get(key)[0] is not None for key in stored] == [key.startswith(b"key/0/") for key in stored]
 
 
 def test_small_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path) -> None:
