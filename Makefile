@@ -18,7 +18,7 @@ help:
 	@echo "make check   lint, types, and the tests that start no cluster"
 	@echo "make test    lint, types and the tests: a quarter of an hour"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
-	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (70 minutes); SECTIONS=... selects"
+	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (75 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
 	@echo "make lint    only ruff and mypy"
