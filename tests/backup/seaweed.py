@@ -68,7 +68,7 @@ class Seaweed:
 
     def start(self) -> None:
         with (self.folder / "log").open("ab") as log:
-            environment = {"HOME": str(self.folder), "PATH": os.environ["PATH"]}
+            environment = {"HOME": str(self.folder), "TMPDIR": str(self.folder), "PATH": os.environ["PATH"]}
             self._process = subprocess.Popen(self._command, cwd=self.folder, env=environment, stdout=log, stderr=log)
         deadline = time.monotonic() + 180
         while self._process.poll() is None and time.monotonic() < deadline:
