@@ -201,7 +201,7 @@ def main() -> None:
     if which in ("full", "server") and {"dist_info", "bdist_wheel", "editable_wheel"} & set(sys.argv):
         runpy.run_path(str(ROOT / "native/prerequisites.py"))["require"]()
     # A new directory each time: setuptools would pack what an earlier build has left there.
-    with tempfile.TemporaryDirectory(prefix="kvorum-build-") as build:
+    with tempfile.TemporaryDirectory(prefix="kvorum.build-") as build:
         options = {"build": {"build_base": build}, "egg_info": {"egg_base": build}}
         setup(
             version=VERSION,

@@ -143,7 +143,7 @@ def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None,
                     )
 
     reading = Reading(archive, chain, Target(last.revision), lambda damage: report.fault(str(damage)))
-    with tempfile.TemporaryDirectory(prefix="kvorum-verify-", dir=directory) as scratch:
+    with tempfile.TemporaryDirectory(prefix="kvorum.verify-", dir=directory) as scratch:
         try:
             restore_archive.build(reading, Path(scratch, "store"), Path(scratch), Options(), between=compare)
         except DamagedPiece as damage:

@@ -9,12 +9,14 @@ container with a read-only root, BASE is the data directory. If that is too long
 as /proc/PID/fd/N, through the supervisor's file descriptor.
 
 A supervisor that is killed leaves its directory behind; the next supervisor on the machine removes it. A directory is
-removed only if it has the name prefix, belongs to this user, is not locked, and contains OWNER or is empty. A free lock
-shows that its owner has ended. The name alone proves nothing: other programs use such names in /tmp, too. An empty
-directory belongs to a supervisor that was killed before it created OWNER, or that is about to create it: between mkdir
-and flock, another supervisor can remove the directory. So after locking, the owner checks that the path still refers to
-the directory that it locked, and otherwise creates another one. The lock also keeps systemd-tmpfiles from cleaning up
-the directory.
+removed only if it has the name prefix, belongs to this user, contains OWNER, and is not locked. OWNER is created under
+the lock, so a free lock shows that the owner has ended. The name alone proves nothing: other programs use such names in
+/tmp, too. A supervisor that is killed before it creates OWNER therefore leaves an empty directory. The lock also keeps
+systemd-tmpfiles from cleaning up the directory.
+
+A supervisor of release 89e0005 also removes empty directories with the prefix, which can happen between mkdir and
+flock. So after locking, the owner checks that the path still refers to the directory that it locked, and otherwise
+creates another one.
 
 Other programs may still delete the directory or files in it. If a socket or another entry that the node needs stays
 missing, the supervisor moves the node to a new run directory.
@@ -136,7 +138,7 @@ def _is_short_enough(base: str) -> bool:
 
 def _remove_stale(base: str) -> None:
     for entry in os.scandir(base):
-        if not entry.name.startswith(PREFIX):
+        if not entry.name.startswith(PREFIX) or not os.path.exists(os.path.join(entry.path, MARK)):
             continue
         with contextlib.suppress(OSError):  # in use, of another user, or removed meanwhile
             found = entry.stat(follow_symlinks=False)
@@ -145,9 +147,6 @@ def _remove_stale(base: str) -> None:
             fd = os.open(entry.path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
             try:
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                if os.path.exists(os.path.join(entry.path, MARK)):
-                    shutil.rmtree(entry.path)
-                else:
-                    os.rmdir(entry.path)
+                shutil.rmtree(entry.path)
             finally:
                 os.close(fd)

@@ -51,8 +51,9 @@ def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
         raise Failure(Exit.ERROR, "backup verify needs the `kvorum` command: install the package kvorum-server")
     previous = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
     try:
-        # Both processes remove the decrypted data, so that it goes even if one of them is killed.
-        with tempfile.TemporaryDirectory(prefix="kvorum-verify-", dir=temp_dir) as scratch:
+        # Both processes remove the decrypted data, so that it goes even if one of them is killed. A starting node of
+        # release 89e0005 would remove an empty directory whose name begins with "kvorum-".
+        with tempfile.TemporaryDirectory(prefix="kvorum.verify-", dir=temp_dir) as scratch:
             command = [program, "snapshot", "verify", f"--temp-dir={scratch}", *arguments]
             # An identity file can be an inherited descriptor, such as the /dev/fd/63 of <(age --decrypt FILE).
             with subprocess.Popen(command, stdout=subprocess.PIPE, close_fds=False) as child:

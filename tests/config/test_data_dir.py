@@ -251,7 +251,7 @@ def test_only_stale_run_directories_of_this_user_are_cleaned_up(short_path: Path
     (short_path / "kvorum-file").touch()
     (short_path / "kvorum-testdata").mkdir()
     (short_path / "kvorum-testdata" / "dear").touch()
-    (short_path / "kvorum-unborn").mkdir()  # its owner was killed before it could mark it
+    (short_path / "kvorum-12345678").mkdir()  # another program has not filled it yet
     (short_path / "other").mkdir()
     (short_path / "kvorum-link").symlink_to(short_path / "other")
     mine = RunDir.create({"XDG_RUNTIME_DIR": str(short_path)})
@@ -259,6 +259,7 @@ def test_only_stale_run_directories_of_this_user_are_cleaned_up(short_path: Path
     assert left == {
         Path(living.path).name,
         Path(mine.path).name,
+        "kvorum-12345678",
         "kvorum-file",
         "kvorum-link",
         "other",
@@ -274,19 +275,17 @@ def test_only_stale_run_directories_of_this_user_are_cleaned_up(short_path: Path
 def test_a_supervisor_whose_run_directory_was_removed_as_stale_makes_another(
     short_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nodes can start at the same time, as with `kvorum local`. Between mkdir and flock a directory looks stale."""
+    """Between mkdir and flock, a directory looks stale to a node of release 89e0005."""
     made: list[str] = []
     mkdtemp = tempfile.mkdtemp
 
     def overtaken(**options: str) -> str:
         made.append(mkdtemp(**options))
         if len(made) == 1:
-            RunDir.create({"XDG_RUNTIME_DIR": str(short_path)})  # (comes here again)
-            assert not os.path.exists(made[0]), "nobody holds its lock"
-            return made[0]
+            os.rmdir(made[0])
         return made[-1]
 
     monkeypatch.setattr(tempfile, "mkdtemp", overtaken)
     run = RunDir.create({"XDG_RUNTIME_DIR": str(short_path)})
     assert os.path.exists(os.path.join(run.path, "OWNER"))
-    assert len(made) == 3
+    assert made[1:] == [run.path]

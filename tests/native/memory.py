@@ -17,7 +17,7 @@ def in_memory(otherwise: Path) -> Iterator[Path]:
     """A directory in memory for as long as it takes, or `otherwise` where there is not enough of that."""
     try:
         free = shutil.disk_usage(SHARED_MEMORY).free
-        made = Path(tempfile.mkdtemp(prefix="kvorum-test-", dir=SHARED_MEMORY)) if free >= BYTES_MIN else None
+        made = Path(tempfile.mkdtemp(prefix="kvorum.test-", dir=SHARED_MEMORY)) if free >= BYTES_MIN else None
     except OSError:
         made = None
     if made is None:

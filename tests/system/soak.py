@@ -153,7 +153,7 @@ class Soak:
         while time.monotonic() < until:
             nodes = (3, 0, 1, 3, 0, 5)[self.clusters % 6]
             self.clusters += 1
-            with tempfile.TemporaryDirectory(prefix="kvorum-soak-") as directory:
+            with tempfile.TemporaryDirectory(prefix="kvorum.soak-") as directory:
                 if nodes:
                     with FailpointCluster(Path(directory) / "cluster", nodes=nodes, settings=SETTINGS) as cluster:
                         self._cluster(cluster, until)
