@@ -24,7 +24,7 @@ from kvorum.recipes.aio import (
     Service,
     View,
 )
-from tests.system.harness.cluster import Cluster
+from tests.system.harness.cluster import Cluster, eventually
 
 WAIT = 60.0
 Clients = list[kvorum.aio.Client]
@@ -60,17 +60,10 @@ def play(trio: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-async def eventually(attempt: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(WAIT):
-        while not await attempt():
-            await asyncio.sleep(0.02)
-
-
 async def in_line(client: kvorum.aio.Client, prefix: str, count: int) -> None:
-    async def there() -> bool:
-        return len(await client.get_prefix(prefix)) == count
-
-    await eventually(there)
+    async with asyncio.timeout(WAIT):
+        while len(await client.get_prefix(prefix)) != count:
+            await asyncio.sleep(0.02)
 
 
 async def cancel(task: asyncio.Task[object], times: int = 1) -> None:
@@ -121,15 +114,20 @@ def test_both_clients_share_one_queue(trio: Cluster, sync: kvorum.Client) -> Non
     assert tokens == sorted(set(tokens))
 
 
-def test_a_timeout_removes_the_waiter_from_the_queue(trio: Cluster) -> None:
+def test_a_timeout_removes_the_waiter_from_the_queue(trio: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         async with Lock(clients[0], "locks/busy", ttl=10) as held:
-            assert not await Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=0)
-            assert not await Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=0.3)
+            for timeout in (0, 0.3):
+                assert not await Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=timeout)
+                assert not recipes.Lock(sync, "locks/busy", ttl=10).acquire(timeout=timeout)
             assert len(await clients[0].get_prefix("locks/busy/")) == 1
             assert len(await clients[0].leases()) == 1
             with pytest.raises(RuntimeError, match="held already"):
                 await held.acquire()
+        free = recipes.Lock(sync, "locks/busy", ttl=10)
+        assert free.acquire(timeout=WAIT)
+        free.check()
+        assert free.release()
 
     play(trio, scene)
 
@@ -221,11 +219,7 @@ def test_candidates_of_both_clients(trio: Cluster, sync: kvorum.Client) -> None:
 
         async def was_seen(value: bytes) -> None:
             """The observer may miss a value that was replaced before it looked."""
-
-            async def seen_now() -> bool:
-                return value in seen
-
-            await eventually(seen_now)
+            await asyncio.to_thread(eventually, lambda: value in seen, WAIT)
 
         observer = asyncio.create_task(watch())
         first = recipes.Election(sync, "elections/mixed", ttl=10)
@@ -372,8 +366,9 @@ def test_counters_are_exact(trio: Cluster, sync: kvorum.Client) -> None:
                 await Counter(client, "counter").add()
 
         await asyncio.gather(asyncio.to_thread(work), *(adds(client) for client in clients))
-        assert await Counter(clients[0], "counter").value() == 80
-        assert await Counter(clients[0], "counter").add(-80) == 0
+        assert await Counter(clients[0], "counter").value() == recipes.Counter(sync, "counter").value == 80
+        assert recipes.Counter(sync, "counter").add(-30) == 50
+        assert await Counter(clients[0], "counter").add(-50) == 0
         await clients[0].put("text", "abc")
         with pytest.raises(ValueError, match="invalid literal"):
             await Counter(clients[0], "text").add()
@@ -381,29 +376,30 @@ def test_counters_are_exact(trio: Cluster, sync: kvorum.Client) -> None:
     play(trio, scene)
 
 
-def test_a_view_is_what_the_cluster_has(trio: Cluster) -> None:
+def test_a_view_is_what_the_cluster_has(trio: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
-        await clients[0].put("config/color", "blue")
-        heard: list[dict[bytes, bytes | None]] = []
+        sync.put("config/color", "blue")
+        heard, sync_heard = [], []
         async with View(clients[1], "config/", on_change=heard.append) as view:
-            assert dict(view) == {b"color": b"blue"}
-            assert heard == []
-            await clients[0].transaction([], [txn.put("config/color", "red"), txn.put("config/size", "4")])
-            last = await clients[0].delete("config/size", return_response=True)
-            assert await view.wait(last.header.revision, WAIT)  # type: ignore[union-attr]
-            assert dict(view) == {b"color": b"red"}
-            assert view["color"] == b"red"
-            assert heard[0][b"color"] == b"red"
-            assert heard[-1][b"size"] is None, "both changes may come together"
-            meta = view.meta("color")
-            assert meta is not None
-            assert meta.version == 2
-            assert not await view.wait_for(lambda now: b"never" in now, 0.1)
+            with recipes.View(sync, "config/", on_change=sync_heard.append) as sync_view:
+                assert dict(view) == dict(sync_view) == {b"color": b"blue"}
+                assert heard == sync_heard == []
+                await clients[0].transaction([], [txn.put("config/color", "red"), txn.put("config/size", "4")])
+                last = await clients[0].delete("config/size", return_response=True)
+                assert await view.wait(last.header.revision, WAIT)
+                assert sync_view.wait(last.header.revision, WAIT)
+                for each, changes in ((view, heard), (sync_view, sync_heard)):
+                    assert dict(each) == {b"color": b"red"}
+                    assert each.meta("color").version == 2
+                    assert changes[0][b"color"] == b"red"
+                    assert changes[-1][b"size"] is None, "both changes may come together"
+                assert not await view.wait_for(lambda now: b"never" in now, 0.1)
+                assert not sync_view.wait_for(lambda now: b"never" in now, 0.1)
             waiting = asyncio.create_task(view.wait_for(lambda now: b"never" in now))
             await asyncio.sleep(0)
         assert not await waiting
         await clients[0].put("config/color", "green")
-        assert view["color"] == b"red", "as it was when it was closed"
+        assert view["color"] == sync_view["color"] == b"red", "as it was when it was closed"
 
     play(trio, scene)
 
@@ -423,39 +419,37 @@ def test_an_exception_in_a_views_callback_ends_it_and_is_raised(trio: Cluster) -
     play(trio, scene)
 
 
-def test_a_view_reads_everything_again_after_a_compaction(trio: Cluster) -> None:
+def test_a_view_reads_everything_again_after_a_compaction(trio: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         await clients[0].put("view/a", "1")
         async with View(clients[1], "view/") as view:
-            trio.kill(1, "watch")
-            for number in range(20):
-                last = await clients[0].put("view/a", str(number))
-            await clients[0].compact(last.header.revision)
-            await clients[0].put("view/b", "after")
-            assert await view.wait_for(lambda now: dict(now) == {b"a": b"19", b"b": b"after"}, WAIT)
+            with recipes.View(sync, "view/") as sync_view:
+                trio.kill(1, "watch")
+                for number in range(20):
+                    last = await clients[0].put("view/a", str(number))
+                await clients[0].compact(last.header.revision)
+                await clients[0].put("view/b", "after")
+                expected = {b"a": b"19", b"b": b"after"}
+                assert await view.wait_for(lambda now: dict(now) == expected, WAIT)
+                assert sync_view.wait_for(lambda now: dict(now) == expected, WAIT)
 
     play(trio, scene)
 
 
 def test_an_instance_is_listed_while_it_lives(trio: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
-        mail = Service(clients[0], "mail")
-
-        async def listed() -> bool:
-            return bool(await mail.instances())
-
-        async with (
-            mail.view() as view,
-            await Service(clients[1], "mail").register("10.0.0.7:25", metadata="eu", ttl=2) as instance,
-        ):
-            assert await mail.instances() == {b"10.0.0.7:25": b"eu"}
-            assert recipes.Service(sync, "mail").instances() == {b"10.0.0.7:25": b"eu"}
-            assert await view.wait_for(lambda now: len(now) == 1, WAIT)
-            _, meta = await clients[0].get(instance.key)
-            assert meta is not None
-            gone = await clients[0].revoke_lease(meta.lease_id)  # as after a long interruption of the network
-            assert await view.wait(gone.header.revision, WAIT)
-            await eventually(listed)
+        mail, sync_mail = Service(clients[0], "mail"), recipes.Service(sync, "mail")
+        both = {b"10.0.0.7:25": b"eu", b"10.0.0.8:25": b"us"}
+        async with mail.view() as view, await mail.register("10.0.0.7:25", metadata="eu", ttl=2) as first:
+            with sync_mail.view() as sync_view, sync_mail.register("10.0.0.8:25", metadata="us", ttl=2) as second:
+                assert await mail.instances() == sync_mail.instances() == both
+                assert await view.wait_for(lambda now: len(now) == 2, WAIT)
+                assert await asyncio.to_thread(sync_view.wait_for, lambda now: len(now) == 2, WAIT)
+                for instance in (first, second):
+                    _, meta = await clients[0].get(instance.key)
+                    gone = await clients[0].revoke_lease(meta.lease_id)  # as after a long interruption of the network
+                    assert await view.wait(gone.header.revision, WAIT)
+                await asyncio.to_thread(eventually, lambda: sync_mail.instances() == both, WAIT, "registered again")
         assert not await mail.instances()
         assert not await clients[0].leases()
 

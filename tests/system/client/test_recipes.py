@@ -1,4 +1,5 @@
-"""The recipes on a real cluster, with clients at all nodes at once."""
+"""The recipes on a real cluster, with clients at all nodes at once. test_aiorecipes.py has the tests that use
+both Python clients."""
 
 from __future__ import annotations
 
@@ -18,8 +19,6 @@ from kvorum.recipes import (
     Lock,
     LockLost,
     NotLeading,
-    Service,
-    View,
 )
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -83,15 +82,6 @@ def test_one_holder_at_a_time_and_rising_fencing_tokens(clients: list[kvorum.Cli
     assert tokens == sorted(set(tokens))
     assert not clients[0].get_prefix("locks/one/")
     assert not clients[0].leases()
-
-
-def test_a_timeout_removes_the_waiter_from_the_queue(clients: list[kvorum.Client]) -> None:
-    with Lock(clients[0], "locks/busy", ttl=10) as held:
-        assert not Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=0)
-        assert not Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=0.3)
-        assert len(clients[0].get_prefix("locks/busy/")) == 1
-        held.check()
-    assert Lock(clients[1], "locks/busy", ttl=10).acquire(timeout=WAIT)
 
 
 def test_the_next_client_gets_the_lock_of_a_dead_one_after_its_ttl(clients: list[kvorum.Client], trio: Cluster) -> None:
@@ -228,53 +218,6 @@ def test_a_double_barrier_begins_and_ends_together(clients: list[kvorum.Client])
 def test_too_few_do_not_begin(clients: list[kvorum.Client]) -> None:
     with clients[0].lease(10) as lease:
         assert not DoubleBarrier(clients[0], "barriers/few", 2, lease).enter(timeout=0.3)
-
-
-def test_counters_are_exact(clients: list[kvorum.Client]) -> None:
-    together(*(lambda client=client: [Counter(client, "counter").add() for _ in range(30)] for client in clients))
-    assert Counter(clients[0], "counter").value == 90
-    assert Counter(clients[0], "counter").add(-90) == 0
-
-
-def test_a_view_is_what_the_cluster_has(clients: list[kvorum.Client]) -> None:
-    clients[0].put("config/color", "blue")
-    heard: list[dict[bytes, bytes | None]] = []
-    with View(clients[1], "config/", on_change=heard.append) as view:
-        assert dict(view) == {b"color": b"blue"}
-        assert heard == []
-        clients[0].transaction([], [txn.put("config/color", "red"), txn.put("config/size", "4")])
-        last = clients[0].delete("config/size", return_response=True)
-        assert view.wait(last.header.revision, WAIT)  # type: ignore[union-attr]
-        assert dict(view) == {b"color": b"red"}
-        assert view["color"] == b"red"
-        assert heard[0][b"color"] == b"red"
-        assert heard[-1][b"size"] is None, "both changes may come together"
-        meta = view.meta("color")
-        assert meta is not None
-        assert meta.version == 2
-        assert not view.wait_for(lambda now: b"never" in now, 0.1)
-
-
-def test_a_view_reads_everything_again_after_a_compaction(clients: list[kvorum.Client], trio: Cluster) -> None:
-    clients[0].put("view/a", "1")
-    with View(clients[1], "view/") as view:
-        trio.kill(1, "watch")
-        for number in range(20):
-            last = clients[0].put("view/a", str(number))
-        clients[0].compact(last.header.revision)
-        clients[0].put("view/b", "after")
-        assert view.wait_for(lambda now: dict(now) == {b"a": b"19", b"b": b"after"}, WAIT)
-
-
-def test_an_instance_is_listed_while_it_lives(clients: list[kvorum.Client]) -> None:
-    mail = Service(clients[0], "mail")
-    with mail.view() as view, Service(clients[1], "mail").register("10.0.0.7:25", metadata="eu", ttl=2) as instance:
-        assert mail.instances() == {b"10.0.0.7:25": b"eu"}
-        assert view.wait_for(lambda now: len(now) == 1, WAIT)
-        clients[0].revoke_lease(instance._lease.id)  # as after a long interruption of the network
-        eventually(lambda: not mail.instances(), WAIT)
-        eventually(lambda: mail.instances(), WAIT, "registered again")
-    eventually(lambda: not mail.instances(), WAIT)
 
 
 def test_what_is_refused_stays_refused(clients: list[kvorum.Client]) -> None:
