@@ -12,23 +12,15 @@ import grpc
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from tests.conftest import environment
-from tests.etcds import binary
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import etcdctl, etcdctl_json
 
 
 class Place:
     def __init__(self, directory: Path, cluster: Cluster, files: TlsFiles) -> None:
         self.plain, self.tls = directory / "plain", directory / "tls"
         self.cluster, self.files = cluster, files
-
-    def etcdctl(self, endpoint: str, *words: str) -> str:
-        files = [f"--cacert={self.files.ca_file}"] if endpoint.startswith("unixs:") else []
-        command = [binary("etcdctl"), f"--endpoints={endpoint}", *files, *words]
-        done = subprocess.run(command, env=environment(ETCDCTL_API="3"), capture_output=True, text=True, timeout=60)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
 
 
 @pytest.fixture(scope="module")
@@ -49,10 +41,10 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
 
 
 def test_etcdctl_can_use_both_sockets(place: Place) -> None:
-    for endpoint in (f"unix://{place.plain}", f"unixs://{place.tls}"):
-        assert place.etcdctl(endpoint, "put", endpoint, "here") == "OK\n"
-        assert place.etcdctl(endpoint, "get", endpoint, "--print-value-only") == "here\n"
-    received = json.loads(place.etcdctl(f"unix://{place.plain}", "member", "list", "-w", "json"))
+    for endpoint, *tls in ([f"unix://{place.plain}"], [f"unixs://{place.tls}", f"--cacert={place.files.ca_file}"]):
+        assert etcdctl(endpoint, *tls, "put", endpoint, "here", check=True).out == "OK\n"
+        assert etcdctl(endpoint, *tls, "get", endpoint, "--print-value-only", check=True).out == "here\n"
+    received = etcdctl_json(f"unix://{place.plain}", "member", "list")
     urls = received["members"][0]["clientURLs"]
     assert urls == [f"http://{place.cluster.gateway(0)}", f"unix://{place.plain}", f"unixs://{place.tls}"]
 
@@ -72,7 +64,7 @@ def test_the_socket_is_served_again_after_its_process_was_killed(place: Place) -
     eventually(lambda: place.cluster.pid(0, "gateway") not in (0, before), 20.0)
     eventually(lambda: place.plain.is_socket(), 20.0)
     put = ["put", "k", "again", "--dial-timeout=20s", "--command-timeout=20s"]
-    assert place.etcdctl(f"unix://{place.plain}", *put) == "OK\n"
+    assert etcdctl(f"unix://{place.plain}", *put, check=True).out == "OK\n"
 
 
 def test_a_node_that_stops_leaves_no_sockets(place: Place) -> None:

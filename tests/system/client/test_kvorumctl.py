@@ -12,7 +12,6 @@ import re
 import shlex
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -24,7 +23,15 @@ from tests import etcds
 from tests.client.test_ctl import argument
 from tests.conftest import slowness
 from tests.system.harness.cluster import ROOT, Cluster
-from tests.system.harness.commands import Printed, etcdctl, kvorumctl, normalized
+from tests.system.harness.commands import (
+    Printed,
+    etcdctl,
+    etcdctl_command,
+    kvorumctl,
+    kvorumctl_command,
+    kvorumctl_process,
+    normalized,
+)
 
 
 @pytest.fixture(scope="module")
@@ -265,8 +272,8 @@ def test_watch_prints_what_etcdctl_prints(cluster: Cluster, etcd: str, flags: st
         printed = watch([*words, "watch", name, begin, *flags.split()], made, lines)
         return re.sub(r'((?:Revision)" : )\d+', r"\1R", printed)
 
-    theirs = both([etcds.binary("etcdctl"), f"--endpoints={etcd}"])
-    ours = both([sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={cluster.endpoint(0)}"])
+    theirs = both(etcdctl_command(etcd))
+    ours = both(kvorumctl_command(cluster.endpoint(0)))
     assert ours == theirs
 
 
@@ -322,15 +329,15 @@ def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd
         steps = [Typed(INTERACTIVE[0].line, 18), Typed("progress", 5), Typed("watch b a", 4)]
     printed = []
     for run, endpoint, program in (
-        (kvorumctl, cluster.endpoint(0), [sys.executable, "-m", "kvorum.ctl.main"]),
-        (etcdctl, etcd, [etcds.binary("etcdctl")]),
+        (kvorumctl, cluster.endpoint(0), kvorumctl_command),
+        (etcdctl, etcd, etcdctl_command),
     ):
         assert run(endpoint, "del", "i/", "--prefix").code == 0
         start = f"--rev={1 + revision_of(run, endpoint)}"
         for change in ("put i/a 1", "put i/a 2", "del i/nothing", 'put "i/with space" x'):
             assert run(endpoint, *shlex.split(change)).code == 0
         since = [Typed(re.sub("--rev[= ]1", start, line), lines) for line, lines in steps]
-        done = typed([*program, f"--endpoints={endpoint}", "watch", "-i", *flags.split()], since)
+        done = typed(program(endpoint, "watch", "-i", *flags.split()), since)
         printed.append(done._replace(out=re.sub(r'(evision"? ?: ?)\d+', r"\1R", done.out)))
     assert printed[0] == printed[1]
 
@@ -382,12 +389,6 @@ def test_watches_end_as_those_of_etcdctl(cluster: Cluster, etcd: str, words: str
     assert ends[0] == ends[1]
 
 
-def kvorumctl_process(endpoint: str, *words: str, stdin: bytes = b"") -> Printed:
-    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoint}", *words]
-    done = subprocess.run(command, input=stdin, capture_output=True, check=False, cwd=ROOT, timeout=60)
-    return Printed(done.returncode, normalized(done.stdout), normalized(done.stderr))
-
-
 @pytest.mark.parametrize(
     ("environment", "words"),
     [
@@ -403,13 +404,13 @@ def test_the_environment_names_the_key_as_for_etcdctl(
 ) -> None:
     printed = []
     for run, endpoint, program, prefix in (
-        (kvorumctl, cluster.endpoint(0), [sys.executable, "-m", "kvorum.ctl.main"], "KVORUMCTL_WATCH_"),
-        (etcdctl, etcd, [etcds.binary("etcdctl")], "ETCDCTL_WATCH_"),
+        (kvorumctl, cluster.endpoint(0), kvorumctl_command, "KVORUMCTL_WATCH_"),
+        (etcdctl, etcd, etcdctl_command, "ETCDCTL_WATCH_"),
     ):
         start = 1 + revision_of(run, endpoint)
         assert run(endpoint, "put", "i/a", "1").code == 0
         named = {prefix + name: value for name, value in environment.items()}
-        command: list[str | Path] = [*program, f"--endpoints={endpoint}", "watch", *words.format(rev=start).split()]
+        command = program(endpoint, "watch", *words.format(rev=start).split())
         if "false" in words or "rev" not in words:
             done = typed(command, [], **named)
             printed.append(done._replace(err=done.err.replace(prefix, "")))
@@ -544,10 +545,10 @@ HELD = [
 def test_what_is_held_is_shown_as_etcdctl_shows_it(cluster: Cluster, etcd: str, command: str, lines: int) -> None:
     shown = []
     for endpoint, program in (
-        (cluster.endpoint(0), [sys.executable, "-m", "kvorum.ctl.main"]),
-        (etcd, [etcds.binary("etcdctl")]),
+        (cluster.endpoint(0), kvorumctl_command),
+        (etcd, etcdctl_command),
     ):
-        words: list[str | Path] = [*program, f"--endpoints={endpoint}", *command.split()]
+        words = program(endpoint, *command.split())
         with subprocess.Popen(words, stdout=subprocess.PIPE, cwd=ROOT) as process:
             guard = threading.Timer(60, process.kill)
             guard.start()

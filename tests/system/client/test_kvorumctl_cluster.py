@@ -7,13 +7,12 @@ import re
 import select
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 
 import pytest
 
 from tests.system.harness.cluster import ROOT, Cluster, eventually
-from tests.system.harness.commands import kvorumctl
+from tests.system.harness.commands import kvorumctl, kvorumctl_command
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +22,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def spawned(cluster: Cluster, *words: str) -> subprocess.Popen[bytes]:
-    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={cluster.endpoint(0)}", *words]
+    command = kvorumctl_command(cluster.endpoint(0), *words)
     return subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT)
 
 
@@ -125,7 +124,7 @@ def test_a_node_that_is_down_is_reported_and_the_others_are_shown(cluster: Clust
 
 def test_a_watch_goes_on_when_its_node_is_killed(cluster: Cluster) -> None:
     environment = {**os.environ, "KVORUMCTL_ENDPOINTS": ",".join(cluster.endpoints)}
-    command = [sys.executable, "-m", "kvorum.ctl.main", "watch", "go", "--prefix", "--rev=1"]
+    command = kvorumctl_command(None, "watch", "go", "--prefix", "--rev=1")
     kvorumctl(cluster.endpoint(0), "put", "go/0", "0")
     revision = re.search(r'"revision":(\d+)', kvorumctl(cluster.endpoint(0), "get", "go/0", "-w", "json").out)
     assert revision is not None

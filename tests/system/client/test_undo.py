@@ -9,7 +9,6 @@ import pty
 import shlex
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,7 +22,7 @@ from kvorum.undo import Conflict
 from tests import manual
 from tests.releases import trees
 from tests.system.harness.cluster import ROOT, Cluster, eventually
-from tests.system.harness.commands import Printed, kvorumctl
+from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
 from tests.system.operations.test_upgrade import EARLIER
 
 OPERATIONS, REQUEST_BYTES = 8, 4000
@@ -37,7 +36,7 @@ class Node:
         return kvorumctl(self.endpoint, "--command-timeout=30s", *shlex.split(line))
 
     def command(self, line: str) -> list[str]:
-        return [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={self.endpoint}", *shlex.split(line)]
+        return kvorumctl_command(self.endpoint, *shlex.split(line))
 
     def fill_and_delete(self, prefix: str, count: int, step: int = OPERATIONS) -> int:
         """Returns the revision before the deletion."""

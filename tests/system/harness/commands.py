@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
-from typing import NamedTuple
+import sys
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from tests import etcds
 from tests.client.test_ctl import ctl
+from tests.conftest import environment, slowness
+from tests.system.harness.cluster import ROOT
 
 
 class Printed(NamedTuple):
@@ -25,13 +30,39 @@ def normalized(raw: bytes) -> str:
     return "".join(f"{line}\n" for line in text.splitlines() if not line.startswith(noise))
 
 
-def etcdctl(endpoint: str, *words: str, stdin: bytes = b"") -> Printed:
-    """Run etcd's own command. Bytes that are not UTF-8 pass unchanged."""
-    command = [etcds.binary("etcdctl"), f"--endpoints={endpoint}", *words]
-    done = subprocess.run(command, input=stdin, capture_output=True, check=False)
+def etcdctl_command(endpoint: str, *words: str | Path) -> list[str]:
+    return [etcds.binary("etcdctl"), f"--endpoints={endpoint}", *map(str, words)]
+
+
+def kvorumctl_command(endpoint: str | None, *words: str | Path) -> list[str]:
+    """With `endpoint` None, kvorumctl takes its endpoints from the environment."""
+    flags = [] if endpoint is None else [f"--endpoints={endpoint}"]
+    return [sys.executable, "-m", "kvorum.ctl.main", *flags, *map(str, words)]
+
+
+def _run(command: list[str], stdin: bytes = b"", *, check: bool = False) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run(
+        command, input=stdin, capture_output=True, check=check, cwd=ROOT, env=environment(), timeout=120 * slowness()
+    )
+
+
+def etcdctl(endpoint: str, *words: str | Path, stdin: bytes = b"", check: bool = False) -> Printed:
+    """Run etcdctl. With `check`, a failure raises CalledProcessError."""
+    done = _run(etcdctl_command(endpoint, *words), stdin, check=check)
     return Printed(done.returncode, normalized(done.stdout), normalized(done.stderr))
 
 
-def kvorumctl(endpoint: str, *words: str, stdin: bytes = b"") -> Printed:
-    code, out, err = ctl(f"--endpoints={endpoint}", *words, stdin=stdin)
+def etcdctl_json(endpoint: str, *words: str) -> Any:
+    """The parsed response, with its ids and terms. A failure raises CalledProcessError."""
+    return json.loads(_run(etcdctl_command(endpoint, *words, "-w", "json"), check=True).stdout)
+
+
+def kvorumctl(endpoint: str, *words: str | Path, stdin: bytes = b"") -> Printed:
+    """Run kvorumctl in the test's own process, which is faster than starting one."""
+    code, out, err = ctl(f"--endpoints={endpoint}", *map(str, words), stdin=stdin)
     return Printed(code, normalized(out), normalized(err))
+
+
+def kvorumctl_process(endpoint: str, *words: str | Path, stdin: bytes = b"") -> Printed:
+    done = _run(kvorumctl_command(endpoint, *words), stdin)
+    return Printed(done.returncode, normalized(done.stdout), normalized(done.stderr))

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import base64
-import json
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 from kvorum import etcd_pb2 as pb
-from tests.conftest import environment
 from tests.etcds import binary, etcd
+from tests.system.harness.commands import etcdctl_json
 
 
 @contextmanager
@@ -29,14 +27,9 @@ def restored(snapshot: Path, directory: Path, tool: str = "etcdutl") -> Iterator
         shutil.rmtree(data)
 
 
-def etcdctl(endpoint: str, *words: str) -> Any:
-    command = [binary("etcdctl"), f"--endpoints={endpoint}", *words, "-w", "json"]
-    return json.loads(subprocess.run(command, check=True, capture_output=True, timeout=60, env=environment()).stdout)
-
-
 def pairs(endpoint: str, *options: str) -> tuple[int, list[pb.KeyValue]]:
     """The revision of the answer, and all keys."""
-    received = etcdctl(endpoint, "get", "", "--prefix", *options)
+    received = etcdctl_json(endpoint, "get", "", "--prefix", *options)
     found = [
         pb.KeyValue(
             key=base64.b64decode(kv["key"]),

@@ -4,9 +4,7 @@ compactions and kills, and different after one was changed."""
 from __future__ import annotations
 
 import contextlib
-import json
 import random
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -22,8 +20,8 @@ from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.protobuf import parse_event
 from storage.row_keys import revision_key
-from tests.etcds import binary
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import etcdctl_json
 
 
 @pytest.fixture
@@ -102,8 +100,7 @@ def test_all_members_agree_until_one_of_them_is_tampered_with(cluster: Cluster) 
         assert reply.header.cluster_id
         assert over_grpc(cluster, node, Method.HASH, pb.HashRequest()).hash
     endpoints = ",".join(f"127.0.0.1:{place.port}" for place in cluster.places)
-    command = [binary("etcdctl"), f"--endpoints={endpoints}", "endpoint", "hashkv", "-w", "json"]
-    by_etcdctl = json.loads(subprocess.run(command, check=True, capture_output=True, timeout=60).stdout)
+    by_etcdctl = etcdctl_json(endpoints, "endpoint", "hashkv")
     assert [each["HashKV"]["hash"] for each in by_etcdctl] == [found[0][0]] * 3
 
     cluster.stop(1)

@@ -9,7 +9,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -27,6 +26,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import slowness
 from tests.system.harness.cluster import HEARTBEAT_MS, ROOT, eventually
+from tests.system.harness.commands import kvorumctl_command
 from tests.system.harness.member_changes import MANY, change_at_random, expect_members, ids
 from tests.system.members.test_members import ChangingCluster, Writer
 
@@ -251,7 +251,7 @@ def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
     """`kvorumctl member replace`: interrupted, killed, then run to its end, and once more."""
     old, name, url = trio.id(2), trio.places[3].name, trio.url(3)
     words = ["member", "replace", f"{old:x}", f"--peer-urls={url}", f"--name={name}"]
-    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={trio.endpoint(0)}", *words]
+    command = kvorumctl_command(trio.endpoint(0), *words)
     settings = []
     for number, code in ((signal.SIGINT, 130), (signal.SIGKILL, -signal.SIGKILL)):
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:

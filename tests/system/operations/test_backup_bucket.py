@@ -6,7 +6,6 @@ import io
 import random
 import re
 import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -25,6 +24,7 @@ from tests.backup.s3 import seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy
 from tests.conftest import PortBlock, environment
 from tests.system.harness.cluster import ROOT, Cluster, eventually
+from tests.system.harness.commands import kvorumctl_command
 
 pytestmark = [pytest.mark.soak, pytest.mark.long]
 
@@ -45,7 +45,7 @@ def test_the_archive_has_every_change_after_faults_and_kills(
     @contextmanager
     def agent() -> Iterator[None]:
         """It must still run at the end of the block, and is then killed."""
-        command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={cluster.endpoint(0)}", "backup", "run"]
+        command = kvorumctl_command(cluster.endpoint(0), "backup", "run")
         command += [seaweed.location, f"--age-recipient={recipient}", f"--metrics-listen={metrics_address}"]
         with subprocess.Popen(command, cwd=ROOT, env=environment(**seaweed.environment)) as process:
             try:

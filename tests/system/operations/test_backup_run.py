@@ -22,13 +22,13 @@ from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.store import open_store
 from tests.conftest import environment
 from tests.system.harness.cluster import ROOT, Cluster, eventually
-from tests.system.harness.commands import kvorumctl
+from tests.system.harness.commands import kvorumctl, kvorumctl_command
 
 WAIT = 60.0
 
 
 def command(endpoint: str, archive: Path, *flags: str) -> list[str]:
-    return [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoint}", "backup", "run", str(archive), *flags]
+    return kvorumctl_command(endpoint, "backup", "run", str(archive), *flags)
 
 
 @contextmanager

@@ -26,6 +26,7 @@ from kvorum import wire
 from tests.conftest import PortBlock
 from tests.conftest import environment as clean_environment
 from tests.system.harness.cluster import PROCESSES, ROOT, Cluster, alive, eventually
+from tests.system.harness.commands import kvorumctl_command
 
 COMMAND = [sys.executable, "-m", "cluster.cli.main"]
 
@@ -167,7 +168,7 @@ def test_a_node_and_kvorumctl_take_etcds_variables(tmp_path: Path) -> None:
         "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL": "100ms",
     }
     with Cluster(tmp_path, nodes=1, environment=variables) as cluster:
-        command = [sys.executable, "-m", "kvorum.ctl.main", "get", "a", "--count-only"]
+        command = kvorumctl_command(None, "get", "a", "--count-only")
         etcdctl = clean_environment(ETCDCTL_ENDPOINTS=cluster.gateway(0), ETCDCTL_WRITE_OUT="fields")
         done = subprocess.run(command, env=etcdctl, cwd=ROOT, capture_output=True, text=True, check=False)
         assert '"Count" : 0' in done.stdout, done

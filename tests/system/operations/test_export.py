@@ -15,7 +15,8 @@ from kvorum import txn
 from storage.log.entry import Entry
 from tests.native.logs import open_journal, wait
 from tests.system.harness.cluster import ROOT, Cluster
-from tests.system.harness.restoring import etcdctl, pairs, restored
+from tests.system.harness.commands import etcdctl_json
+from tests.system.harness.restoring import pairs, restored
 from tests.system.security.test_auth import enable
 
 
@@ -51,10 +52,10 @@ def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path) -> None:
         for mine, options in ((ours, []), (past, ["--rev=25"])):
             assert pairs(etcd, *options) == (ours.header.revision, list(mine.kvs))
         with pytest.raises(subprocess.CalledProcessError):
-            etcdctl(etcd, "get", "key1", "--rev=19")
-        received = etcdctl(etcd, "lease", "timetolive", f"{77:x}", "--keys")
+            etcdctl_json(etcd, "get", "key1", "--rev=19")
+        received = etcdctl_json(etcd, "lease", "timetolive", f"{77:x}", "--keys")
         assert (received["granted-ttl"], received["keys"]) == (5000, [base64.b64encode(b"leased").decode()])
-        assert etcdctl(etcd, "put", "after", "v")["header"]["revision"] == ours.header.revision + 1
+        assert etcdctl_json(etcd, "put", "after", "v")["header"]["revision"] == ours.header.revision + 1
 
 
 def test_a_store_behind_its_log_is_refused(tmp_path: Path) -> None:
@@ -97,8 +98,8 @@ def test_etcd_knows_the_users_of_a_snapshot(tmp_path: Path) -> None:
             with snapshot.open("wb") as file:
                 root.snapshot(file)
     with restored(snapshot, tmp_path) as etcd:
-        found = etcdctl(etcd, "--user=ada:secret", "get", "a")
+        found = etcdctl_json(etcd, "--user=ada:secret", "get", "a")
         assert base64.b64decode(found["kvs"][0]["value"]) == b"hers"
         for user, key in ("ada:secret", "x"), ("ada:wrong", "a"):
             with pytest.raises(subprocess.CalledProcessError):
-                etcdctl(etcd, f"--user={user}", "get", key)
+                etcdctl_json(etcd, f"--user={user}", "get", key)

@@ -7,7 +7,6 @@ In the commands, the addresses of the test replace 10.0.0.1 (etcd) and 10.0.0.4 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import shlex
 import signal
@@ -31,6 +30,7 @@ from tests.etcds import binary, etcd
 from tests.manual import commands
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import etcdctl, etcdctl_json, kvorumctl_process
 
 COPIED = "All keys are copied"
 
@@ -83,8 +83,7 @@ def await_line(process: subprocess.Popen[str], start: str) -> str:
 
 def contents(address: str) -> dict[bytes, tuple[str, int]]:
     """What etcdctl reads: value and lease of every key but the copier's own."""
-    words = [binary("etcdctl"), f"--endpoints={address}", "get", "", "--prefix", "-w", "json"]
-    answer = json.loads(subprocess.run(words, env=environment(), capture_output=True, check=True, timeout=60).stdout)
+    answer = etcdctl_json(address, "get", "", "--prefix")
     found = {b64decode(kv["key"]): (kv.get("value", ""), kv.get("lease", 0)) for kv in answer["kvs"]}
     return {key: value for key, value in found.items() if not key.startswith(b"kvorum/migration/")}
 
@@ -182,8 +181,7 @@ def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
             *("user add ada:lovelace", "user grant-role ada reader", "user add eve --no-password"),
             *("user add root:secret", "user grant-role root root", "auth enable"),
         ):
-            command = [binary("etcdctl"), f"--endpoints=https://{site.etcd}", *tls, *words.split()]
-            subprocess.run(command, env=environment(), check=True, capture_output=True, timeout=60)
+            etcdctl(f"https://{site.etcd}", *tls, *words.split(), check=True)
 
         copy = f"kvorumctl --endpoints={site.native} migrate --from https://{site.etcd} --finish --prefix users/"
         with site.run(copy) as process:
@@ -215,8 +213,8 @@ def test_a_user_whose_password_was_taken_away_gets_none(tmp_path: Path, cluster:
             client.snapshot(file)
         client.remove_user("bob")
     with Cluster(tmp_path / "new", nodes=1) as new, kvorum.client(new.endpoints, timeout=30) as client:
-        command = [str(Path(sys.executable).parent / "kvorumctl"), f"--endpoints={new.endpoint(0)}", "user", "import"]
-        subprocess.run([*command, snapshot], env=environment(), check=True, capture_output=True, timeout=60)
+        imported = kvorumctl_process(new.endpoint(0), "user", "import", snapshot)
+        assert imported.code == 0, imported.err
         assert client.list_users() == ["bob"]
         client.add_user("root", "secret")
         client.add_role("root")
@@ -229,5 +227,5 @@ def test_a_user_whose_password_was_taken_away_gets_none(tmp_path: Path, cluster:
         broken = bytearray(snapshot.read_bytes())
         broken[5000] ^= 1
         snapshot.write_bytes(broken)
-        done = subprocess.run([*command, snapshot], env=environment(), check=False, capture_output=True, timeout=60)
-        assert (done.returncode, b"the checksum at its end is wrong" in done.stderr) == (1, True)
+        done = kvorumctl_process(new.endpoint(0), "user", "import", snapshot)
+        assert (done.code, "the checksum at its end is wrong" in done.err) == (1, True)

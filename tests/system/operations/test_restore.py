@@ -24,8 +24,9 @@ from kvorum import txn
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.conftest import environment
-from tests.etcds import binary, etcd
+from tests.etcds import etcd
 from tests.system.harness.cluster import ROOT, Cluster, eventually
+from tests.system.harness.commands import etcdctl
 
 T = TypeVar("T", bound=Message)
 
@@ -47,8 +48,7 @@ def restore_node(cluster: Cluster, node: int, snapshot: Path, *flags: str) -> No
 
 
 def save(endpoint: str, target: Path) -> Path:
-    command = [binary("etcdctl"), f"--endpoints={endpoint}", "snapshot", "save", target]
-    subprocess.run(command, check=True, capture_output=True, timeout=120, env=environment())
+    etcdctl(endpoint, "snapshot", "save", target, check=True)
     return target
 
 
@@ -218,8 +218,7 @@ def test_users_come_along(tmp_path: Path) -> None:
             "auth enable",
             f"--user=root:x snapshot save {snapshot}",
         ):
-            command = [binary("etcdctl"), f"--endpoints={source.endpoints[0]}", *words.split()]
-            subprocess.run(command, check=True, capture_output=True, timeout=60, env=environment())
+            etcdctl(source.endpoints[0], *words.split(), check=True)
     target = tmp_path / "target"
     assert kvorum_restore(snapshot, f"--data-dir={target}").returncode == 0
     auth = Keyspace(RocksEngine(target / "store")).auth

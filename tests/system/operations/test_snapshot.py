@@ -14,7 +14,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -31,9 +30,10 @@ from kvorum import aio, errors, txn
 from kvorum import etcd_pb2 as pb
 from tests.conftest import environment
 from tests.etcds import binary
-from tests.system.harness.cluster import ROOT, Cluster, alive, eventually
+from tests.system.harness.cluster import Cluster, alive, eventually
+from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json, kvorumctl_process
 from tests.system.harness.disk import fill, small_disk
-from tests.system.harness.restoring import etcdctl, pairs, restored
+from tests.system.harness.restoring import pairs, restored
 from tests.system.harness.undisturbed import rss_bytes
 
 WAIT = 60.0
@@ -51,7 +51,7 @@ def save(cluster: Cluster, target: Path, node: int = 0) -> subprocess.CompletedP
 
 @contextlib.contextmanager
 def saving(cluster: Cluster, target: Path, node: int = 0) -> Iterator[subprocess.Popen[str]]:
-    command = [binary("etcdctl"), f"--endpoints={cluster.gateway(node)}", "snapshot", "save", target]
+    command = etcdctl_command(cluster.gateway(node), "snapshot", "save", target)
     streams = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     process = subprocess.Popen(command, text=True, env=environment(), **streams)  # type: ignore[call-overload]
     try:
@@ -123,7 +123,7 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> No
         client.put("last", "v", lease=5)
         client.revoke_lease(-77)
         for node, tool in enumerate(("etcdutl", "etcdctl")):
-            etcdctl(cluster.gateway(node), "get", "last")  # this node has applied everything now
+            etcdctl_json(cluster.gateway(node), "get", "last")  # this node has applied everything now
             target = tmp_path / f"snapshot{node}.db"
             done = save(cluster, target, node)
             assert (done.returncode, done.stdout) == (0, f"Snapshot saved at {target}\n"), done.stderr
@@ -136,15 +136,16 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> No
                     ours = client.get_all_response(revision=revision)
                     assert pairs(etcd, f"--rev={revision}") == (head, list(ours.kvs))
                 with pytest.raises(subprocess.CalledProcessError):
-                    etcdctl(etcd, "get", "key1", "--rev=11")
-                assert etcdctl(etcd, "lease", "list")["leases"] == [{"id": 5}, {"id": 77}]
+                    etcdctl_json(etcd, "get", "key1", "--rev=11")
+                assert etcdctl_json(etcd, "lease", "list")["leases"] == [{"id": 5}, {"id": 77}]
                 for id in (5, 77):
                     mine, theirs = (
-                        etcdctl(one, "lease", "timetolive", f"{id:x}", "--keys") for one in (cluster.gateway(0), etcd)
+                        etcdctl_json(one, "lease", "timetolive", f"{id:x}", "--keys")
+                        for one in (cluster.gateway(0), etcd)
                     )
                     assert (theirs["granted-ttl"], sorted(theirs["keys"])) == (1000 + id, sorted(mine["keys"]))
                     assert 900 < theirs["ttl"] <= 1000 + id
-                assert etcdctl(etcd, "put", "after", "v")["header"]["revision"] == head + 1
+                assert etcdctl_json(etcd, "put", "after", "v")["header"]["revision"] == head + 1
 
 
 def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(tmp_path: Path) -> None:
@@ -294,13 +295,6 @@ def test_json_clients_get_the_same_messages_as_from_etcd(small: Cluster, tmp_pat
     assert {line["version"] for line in ours} == {"3.7.0"}
 
 
-def kvorumctl(cluster: Cluster, *words: str | Path) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={cluster.endpoint(0)}", *words]
-    return subprocess.run(
-        command, cwd=ROOT, capture_output=True, text=True, timeout=WAIT, env=environment(), check=False
-    )
-
-
 @pytest.mark.soak
 def test_kvorumctl_and_the_clients_take_the_same_and_read_what_etcd_has_saved(small: Cluster, tmp_path: Path) -> None:
     saved = [tmp_path / name for name in ("etcdctl", "kvorumctl", "sync", "aio")]
@@ -309,9 +303,9 @@ def test_kvorumctl_and_the_clients_take_the_same_and_read_what_etcd_has_saved(sm
         client.lease_grant(600, 7)
         client.delete("key000007")
         assert save(small, saved[0]).returncode == 0
-        done = kvorumctl(small, "snapshot", "save", saved[1])
-        assert (done.returncode, done.stderr) == (0, "")
-        assert done.stdout == f"Snapshot saved at {saved[1]}\nServer version 3.7.0\n"
+        done = kvorumctl_process(small.endpoint(0), "snapshot", "save", saved[1])
+        assert (done.code, done.err) == (0, "")
+        assert done.out == f"Snapshot saved at {saved[1]}\nServer version 3.7.0\n"
         with open(saved[2], "wb") as file:
             assert client.snapshot(file) == file.tell()
 
@@ -324,12 +318,11 @@ def test_kvorumctl_and_the_clients_take_the_same_and_read_what_etcd_has_saved(sm
     assert len({hashlib.sha256(path.read_bytes()).digest() for path in saved}) == 1
     with restored(saved[1], tmp_path) as etcd:
         theirs = tmp_path / "theirs"
-        command = [binary("etcdctl"), f"--endpoints={etcd}", "snapshot", "save", theirs]
-        subprocess.run(command, check=True, capture_output=True, timeout=WAIT, env=environment())
+        etcdctl(etcd, "snapshot", "save", theirs, check=True)
     for path in (saved[1], theirs):  # etcd keeps the storage version of the snapshot that it was restored from
-        received = kvorumctl(small, "snapshot", "status", path, "-w", "json")
+        received = kvorumctl_process(small.endpoint(0), "snapshot", "status", path, "-w", "json")
         theirs_of_it = status("etcdutl", path)  # 3.5 counts the entries of all buckets as keys
-        assert json.loads(received.stdout) == {**theirs_of_it, "totalKey": 299, "version": "3.7.0"}, received.stderr
+        assert json.loads(received.out) == {**theirs_of_it, "totalKey": 299, "version": "3.7.0"}, received.err
 
 
 def test_a_failed_client_ends_its_snapshot(slow: Cluster) -> None:
@@ -362,7 +355,8 @@ def test_two_at_once_are_served_and_a_third_is_refused(slow: Cluster, tmp_path: 
         for process in first:
             _, reported = process.communicate(timeout=WAIT)
             assert process.returncode == 0, reported
-    assert {status("etcdutl", tmp_path / f"{number}.db")["revision"] for number in range(SNAPSHOTS_MAX)}
+    revision = etcdctl_json(slow.gateway(0), "get", "any")["header"]["revision"]
+    assert {status("etcdutl", tmp_path / f"{number}.db")["revision"] for number in range(SNAPSHOTS_MAX)} == {revision}
     assert not (tmp_path / "third.db").exists()
 
 

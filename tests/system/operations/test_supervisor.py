@@ -17,7 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -26,24 +26,10 @@ from cluster.runtime.exits import Exit
 from tests.conftest import PortBlock, slowness
 from tests.conftest import environment as clean_environment
 from tests.native.memory import in_memory
+from tests.system.harness.cluster import alive, eventually
 
 ROOT = Path(__file__).parents[3]
 CHILDREN = ("raft", "apply", "watch", "gateway")
-
-
-def eventually(true: Callable[[], object], seconds: float = 60.0) -> None:
-    deadline = time.monotonic() + seconds
-    while not true():
-        assert time.monotonic() < deadline, "it never happened"
-        time.sleep(0.01)
-
-
-def alive(pid: int) -> bool:
-    try:
-        with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as file:
-            return file.read().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 class Node:
@@ -417,7 +403,7 @@ def test_a_node_restarts_and_stops_although_signals_were_blocked(node: Node) -> 
     node.start()
     assert node.process
     os.kill(json.loads((node.data / "pids.json").read_text())["forkserver"], signal.SIGKILL)
-    eventually(lambda: all(len(node.lives(name)) == 2 for name in CHILDREN), 20 * slowness())
+    eventually(lambda: all(len(node.lives(name)) == 2 for name in CHILDREN), 20)
     node.process.terminate()
     assert node.wait(20 * slowness())[0] == 0
     assert [node.lives(name)[-1][0] for name in CHILDREN] == ["stopped"] * len(CHILDREN)

@@ -15,6 +15,7 @@ from kvorum.wire import METHODS, Method
 from tests.conftest import OUTLIVING, PortBlock, environment, slowness
 from tests.etcds import binary
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import etcdctl
 
 WATCHERS = 50
 
@@ -38,7 +39,7 @@ def proxy(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         process = subprocess.Popen(command, stdout=log, stderr=log, env=environment())
     OUTLIVING.add(process.pid)
     try:
-        eventually(lambda: not etcdctl(address, "put", "ready", "1").returncode, what="the proxy")
+        eventually(lambda: not etcdctl(address, "put", "ready", "1").code, what="the proxy")
         yield address
     finally:
         process.kill()
@@ -46,22 +47,17 @@ def proxy(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         block.release()
 
 
-def etcdctl(address: str, *words: str) -> subprocess.CompletedProcess[str]:
-    command = [binary("etcdctl"), f"--endpoints={address}", *words]
-    return subprocess.run(command, capture_output=True, text=True, env=environment(), check=False)
-
-
 def test_a_namespace_is_a_prefix(cluster: Cluster, proxy: str) -> None:
-    assert etcdctl(proxy, "put", "a", "1").stdout == "OK\n"
-    assert etcdctl(proxy, "get", "a").stdout == "a\n1\n"
-    assert etcdctl(cluster.gateway(1), "get", "team/a").stdout == "team/a\n1\n"
-    assert etcdctl(proxy, "get", "", "--from-key", "--keys-only").stdout.split() == ["a", "ready"]
-    assert etcdctl(proxy, "lock", "mutex", "echo", "held").stdout == "held\n"
-    lease = etcdctl(proxy, "lease", "grant", "60").stdout.split()[1]
-    assert etcdctl(proxy, "put", "b", "1", f"--lease={lease}").returncode == 0
-    assert etcdctl(proxy, "lease", "keep-alive", "--once", lease).returncode == 0
-    assert etcdctl(proxy, "lease", "revoke", lease).returncode == 0
-    assert etcdctl(proxy, "get", "b").stdout == ""
+    assert etcdctl(proxy, "put", "a", "1").out == "OK\n"
+    assert etcdctl(proxy, "get", "a").out == "a\n1\n"
+    assert etcdctl(cluster.gateway(1), "get", "team/a").out == "team/a\n1\n"
+    assert etcdctl(proxy, "get", "", "--from-key", "--keys-only").out.split() == ["a", "ready"]
+    assert etcdctl(proxy, "lock", "mutex", "echo", "held").out == "held\n"
+    lease = etcdctl(proxy, "lease", "grant", "60").out.split()[1]
+    assert etcdctl(proxy, "put", "b", "1", f"--lease={lease}").code == 0
+    assert etcdctl(proxy, "lease", "keep-alive", "--once", lease).code == 0
+    assert etcdctl(proxy, "lease", "revoke", lease).code == 0
+    assert etcdctl(proxy, "get", "b").out == ""
 
 
 @pytest.mark.soak
@@ -84,7 +80,7 @@ def test_many_watchers_cost_the_cluster_one(cluster: Cluster, proxy: str) -> Non
         watchers = [cluster.metric(node, "etcd_debugging_mvcc_watcher_total") for node in range(3)]
         assert sum(watchers) < WATCHERS / 5
         for value in (b"1", b"2"):
-            assert etcdctl(proxy, "put", "watched", value.decode()).returncode == 0
+            assert etcdctl(proxy, "put", "watched", value.decode()).code == 0
             for stream in streams:
                 (event,) = next(stream).events
                 assert (event.kv.key, event.kv.value) == (b"watched", value)
@@ -100,7 +96,7 @@ def test_a_gateway_passes_connections_on(cluster: Cluster, ports: PortBlock) -> 
     command = [binary("etcd"), "gateway", "start", f"--endpoints={gateways}", f"--listen-addr={address}"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment()) as process:
         try:
-            eventually(lambda: not etcdctl(address, "put", "g", "1").returncode, what="the gateway")
-            assert etcdctl(address, "get", "g").stdout == "g\n1\n"
+            eventually(lambda: not etcdctl(address, "put", "g", "1").code, what="the gateway")
+            assert etcdctl(address, "get", "g").out == "g\n1\n"
         finally:
             process.kill()

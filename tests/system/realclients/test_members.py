@@ -16,7 +16,6 @@ from __future__ import annotations
 import itertools
 import json
 import re
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
@@ -28,6 +27,7 @@ from cluster.runtime.exits import Exit
 from tests.etcds import Etcd, binary
 from tests.system.api.test_json import Asker
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import kvorumctl_command
 from tests.system.realclients import installs
 from tests.system.realclients.pairs import etcd
 from tests.system.realclients.test_etcdctl import DEBIAN, Ctl, Step, Told, no
@@ -116,7 +116,7 @@ class KvorumCtl(Ctl):
 
     def _command(self, words: list[str], *, everywhere: bool = False) -> list[str]:
         endpoints = ",".join(self.endpoints) if everywhere else self.endpoints[0]
-        return [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoints}", "--command-timeout=40s", *words]
+        return kvorumctl_command(endpoints, "--command-timeout=40s", *words)
 
 
 @pytest.fixture(scope="module")

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import environment
-from tests.etcds import binary
 from tests.native.tls_files import TlsFiles
+from tests.system.harness.commands import etcdctl
 from tests.system.realclients import installs
 from tests.system.realclients.pairs import Pair
 from tests.system.security.test_tls import etcd, kvorum
@@ -46,7 +46,6 @@ def test_python_etcd3_with_users_gets_the_same_results(tmp_path: Path) -> None:
     permissions = [("readwrite", "ada/"), ("readwrite", "/locks/"), ("read", "all/")]
     with kvorum(tmp_path, tls) as (_, port), etcd(tmp_path, tls) as other:
         for each in (port, other):
-            control = [binary("etcdctl"), f"--endpoints=https://127.0.0.1:{each}", f"--cacert={files.ca_file}"]
             for words in (
                 *(f"role add {name}" for name in ("root", "ada")),
                 *(f"user add --new-user-password=secret {name}" for name in ("root", "ada")),
@@ -54,9 +53,7 @@ def test_python_etcd3_with_users_gets_the_same_results(tmp_path: Path) -> None:
                 *(f"user grant-role {name} {name}" for name in ("root", "ada")),
                 "auth enable",
             ):
-                subprocess.run(
-                    [*control, *words.split()], check=True, timeout=SECONDS, env=environment(ETCDCTL_API="3")
-                )
+                etcdctl(f"https://127.0.0.1:{each}", f"--cacert={files.ca_file}", *words.split(), check=True)
         compare([[python, program, str(each), files.ca_file] for each in (port, other)])
 
 

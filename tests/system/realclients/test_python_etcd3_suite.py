@@ -123,8 +123,3 @@ def test_its_tests_pass_as_on_etcd(tmp_path: Path, suite: tuple[str, Path]) -> N
     failed = {name for name, outcome in real.result().outcomes.items() if outcome != "passed"}
     assert failed == set(FAIL_AT_ETCD), real.result().printed[-6000:]
     assert mine.result().outcomes == real.result().outcomes, mine.result().printed[-6000:]
-
-
-@pytest.mark.parametrize("name", FAIL_AT_ETCD)
-def test_left_out(name: str) -> None:
-    pytest.skip(f"{name} fails at etcd, too: {FAIL_AT_ETCD[name]}")

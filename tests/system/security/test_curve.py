@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from tests.conftest import environment
 from tests.system.harness import zmtp
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import kvorumctl_command
 from tests.system.security.test_peer_tls import Relay
 
 STEP_RELAY = 10
@@ -178,7 +178,7 @@ def test_a_removed_key_lets_in_no_new_connection(cluster: CurveCluster) -> None:
 
 def test_kvorumctl_has_keys_by_flags_and_environment(cluster: CurveCluster) -> None:
     key = cluster.key("ctl")
-    command = [sys.executable, "-m", "kvorum.ctl.main", "--endpoints", cluster.address("native")]
+    command = kvorumctl_command(cluster.address("native"))
     flags = ["--curve-server-key", str(cluster.server), "--curve-client-key", f"{key}_secret"]
 
     def run(*words: str, **variables: str) -> subprocess.CompletedProcess[str]:

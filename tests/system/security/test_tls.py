@@ -22,9 +22,9 @@ import pytest
 from cluster.runtime.exits import Exit
 from tests import etcds
 from tests.conftest import environment
-from tests.etcds import binary
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
 
 WAIT = 30.0
 
@@ -98,29 +98,20 @@ def http(port: int, way: ssl.SSLContext, path: str, body: object = None) -> tupl
         connection.close()
 
 
-def etcdctl(place: Place, *words: str, client: tuple[str, str] | None, ca: str = "", wait: int = 40) -> tuple[int, str]:
-    """The exit code and the output."""
-    files = [f"--cacert={ca or place.files.ca_file}"]
-    files += [f"--cert={client[0]}", f"--key={client[1]}"] if client else []
-    command = [
-        binary("etcdctl"),
-        f"--endpoints=https://127.0.0.1:{place.port}",
-        f"--command-timeout={wait}s",
-        *files,
-        *words,
-    ]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, env=environment(ETCDCTL_API="3"))
-    return done.returncode, done.stdout + done.stderr
+def over_tls(place: Place, client: tuple[str, str] | None, ca: str = "", wait: int = 40) -> list[str]:
+    """The endpoint and the flags for etcdctl."""
+    flags = [f"--cacert={ca or place.files.ca_file}", f"--command-timeout={wait}s"]
+    flags += [f"--cert={client[0]}", f"--key={client[1]}"] if client else []
+    return [f"https://127.0.0.1:{place.port}", *flags]
 
 
 def test_etcdctl(place: Place) -> None:
-    assert etcdctl(place, "put", "a", "b", client=place.client) == (0, "OK\n")
-    assert etcdctl(place, "get", "a", client=place.client) == (0, "a\nb\n")
-    code, listed = etcdctl(place, "member", "list", "-w", "json", client=place.client)
-    assert code == 0
-    assert json.loads(listed)["members"][0]["clientURLs"] == [f"https://127.0.0.1:{place.port}"]
-    code, reported = etcdctl(place, "endpoint", "health", "--cluster", client=place.client)
-    assert (code, "is healthy" in reported) == (0, True), reported
+    assert etcdctl(*over_tls(place, place.client), "put", "a", "b") == (0, "OK\n", "")
+    assert etcdctl(*over_tls(place, place.client), "get", "a") == (0, "a\nb\n", "")
+    listed = etcdctl_json(*over_tls(place, place.client), "member", "list")
+    assert listed["members"][0]["clientURLs"] == [f"https://127.0.0.1:{place.port}"]
+    code, out, err = etcdctl(*over_tls(place, place.client), "endpoint", "health", "--cluster")
+    assert (code, "is healthy" in out + err) == (0, True), err
 
 
 @pytest.mark.parametrize("which", ["kvorum", "etcd"])
@@ -131,9 +122,9 @@ def test_only_allowed_hostnames_can_connect(which: str, tmp_path: Path) -> None:
     wrong = files.issue("other.host.example", name="web.host.example")
     with kvorum(tmp_path, settings) if which == "kvorum" else etcd(tmp_path, settings) as found:
         place = Place(found[1] if isinstance(found, tuple) else found, files, right)
-        eventually(lambda: etcdctl(place, "put", "a", "b", client=right, wait=5)[0] == 0)
-        assert etcdctl(place, "put", "a", "b", client=star) == (0, "OK\n")
-        assert etcdctl(place, "put", "a", "b", client=wrong, wait=2)[0] == 1
+        eventually(lambda: etcdctl(*over_tls(place, right, wait=5), "put", "a", "b").code == 0)
+        assert etcdctl(*over_tls(place, star), "put", "a", "b") == (0, "OK\n", "")
+        assert etcdctl(*over_tls(place, wrong, wait=2), "put", "a", "b").code == 1
 
 
 def test_etcdctl_is_refused(place: Place, tmp_path: Path) -> None:
@@ -144,16 +135,15 @@ def test_etcdctl_is_refused(place: Place, tmp_path: Path) -> None:
         (stranger.issue("client", name="mallory"), ""),
         (place.client, stranger.ca_file),
     ):
-        code, reported = etcdctl(place, "put", "a", "never", client=client, ca=ca, wait=2)
-        assert (code, "context deadline exceeded" in reported) == (1, True), reported
+        code, out, err = etcdctl(*over_tls(place, client, ca=ca, wait=2), "put", "a", "never")
+        assert (code, "context deadline exceeded" in out + err) == (1, True), err
 
 
 def test_watch_over_tls(place: Place) -> None:
-    command = [binary("etcdctl"), f"--endpoints=https://127.0.0.1:{place.port}", f"--cacert={place.files.ca_file}"]
-    command += [f"--cert={place.client[0]}", f"--key={place.client[1]}", "watch", "w", "--rev=1"]
+    command = etcdctl_command(*over_tls(place, place.client), "watch", "w", "--rev=1")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment(ETCDCTL_API="3")) as watching:
         try:
-            assert etcdctl(place, "put", "w", "1", client=place.client)[0] == 0
+            assert etcdctl(*over_tls(place, place.client), "put", "w", "1").code == 0
             assert watching.stdout is not None
             assert [watching.stdout.readline() for _ in range(3)] == ["PUT\n", "w\n", "1\n"]
         finally:
