@@ -25,7 +25,6 @@ from tests.releases import trees
 from tests.soak_time import new_seeds
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
-from tests.system.operations.test_upgrade import EARLIER
 
 Fault = Callable[[Cluster, Workload, int], Counter[str]]
 ATTEMPTS = 3
@@ -208,10 +207,8 @@ def test_random_faults(faulty: Cluster, connect: Connect, prefix: bytes) -> None
 @pytest.mark.soak
 def test_a_cluster_of_the_earlier_release(tmp_path: Path, connect: Connect, prefix: bytes) -> None:
     """It has no sessions, so writes may be ambiguous. None may be applied twice."""
-    if not trees.is_in_history(EARLIER):
-        pytest.skip(f"this copy lacks commit {EARLIER[:7]}: `git fetch --unshallow`")
     cluster = trees.Versions(tmp_path)
-    cluster.source = trees.built(EARLIER)
+    cluster.source = trees.built(trees.BEFORE_SESSIONS)
     with cluster:
         for language in LANGUAGES:
             client = connect(language, cluster.endpoints)

@@ -8,7 +8,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.system.harness.cluster import ROOT, Cluster
+
+NEWEST = "c5716aa75f048b0c939b3d10b935dc2af08311a5"
+"""The newest release, 0.2.0."""
+BEFORE_SESSIONS = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
+"""The last release without client sessions, the journal and store format 5."""
 
 BUILD = """
 from native import build
@@ -18,14 +25,17 @@ build.main()
 """A newer compiler may warn about old code. Without optimization the build takes a fraction of the time."""
 
 
-def is_in_history(commit: str) -> bool:
+def _is_in_history(commit: str) -> bool:
     """False in a shallow clone, in an unpacked archive, and without git."""
     command = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
     return bool(shutil.which("git")) and not subprocess.run(command, cwd=ROOT, capture_output=True).returncode
 
 
 def built(commit: str) -> Path:
-    """The sources of the commit with their C modules. They are built once, and kept in build/releases/."""
+    """The sources of the commit with their C modules, without mypyc. They are built once, and kept in build/releases/.
+    Skips the test if the commit is missing."""
+    if not _is_in_history(commit):
+        pytest.skip(f"this copy of the repository lacks commit {commit[:7]}: `git fetch --unshallow`")
     tree = ROOT / "build" / "releases" / f"{commit[:7]}-{sys.implementation.cache_tag}"
     tree.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{tree}.lock", "w") as lock:

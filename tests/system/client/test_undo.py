@@ -23,7 +23,6 @@ from tests import manual
 from tests.releases import trees
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
-from tests.system.operations.test_upgrade import EARLIER
 
 OPERATIONS, REQUEST_BYTES = 8, 4000
 
@@ -272,10 +271,8 @@ def test_a_mass_deletion_is_undone_across_kills_and_a_lost_leader(tmp_path: Path
 
 @pytest.mark.soak
 def test_a_member_of_the_earlier_release(tmp_path: Path) -> None:
-    if not trees.is_in_history(EARLIER):
-        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
     cluster = trees.Versions(tmp_path / "cluster", nodes=1)
-    cluster.source = trees.built(EARLIER)
+    cluster.source = trees.built(trees.BEFORE_SESSIONS)
     with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
         node = Node(cluster, client)
         client.put("old/leased", "v", client.lease_grant(600).ID)

@@ -16,7 +16,6 @@ from tests.client.test_ctl import ctl
 from tests.native.tls_files import TlsFiles
 from tests.releases import trees
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.operations.test_upgrade import EARLIER
 from tests.system.security.test_certificate_users import Client as CertificateClient
 from tests.system.security.test_curve import CurveCluster
 from tests.system.security.test_tls import mutual
@@ -112,11 +111,9 @@ def test_users_of_certificates_and_curve_keys_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_top_works_with_a_member_of_the_last_release(tmp_path: Path) -> None:
-    if not trees.is_in_history(EARLIER):
-        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
+def test_top_works_with_a_member_of_an_older_release(tmp_path: Path) -> None:
     cluster = trees.Versions(tmp_path, nodes=1)
-    cluster.source = trees.built(EARLIER)
+    cluster.source = trees.built(trees.BEFORE_SESSIONS)
     with cluster:
         endpoints = f"--endpoints={cluster.endpoint(0)}"
         enable_auth(endpoints)

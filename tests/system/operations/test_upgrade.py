@@ -14,9 +14,6 @@ from kvorum.wire import Method
 from tests.releases import trees
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 
-EARLIER = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
-"""The newest release. Its members must be replaceable one by one."""
-
 
 class Writer(threading.Thread):
     """Writes all the time, at first to the first endpoint."""
@@ -39,7 +36,8 @@ class Writer(threading.Thread):
         self._stopping.set()
         self.join()
         assert not self.failure
-        assert self._client.get(self._key)[0] == str(self.last).encode()
+        value, meta = self._client.get(self._key)
+        assert (int(value), meta.version) == (self.last, self.last), "each write is applied once"
         self._client.close()
 
 
@@ -58,11 +56,11 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
 
 
 @pytest.mark.long
-def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
-    """An upgrade, the way back for one of them, and the rest of the upgrade."""
-    if not trees.is_in_history(EARLIER):
-        pytest.skip(f"the rolling upgrade needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
-    earlier = trees.built(EARLIER)
+@pytest.mark.sample("newest")
+@pytest.mark.parametrize("release", [trees.NEWEST, trees.BEFORE_SESSIONS], ids=["newest", "before sessions"])
+def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -> None:
+    """An upgrade under load, the way back for one member, and the rest of the upgrade."""
+    earlier = trees.built(release)
     cluster = trees.Versions(tmp_path / "cluster")
     cluster.source = earlier
     with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
@@ -95,8 +93,11 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
         large: dict[str, bytes] = {}
         for step, (node, source) in enumerate([(0, ROOT), (1, ROOT), (1, earlier), (2, ROOT), (1, ROOT)]):
             put_large(f"large/{step}")
-            assert not opens_session()
-            assert not with_blob_files()
+            if release == trees.BEFORE_SESSIONS:
+                assert not opens_session()
+                assert not with_blob_files()
+            else:
+                eventually(opens_session, what="a session during the upgrade")
             cluster.source = source
             assert cluster.stop(node) == 0
             cluster.start(node)
@@ -115,9 +116,7 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_a_member_of_the_earlier_release_is_kept_out_once_sessions_are_in_use(tmp_path: Path) -> None:
-    if not trees.is_in_history(EARLIER):
-        pytest.skip(f"this test needs commit {EARLIER[:7]}, which this copy lacks: `git fetch --unshallow`")
-    earlier = trees.built(EARLIER)
+    earlier = trees.built(trees.BEFORE_SESSIONS)
     cluster = trees.Versions(tmp_path / "cluster")
     with cluster, kvorum.client(cluster.endpoints[:2], timeout=30, discover=False) as client:
         assert cluster.stop(2) == 0  # before the first session, so the earlier release can open its store
