@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli import local, restore
+from cluster.cli import local, restore, restore_archive
 from cluster.config.node import resolve
 from cluster.runtime.exits import Exit
 from kvorum.wire import Method
-from tests.releases import archives, contents
-from tests.releases.archives import FIRST, RELEASES
+from tests.releases import archives, contents, format_5
+from tests.releases.archives import FIRST, RELEASES, WITH_SESSIONS
 from tests.releases.contents import call
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -50,6 +50,8 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
     expected = archives.expected(release, name)
     assert contents.data(cluster, node) == expected["data"]
     assert contents.identity(cluster, node) == expected["identity"]
+    if release in WITH_SESSIONS:
+        assert format_5.read(cluster, node, expected["references"]) == expected["format 5"]
 
 
 @pytest.mark.long
@@ -81,6 +83,22 @@ def test_snapshot_restores(tmp_path: Path, release: str) -> None:
         with cluster:
             left_out = {"alarms": []} if release == FIRST else {}  # its snapshots have none
             assert contents.data(cluster, 0) == archives.expected(release, "stopped")["data"] | left_out
+
+
+@pytest.mark.parametrize("release", WITH_SESSIONS)
+@pytest.mark.parametrize(
+    ("kind", "point"),
+    [("plain", "data"), ("encrypted", "data"), pytest.param("encrypted", "middle", marks=pytest.mark.soak)],
+)
+def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point: str) -> None:
+    old, expected = tmp_path / "old", archives.expected(release, "backup")[point]
+    archives.unpack(release, "backup", old)
+    keys = [str(old / "key" / "identity.txt")] if kind == "encrypted" else []
+    target = restore_archive.target_of(expected["revision"] if point == "middle" else None, None, None)
+    with closing(Upgraded(tmp_path, 1)) as cluster:
+        assert restore_archive.main(cluster.settings_of(0), str(old / kind), keys, target, restore.Options()) == 0
+        with cluster:
+            assert contents.data(cluster, 0) == expected
 
 
 def test_long_migration_extends_the_start_timeout_and_can_be_stopped(tmp_path: Path) -> None:
