@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Protocol
 
-from tests.bindings.programs import DRIVERS, ROOT
+from tests.bindings.programs import DRIVERS, ROOT, require
 from tests.conftest import environment, slowness
 from tests.system.harness.cluster import eventually
 
@@ -80,6 +80,7 @@ class Driver:
     """The process of a driver. `notices` has the notices of each handle."""
 
     def __init__(self, language: str, log: Path) -> None:
+        require(language)
         self.language, self._log = language, log
         self.notices: defaultdict[str, list[Json]] = defaultdict(list)
         self._ids = itertools.count(1)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from tests.conftest import environment as clean_environment
 from tests.conftest import slowness
@@ -14,13 +17,25 @@ ROOT = Path(__file__).parents[2]
 NODE, JAVA = ROOT / "bindings" / "node", ROOT / "bindings" / "java"
 
 _CLASSPATH = os.pathsep.join(str(JAVA / "target" / name) for name in ("classes", "test-classes", "lib/*"))
-_QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 DRIVERS = {
     "python": [sys.executable, "-m", "tests.bindings.python_driver"],
     "node": ["node", str(NODE / "build" / "driver" / "driver.js")],
-    "java": ["java", *_QUICK_JVM, "-cp", _CLASSPATH, "io.kvorum.driver.Driver"],
+    "java": ["java", *QUICK_JVM, "-cp", _CLASSPATH, "io.kvorum.driver.Driver"],
 }
 LANGUAGES = tuple(DRIVERS)
+_NEEDS = {
+    "node": ("Node 18.18 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
+    "java": ("JDK 17 and Maven", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),
+}
+
+
+def require(language: str) -> None:
+    """Skip the test unless the language's tools are installed and its client is built."""
+    if language in _NEEDS:
+        tools, programs, built = _NEEDS[language]
+        if not (all(map(shutil.which, programs)) and built.exists()):
+            pytest.skip(f"the {language.title()} client needs {tools}, and `make bindings`")
 
 
 def run(command: list[str], cwd: Path, seconds: float = 120, **environment: str) -> str:

@@ -11,12 +11,11 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests.bindings.programs import JAVA, ROOT, run
+from tests.bindings.programs import JAVA, QUICK_JVM, ROOT, require, run
 from tests.system.harness.cluster import Cluster
 
 PAGE = (ROOT / "docs" / "java.md").read_text()
 JAR = JAVA / "target" / "kvorum.jar"
-QUICK_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 OUTPUTS = {
     "Worker": r"written: true\nreports/today = ready\n",
@@ -67,11 +66,13 @@ def test_the_artifact_has_the_version_of_the_release() -> None:
 
 
 def test_the_jar_has_the_license() -> None:
+    require("java")
     with zipfile.ZipFile(JAR) as jar:
         assert jar.read("META-INF/LICENSE") == (ROOT / "LICENSE").read_bytes()
 
 
 def test_the_programs_run_with_the_jar(tmp_path: Path) -> None:
+    require("java")
     libraries = JAVA / "target" / "lib"
     jars = [JAR, *(jar for name in ("jeromq", "jnacl", "protobuf-java") for jar in libraries.glob(f"{name}-*.jar"))]
     javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", os.pathsep.join(map(str, jars)), "-d", "classes"]
@@ -82,6 +83,7 @@ def test_the_programs_run_with_the_jar(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_the_artifact_installs_into_an_empty_maven_project(tmp_path: Path) -> None:
     """The test has its own local repository. It reads the user's as a cache, and adds nothing to it."""
+    require("java")
     (dependency,) = re.findall(r"```xml\n(.*?)```", PAGE, re.DOTALL)
     (tmp_path / "pom.xml").write_text(PROJECT.format(dependency=dependency))
     (tmp_path / "settings.xml").write_text(SETTINGS.format(url=(Path.home() / ".m2" / "repository").as_uri()))

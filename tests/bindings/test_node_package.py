@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests.bindings.programs import NODE, ROOT, run
+from tests.bindings.programs import NODE, ROOT, require, run
 from tests.system.harness.cluster import Cluster
 
 PROGRAMS = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/node.md").read_text(), re.S | re.M)
@@ -29,6 +29,7 @@ export async function use(client: Client): Promise<[KeyValue[], bigint]> {
 
 @pytest.fixture(scope="module")
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    require("node")
     directory = tmp_path_factory.mktemp("node-project")
     run(["npm", "pack", "--ignore-scripts", "--pack-destination", str(directory)], NODE)
     (package,) = directory.glob("*.tgz")
