@@ -1,4 +1,4 @@
-"""Loads a client's keys for CURVE, ZeroMQ's encryption and authentication mechanism.
+"""The end of a key prefix, and a client's keys for CURVE, ZeroMQ's encryption and authentication mechanism.
 
 `kvorum keygen` creates key files, and so do pyzmq and other ZeroMQ libraries. Local sockets (ipc://) need no keys.
 """
@@ -10,6 +10,15 @@ import struct
 from typing import NamedTuple
 
 __all__ = ["Curve"]
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """The range_end for all keys that start with `prefix`: the last byte below 0xff is incremented.
+
+    If there is none, it is b"\\0", the end of the keyspace (etcd clientv3 GetPrefixRangeEnd).
+    """
+    cut = prefix.rstrip(b"\xff")
+    return cut[:-1] + bytes((cut[-1] + 1,)) if cut else b"\0"
 
 
 class Curve(NamedTuple):

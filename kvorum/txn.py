@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Generic, Literal, Protocol, TypedDict, TypeVar, Unpack
 
 from kvorum import etcd_pb2 as pb
+from kvorum.keys import prefix_end
 
 __all__ = [
     "AnyLease",
@@ -112,15 +113,6 @@ def to_bytes(text: Key) -> bytes:
     if isinstance(text, bytearray | memoryview):
         return bytes(text)
     raise TypeError(f"keys and values are str or bytes, not {type(text).__name__}")
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """The range_end for all keys that start with `prefix`: the last byte below 0xff is incremented.
-
-    If there is none, it is b"\\0", the end of the keyspace (etcd clientv3 GetPrefixRangeEnd).
-    """
-    cut = prefix.rstrip(b"\xff")
-    return cut[:-1] + bytes((cut[-1] + 1,)) if cut else b"\0"
 
 
 def prefix_range(prefix: Key) -> tuple[bytes, bytes]:

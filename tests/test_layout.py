@@ -23,7 +23,7 @@ PACKAGES = ("kvorum", "cluster", "storage", "native")
 SHARED = {
     *("kvorum.wire", "kvorum.errors", "kvorum.etcd_pb2", "kvorum.json_codec", "kvorum.overview"),
     *("kvorum.__version__", "kvorum._manual", "kvorum._bbolt", "kvorum.ctl.progress", "kvorum._printable"),
-    *("kvorum.backup", "kvorum.ctl.times"),
+    *("kvorum.backup", "kvorum.ctl.times", "kvorum._files", "kvorum.keys"),
 }
 """The modules of kvorum that every package may use."""
 
