@@ -245,7 +245,7 @@ class Client(BrowseMethods):
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
         """A kvorum.recipes.aio.Lock, not acquired yet: `async with client.lock("report"): ...`."""
-        from kvorum.recipes.aio import Lock  # the recipes import this module
+        from kvorum.recipes.aio import Lock  # lazily, to keep the import of the client fast
 
         return Lock(self, name, ttl)
 
@@ -257,7 +257,7 @@ class Client(BrowseMethods):
         Raises:
           Compacted, FutureRevision, PermissionDenied: during the iteration.
         """
-        from kvorum.undo import aio, reading  # they import this module
+        from kvorum.undo import aio, reading  # lazily, as in lock()
 
         return aio.differences(self, reading.Diff(prefix, from_revision, to_revision))
 

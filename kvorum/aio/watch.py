@@ -6,10 +6,10 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
-from typing import TYPE_CHECKING
 
 from kvorum import errors
 from kvorum.aio.event_loop import ChannelDriver
+from kvorum.core.interfaces import AsyncClient
 from kvorum.core.login import Login
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
@@ -17,9 +17,6 @@ from kvorum.errors import KvorumError
 from kvorum.keys import Curve
 from kvorum.results import Event, WatchResponse
 from kvorum.transport import WatchTransport
-
-if TYPE_CHECKING:
-    from kvorum.aio._client import Client
 
 __all__ = ["Events", "Responses"]
 
@@ -32,7 +29,7 @@ class Watcher:
 
     def __init__(
         self,
-        client: Client,
+        client: AsyncClient,
         login: Login | None,
         discover: bool,
         curve: Curve | None,

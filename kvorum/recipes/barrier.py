@@ -11,11 +11,10 @@ from time import monotonic
 
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import key_of, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import KeptLease, Steps, run
-from kvorum.sync.client import Client
-from kvorum.sync.lease import Lease
+from kvorum.recipes.steps import Steps, run
 from kvorum.txn import AnyLease, Key, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
@@ -48,11 +47,11 @@ class BaseBarrier:
 class Barrier(BaseBarrier):
     """A barrier that is closed as long as its key exists."""
 
-    def __init__(self, client: Client, name: Key) -> None:
+    def __init__(self, client: SyncClient, name: Key) -> None:
         super().__init__(name)
         self._client = client
 
-    def hold(self, lease: Lease | int | None = None) -> bool:
+    def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
         return self._client.call(self._hold(lease))
 
@@ -127,7 +126,7 @@ class DoubleBarrier(BaseDoubleBarrier):
     replacement. If it dies later, it counts as having left.
     """
 
-    def __init__(self, client: Client, name: Key, count: int, lease: Lease) -> None:
+    def __init__(self, client: SyncClient, name: Key, count: int, lease: KeptLease) -> None:
         super().__init__(name, count, lease)
         self._client = client
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import Steps, run
-from kvorum.sync.client import Client
 from kvorum.txn import Key, to_bytes
 
 __all__ = ["Counter"]
@@ -42,7 +42,7 @@ class BaseCounter:
 class Counter(BaseCounter):
     """The key holds the number in decimal. A missing key counts as 0."""
 
-    def __init__(self, client: Client, name: Key) -> None:
+    def __init__(self, client: SyncClient, name: Key) -> None:
         super().__init__(name)
         self._client = client
 

@@ -20,12 +20,11 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
-from kvorum.recipes.steps import Grant, KeptLease, Steps, WatchOnce, end, run
+from kvorum.recipes.steps import Grant, Steps, WatchOnce, end, run
 from kvorum.results import DeleteEvent, WatchResponse
-from kvorum.sync.client import Client
-from kvorum.sync.lease import Lease
 from kvorum.txn import Key, prefix_range, to_bytes
 
 __all__ = ["Election", "Leader", "NotLeading"]
@@ -151,7 +150,7 @@ class Election(BaseElection):
       lease: campaign with this lease instead of a new one. It is not revoked at the end.
     """
 
-    def __init__(self, client: Client, name: Key, ttl: int = 60, *, lease: Lease | None = None) -> None:
+    def __init__(self, client: SyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
         super().__init__(name, ttl, lease)
         self._client = client
 

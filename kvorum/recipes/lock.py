@@ -16,10 +16,9 @@ from __future__ import annotations
 from types import TracebackType
 
 from kvorum import etcd_pb2 as pb
+from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
-from kvorum.recipes.steps import Grant, KeptLease, Steps, end, run
-from kvorum.sync.client import Client
-from kvorum.sync.lease import Lease
+from kvorum.recipes.steps import Grant, Steps, end, run
 from kvorum.txn import Key
 
 __all__ = ["Lock", "LockLost"]
@@ -107,7 +106,7 @@ class Lock(BaseLock):
       lease: hold the lock with this lease instead of a new one. It is not revoked when the lock is released.
     """
 
-    def __init__(self, client: Client, name: Key, ttl: int = 60, *, lease: Lease | None = None) -> None:
+    def __init__(self, client: SyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
         super().__init__(name, ttl, lease)
         self._client = client
 

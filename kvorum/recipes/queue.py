@@ -20,8 +20,9 @@ from time import monotonic
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.interfaces import KeptLease
 from kvorum.errors import Code, Compacted, KvorumError
-from kvorum.recipes.steps import KeptLease, Steps, WatchOnce
+from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.txn import Key, to_bytes
 
 __all__: list[str] = []

@@ -15,11 +15,10 @@ from types import TracebackType
 from typing import Any
 
 from kvorum.core import api
+from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.errors import KvorumError
-from kvorum.recipes.steps import Grant, KeptLease, Steps, end, run
+from kvorum.recipes.steps import Grant, Steps, end, run
 from kvorum.recipes.view import View
-from kvorum.sync.client import Client
-from kvorum.sync.lease import Lease
 from kvorum.txn import Key, to_bytes
 
 __all__ = ["Instance", "Service"]
@@ -41,7 +40,7 @@ class BaseService:
 class Service(BaseService):
     """The service NAME. Its instances are keys under `root`/NAME/."""
 
-    def __init__(self, client: Client, name: Key, *, root: Key = "services/") -> None:
+    def __init__(self, client: SyncClient, name: Key, *, root: Key = "services/") -> None:
         super().__init__(name, root)
         self._client = client
 
@@ -76,7 +75,7 @@ def listing(key: bytes, metadata: Key, ttl: int, on_lost: Callable[[Any], None])
 class Instance:
     """One registered instance."""
 
-    def __init__(self, client: Client, key: bytes, metadata: Key, ttl: int) -> None:
+    def __init__(self, client: SyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
         self._closed = threading.Event()
         self._lock = threading.Lock()
@@ -85,7 +84,7 @@ class Instance:
     def _register(self) -> KeptLease:
         return run(self._client, listing(self.key, self._metadata, self._ttl, self._lost))
 
-    def _lost(self, _: Lease) -> None:
+    def _lost(self, _: KeptLease) -> None:
         """Called in the lease thread, which must not wait: register again in another thread."""
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 

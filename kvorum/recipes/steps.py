@@ -21,30 +21,18 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Generator
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from kvorum import errors
 from kvorum.core import api
 from kvorum.core.api import Request
+from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import WatchTimedOut
-from kvorum.sync.client import Client
 
 __all__: list[str] = []
 
 T = TypeVar("T")
-
-
-class KeptLease(Protocol):
-    """The part of either client's Lease that recipes use. `ttl` is in seconds."""
-
-    id: int
-    ttl: int
-
-    @property
-    def lost(self) -> bool: ...
-
-    def let_go(self) -> None: ...
 
 
 class Grant(NamedTuple):
@@ -80,7 +68,7 @@ Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | None
 Steps = Generator[Step, Any, T]
 
 
-def run(client: Client, steps: Steps[T]) -> T:
+def run(client: SyncClient, steps: Steps[T]) -> T:
     """Run a recipe in this thread, and return its result."""
     resume, what = steps.send, None
     while True:
@@ -95,7 +83,7 @@ def run(client: Client, steps: Steps[T]) -> T:
             resume, what = steps.throw, error
 
 
-def _do(client: Client, step: Step) -> Any:
+def _do(client: SyncClient, step: Step) -> Any:
     if isinstance(step, Request):
         return client.call(step)
     if isinstance(step, NextPart):

@@ -18,10 +18,10 @@ from collections.abc import Callable, Iterator, Mapping
 from types import TracebackType
 
 from kvorum import etcd_pb2 as pb
+from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import Ambiguous, Compacted, Unavailable
 from kvorum.results import DeleteEvent, WatchResponse
-from kvorum.sync.client import Client
 from kvorum.txn import Key, to_bytes
 
 __all__ = ["View"]
@@ -108,7 +108,7 @@ class View(BaseView):
       on_change: a callback as for on_change(), registered before the watch starts.
     """
 
-    def __init__(self, client: Client, prefix: Key, *, on_change: Changed | None = None) -> None:
+    def __init__(self, client: SyncClient, prefix: Key, *, on_change: Changed | None = None) -> None:
         super().__init__(prefix, on_change)
         self._client = client
         self._changed = threading.Condition()
@@ -117,7 +117,7 @@ class View(BaseView):
         self._thread = threading.Thread(target=self._run, name="kvorum-view", daemon=True)
         self._thread.start()
 
-    def _read(self) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
+    def _read(self) -> SyncWatch:
         options = self._begin(self._client.get_prefix_response(self._prefix))
         return self._client.watch_prefix_response(self._prefix, **options)
 

@@ -266,7 +266,7 @@ class Client(WatchMethods, BrowseMethods):
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
         """A kvorum.recipes.Lock, not acquired yet: `with client.lock("report"): ...`."""
-        from kvorum.recipes import Lock  # the recipes import this module
+        from kvorum.recipes import Lock  # lazily, to keep the import of the client fast
 
         return Lock(self, name, ttl)
 
@@ -278,7 +278,7 @@ class Client(WatchMethods, BrowseMethods):
         Raises:
           Compacted, FutureRevision, PermissionDenied: during the iteration.
         """
-        from kvorum.undo import differences, reading  # they import this module
+        from kvorum.undo import differences, reading  # lazily, as in lock()
 
         return differences(self, reading.Diff(prefix, from_revision, to_revision))
 

@@ -14,17 +14,14 @@ import threading
 from collections.abc import Callable
 from time import monotonic
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.call import Call
+from kvorum.core.interfaces import SyncClient
 from kvorum.core.lease import HeldLease, KeepAlives, LeaseHandle, Renewal
 from kvorum.wire import Method
-
-if TYPE_CHECKING:
-    from kvorum.sync.client import Client
 
 __all__ = ["Lease"]
 
@@ -96,7 +93,7 @@ class Lease(LeaseHandle):
 class LeaseKeeper:
     """The thread that renews a client's leases. It starts with the first lease and ends with the client."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: SyncClient) -> None:
         self.client = client
         self._keepalives = KeepAlives()
         self._leases: dict[HeldLease, Lease] = {}

@@ -14,15 +14,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from kvorum import _deprecation
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call
-
-if TYPE_CHECKING:
-    from kvorum.sync.client import Client
+from kvorum.core.interfaces import SyncClient
 
 __all__ = ["WINDOW", "Pending", "Pipeline"]
 
@@ -48,7 +46,7 @@ class Pending(Generic[T]):
 
     seen = _deprecation.renamed_attribute("Pending", "seen", "checked")
 
-    def __init__(self, client: Client, request: Request[T], call: Call) -> None:
+    def __init__(self, client: SyncClient, request: Request[T], call: Call) -> None:
         self._client = client
         self._request = request
         self._call = call
@@ -78,7 +76,7 @@ class Pipeline:
     called, so no error passes unnoticed.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: SyncClient) -> None:
         self._client = client
         self._pending: list[Pending[Any]] = []
         self._window: deque[Pending[Any]] = deque()

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Self, Unpack
 
+from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import run
-from kvorum.sync.client import Client
 from kvorum.txn import Key
 from kvorum.undo.applying import Progress
 from kvorum.undo.backups import Path
@@ -29,7 +29,7 @@ __all__ = ["Action", "Change", "Conflict", "Difference", "Plan", "UndoError", "U
 class Plan(BasePlan):
     """The writes that put a range back. Client.plan_undo() makes one. Close it, or use it in a `with`."""
 
-    def __init__(self, client: Client, state_file: Path | None) -> None:
+    def __init__(self, client: SyncClient, state_file: Path | None) -> None:
         super().__init__(state_file)
         self._client = client
 
@@ -51,13 +51,13 @@ class Plan(BasePlan):
         self.close()
 
 
-def plan_undo(client: Client, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+def plan_undo(client: SyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
     target = target_of(prefix, options)
     plan = Plan(client, options.get("state_file"))
     run(client, plan._prepare(target, options.get("restart", False)))
     return plan
 
 
-def differences(client: Client, diff: Diff) -> Iterator[Difference]:
+def differences(client: SyncClient, diff: Diff) -> Iterator[Difference]:
     while page := run(client, diff.page()):
         yield from page

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Self, Unpack
 
-from kvorum.aio import Client
+from kvorum.core.interfaces import AsyncClient
 from kvorum.recipes.aio.steps import run
 from kvorum.txn import Key
 from kvorum.undo.applying import Progress
@@ -20,7 +20,7 @@ __all__ = ["Plan"]
 class Plan(BasePlan):
     """Like kvorum.undo.Plan. Close it, or use it in a `with`."""
 
-    def __init__(self, client: Client, state_file: Path | None) -> None:
+    def __init__(self, client: AsyncClient, state_file: Path | None) -> None:
         super().__init__(state_file)
         self._client = client
 
@@ -35,7 +35,7 @@ class Plan(BasePlan):
         self.close()
 
 
-async def plan_undo(client: Client, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
+async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
     target = target_of(prefix, options)
     plan = Plan(client, options.get("state_file"))
     try:
@@ -46,7 +46,7 @@ async def plan_undo(client: Client, prefix: Key, **options: Unpack[UndoOptions])
     return plan
 
 
-async def differences(client: Client, diff: Diff) -> AsyncGenerator[Difference, None]:
+async def differences(client: AsyncClient, diff: Diff) -> AsyncGenerator[Difference, None]:
     while page := await run(client, diff.page()):
         for difference in page:
             yield difference

@@ -24,8 +24,7 @@ from contextlib import aclosing, suppress
 from typing import Any
 
 from kvorum import etcd_pb2 as pb
-from kvorum.aio import Client
-from kvorum.aio.lease import Lease
+from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.steps import run
 from kvorum.recipes.aio.view import View
@@ -34,7 +33,7 @@ from kvorum.recipes.counter import BaseCounter
 from kvorum.recipes.election import BaseElection, Leader, NotLeading, leader_from, leader_of, proclaimed_in
 from kvorum.recipes.lock import BaseLock, LockLost
 from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing
-from kvorum.recipes.steps import KeptLease, end
+from kvorum.recipes.steps import end
 from kvorum.txn import Key, to_bytes
 
 __all__ = [
@@ -55,7 +54,7 @@ __all__ = [
 class Lock(BaseLock):
     """Like kvorum.recipes.Lock. Each task needs a Lock of its own."""
 
-    def __init__(self, client: Client, name: Key, ttl: int = 60, *, lease: Lease | None = None) -> None:
+    def __init__(self, client: AsyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
         super().__init__(name, ttl, lease)
         self._client = client
 
@@ -86,7 +85,7 @@ class Lock(BaseLock):
 class Election(BaseElection):
     """Like kvorum.recipes.Election."""
 
-    def __init__(self, client: Client, name: Key, ttl: int = 60, *, lease: Lease | None = None) -> None:
+    def __init__(self, client: AsyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
         super().__init__(name, ttl, lease)
         self._client = client
 
@@ -152,11 +151,11 @@ class Election(BaseElection):
 class Barrier(BaseBarrier):
     """Like kvorum.recipes.Barrier."""
 
-    def __init__(self, client: Client, name: Key) -> None:
+    def __init__(self, client: AsyncClient, name: Key) -> None:
         super().__init__(name)
         self._client = client
 
-    async def hold(self, lease: Lease | int | None = None) -> bool:
+    async def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
         return await self._client.call(self._hold(lease))
 
@@ -172,7 +171,7 @@ class Barrier(BaseBarrier):
 class DoubleBarrier(BaseDoubleBarrier):
     """Like kvorum.recipes.DoubleBarrier. A task that is cancelled while it enters has not entered."""
 
-    def __init__(self, client: Client, name: Key, count: int, lease: Lease) -> None:
+    def __init__(self, client: AsyncClient, name: Key, count: int, lease: KeptLease) -> None:
         super().__init__(name, count, lease)
         self._client = client
 
@@ -189,7 +188,7 @@ class DoubleBarrier(BaseDoubleBarrier):
 class Counter(BaseCounter):
     """Like kvorum.recipes.Counter. If a task is cancelled during add(), the addition may or may not be applied."""
 
-    def __init__(self, client: Client, name: Key) -> None:
+    def __init__(self, client: AsyncClient, name: Key) -> None:
         super().__init__(name)
         self._client = client
 
@@ -205,7 +204,7 @@ class Counter(BaseCounter):
 class Service(BaseService):
     """Like kvorum.recipes.Service."""
 
-    def __init__(self, client: Client, name: Key, *, root: Key = "services/") -> None:
+    def __init__(self, client: AsyncClient, name: Key, *, root: Key = "services/") -> None:
         super().__init__(name, root)
         self._client = client
 
@@ -230,7 +229,7 @@ class Service(BaseService):
 class Instance:
     """One registered instance. Returned by Service.register()."""
 
-    def __init__(self, client: Client, key: bytes, metadata: Key, ttl: int) -> None:
+    def __init__(self, client: AsyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
         self._lease: KeptLease | None = None
         self._task: asyncio.Task[None] | None = None

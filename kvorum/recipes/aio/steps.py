@@ -15,8 +15,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from kvorum.aio import Client
 from kvorum.core.api import Request
+from kvorum.core.interfaces import AsyncClient
 from kvorum.recipes.steps import Blocking, Grant, NextPart, Step, Steps, WatchOnce
 
 __all__: list[str] = []
@@ -24,7 +24,7 @@ __all__: list[str] = []
 T = TypeVar("T")
 
 
-async def run(client: Client, steps: Steps[T], *, shielded: bool = False) -> T:
+async def run(client: AsyncClient, steps: Steps[T], *, shielded: bool = False) -> T:
     """Run a recipe in this task, and return its result.
 
     If the task is cancelled, raises CancelledError when the recipe has ended.
@@ -75,7 +75,7 @@ def _changes(step: Step) -> bool:
     return isinstance(step, Grant) or (isinstance(step, Request) and not step.idempotent)
 
 
-async def _do(client: Client, step: Step) -> Any:
+async def _do(client: AsyncClient, step: Step) -> Any:
     if isinstance(step, Request):
         return await client.call(step)
     if isinstance(step, NextPart):

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
 
-from kvorum.aio import Client, Responses
+from kvorum.core.interfaces import AsyncClient, AsyncWatch
 from kvorum.errors import Ambiguous, Compacted, Unavailable
 from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed
 from kvorum.txn import Key
@@ -21,7 +21,7 @@ __all__ = ["View"]
 class View(BaseView):
     """Like kvorum.recipes.View. `async with` or start() reads all keys."""
 
-    def __init__(self, client: Client, prefix: Key, *, on_change: Changed | None = None) -> None:
+    def __init__(self, client: AsyncClient, prefix: Key, *, on_change: Changed | None = None) -> None:
         super().__init__(prefix, on_change)
         self._client = client
         self._changed = asyncio.Event()  # replaced after each change
@@ -35,13 +35,13 @@ class View(BaseView):
         responses = await self._read()
         self._task = asyncio.get_running_loop().create_task(self._run(responses))
 
-    async def _read(self) -> Responses:
+    async def _read(self) -> AsyncWatch:
         options = self._begin(await self._client.get_prefix_response(self._prefix))
         responses = self._client.watch_prefix_response(self._prefix, **options)
         await responses.start()
         return responses
 
-    async def _run(self, responses: Responses) -> None:
+    async def _run(self, responses: AsyncWatch) -> None:
         try:
             while True:
                 try:
@@ -55,7 +55,7 @@ class View(BaseView):
             self._closed = True
             self._notify(self.revision)
 
-    async def _reload(self) -> Responses:
+    async def _reload(self) -> AsyncWatch:
         """After a compaction: read all keys again as soon as a node responds."""
         while True:
             try:

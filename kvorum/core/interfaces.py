@@ -1,0 +1,84 @@
+"""What recipes, undo and the clients' own parts need of a client.
+
+A client creates locks, undo plans, leases and pipelines, and these call the client in turn. They depend on these
+protocols, so that imports run in one direction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any, Protocol, TypeVar, Unpack
+
+from kvorum import etcd_pb2 as pb
+from kvorum.core.api import Request
+from kvorum.core.call import Call
+from kvorum.core.watch import WatchOptions
+from kvorum.results import WatchResponse
+from kvorum.txn import Key
+
+T = TypeVar("T")
+SyncWatch = tuple[Iterator[WatchResponse], Callable[[], None]]
+"""The responses of a watch, and the function that cancels it."""
+
+
+class KeptLease(Protocol):
+    """The part of either client's Lease that recipes use. `ttl` is in seconds."""
+
+    id: int
+    ttl: int
+
+    @property
+    def lost(self) -> bool: ...
+
+    def let_go(self) -> None: ...
+
+
+class SyncClient(Protocol):
+    """Implemented by kvorum.Client."""
+
+    def call(self, request: Request[T]) -> T: ...
+    def read_stream(self, request: Request[T]) -> Iterator[T]: ...
+    def get_prefix_response(self, prefix: Key, /) -> pb.RangeResponse: ...
+    def lease(self, ttl: int, *, on_lost: Callable[[Any], None] | None) -> KeptLease: ...
+    def watch_response(self, key: Key, **options: Unpack[WatchOptions]) -> SyncWatch: ...
+    def watch_prefix_response(self, prefix: Key, **options: Unpack[WatchOptions]) -> SyncWatch: ...
+    def watch_once_response(
+        self, key: Key, timeout: float | None, **options: Unpack[WatchOptions]
+    ) -> WatchResponse: ...
+    def submit(
+        self,
+        method: int,
+        request: bytes,
+        callback: Callable[[Call], None] | None = None,
+        *,
+        timeout: float | None,
+        idempotent: bool,
+    ) -> Call: ...
+    def wait(self, call: Call) -> None: ...
+    def drive(self, timeout: float) -> int: ...
+
+
+class AsyncWatch(Protocol):
+    """Implemented by kvorum.aio.Responses."""
+
+    async def start(self) -> None: ...
+    def __aiter__(self) -> AsyncIterator[WatchResponse]: ...
+    async def __anext__(self) -> WatchResponse: ...
+    async def __aenter__(self) -> AsyncWatch: ...
+    async def __aexit__(self, *_: object) -> None: ...
+
+
+class AsyncClient(Protocol):
+    """Implemented by kvorum.aio.Client."""
+
+    timeout: float
+
+    @property
+    def via(self) -> str: ...
+    async def call(self, request: Request[T]) -> T: ...
+    def read_stream(self, request: Request[T]) -> AsyncIterator[T]: ...
+    async def hello(self, *, timeout: float | None) -> pb.HelloResponse: ...
+    async def get_prefix_response(self, prefix: Key, /) -> pb.RangeResponse: ...
+    async def lease(self, ttl: int, *, on_lost: Callable[[Any], None] | None) -> KeptLease: ...
+    def watch_response(self, key: Key, **options: Unpack[WatchOptions]) -> AsyncWatch: ...
+    def watch_prefix_response(self, prefix: Key, **options: Unpack[WatchOptions]) -> AsyncWatch: ...
