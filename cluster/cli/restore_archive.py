@@ -32,8 +32,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.backup import encryption, layout, point
 from kvorum.backup.archive import Archive, ArchiveError, DamagedPiece
+from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.point import ExactPoint, Reading, Target
-from kvorum.backup.store import StoreError, StoreUnavailable, open_store
+from kvorum.backup.store import open_store
 from kvorum.ctl import progress, times
 from storage.engine.rocks import RocksEngine
 from storage.snapshot import restore as from_snapshot

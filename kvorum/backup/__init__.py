@@ -1,6 +1,7 @@
 """Continuous backup: archives of snapshots and changes, in a directory or an S3-compatible bucket (docs/backup.md).
 
-The modules serve the commands of kvorumctl and kvorum. Private (docs/python.md).
+This package reads and writes archives for kvorum.backup_agent, undo and restore, and never contacts a cluster.
+Private (docs/python.md).
 """
 
 __all__: list[str] = []

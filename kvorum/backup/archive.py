@@ -22,7 +22,7 @@ from kvorum.backup.chains import Linker, between
 from kvorum.backup.layout import ArchiveError as ArchiveError
 from kvorum.backup.layout import DamagedPiece as DamagedPiece
 from kvorum.backup.layout import Head, History, Position, RecordedHash, Segment, SegmentBody, Snapshot
-from kvorum.backup.store import ObjectMissing, Store
+from kvorum.backup.objects import ObjectMissing, Store
 
 READ_AHEAD_SEGMENTS = 8
 

@@ -18,7 +18,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kvorum.backup.store import (
+from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,
     Store,

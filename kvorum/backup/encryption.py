@@ -17,7 +17,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from kvorum.backup.store import import_extra
+from kvorum.backup.objects import import_extra
 from kvorum.backup.streams import CHUNK_BYTES, as_chunks
 
 Recipients = list[Any]

@@ -20,8 +20,7 @@ from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
 from typing import Any, BinaryIO
 
-from kvorum.backup.s3_client import Patience, Rejected, S3Client
-from kvorum.backup.store import (
+from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,
     Store,
@@ -31,6 +30,7 @@ from kvorum.backup.store import (
     check_name,
     is_name,
 )
+from kvorum.backup.s3_client import Patience, Rejected, S3Client
 from kvorum.backup.streams import as_chunks, as_file
 
 PART_BYTES = 8 << 20

@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from kvorum.backup.store import StoreError, StoreUnavailable, import_extra
+from kvorum.backup.objects import StoreError, StoreUnavailable, import_extra
 
 MESSAGE_CHARACTERS_MAX = 300
 

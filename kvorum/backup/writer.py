@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from kvorum.backup import encryption, layout
 from kvorum.backup.layout import Head, History, Point, Position, RecordedHash, SegmentBody, Snapshot
-from kvorum.backup.store import ObjectExists, Store
+from kvorum.backup.objects import ObjectExists, Store
 
 SAMPLE_BYTES = 16 << 10
 

@@ -1,4 +1,4 @@
-"""The `backup` group, with `backup run` and `backup list`. kvorum/backup/ does the work."""
+"""The `backup` group, with `backup run` and `backup list`. kvorum/backup_agent/ does the work."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from typing import Any
 import click
 
 from kvorum import errors
-from kvorum.backup import agent, encryption, metrics
+from kvorum.backup import encryption
 from kvorum.backup.archive import Archive, Catalogue, Chain
-from kvorum.backup.service import Service
-from kvorum.backup.source import ClusterSource
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
+from kvorum.backup_agent import agent, metrics
+from kvorum.backup_agent.service import Service
+from kvorum.backup_agent.source import ClusterSource
 from kvorum.ctl import go_format
 from kvorum.ctl.backup_keygen import keygen
 from kvorum.ctl.backup_options import archive_errors, opened

@@ -8,7 +8,7 @@ import sys
 import click
 
 from kvorum.backup.encryption import generate_key
-from kvorum.backup.store import MissingExtra
+from kvorum.backup.objects import MissingExtra
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command
 

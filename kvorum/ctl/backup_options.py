@@ -9,7 +9,8 @@ import click
 
 from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.encryption import EncryptionError, load_identities
-from kvorum.backup.store import StoreError, open_store
+from kvorum.backup.objects import StoreError
+from kvorum.backup.store import open_store
 from kvorum.ctl.errors import Exit, Failure
 
 identity_option = click.option(

@@ -48,7 +48,7 @@ class ArchiveBackup:
 
     @contextmanager
     def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[State]:
-        from kvorum.backup import archive, encryption, past, point, store  # lazily: most undos need no backup
+        from kvorum.backup import archive, encryption, objects, past, point, store  # lazily: most undos need no backup
 
         try:
             with store.open_store(self.location) as opened:
@@ -58,7 +58,7 @@ class ArchiveBackup:
         except (
             point.Unavailable,
             archive.ArchiveError,
-            store.StoreError,
+            objects.StoreError,
             encryption.EncryptionError,
             OSError,
         ) as error:

@@ -13,7 +13,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import layout
 from kvorum.backup.layout import History, Position, RecordedHash
-from kvorum.backup.store import ObjectMissing, Store, StoredObject
+from kvorum.backup.objects import ObjectMissing, Store, StoredObject
 from kvorum.backup.streams import as_chunks
 
 

@@ -16,13 +16,14 @@ from random import Random
 import pytest
 
 from kvorum import errors
-from kvorum.backup import agent, layout
-from kvorum.backup.agent import Agent, Policy
+from kvorum.backup import layout
 from kvorum.backup.archive import Archive, Chain, DamagedPiece
-from kvorum.backup.metrics import BackupMetrics
+from kvorum.backup.objects import StoreUnavailable
 from kvorum.backup.retention import Retention
-from kvorum.backup.store import StoreUnavailable
 from kvorum.backup.writer import Writer
+from kvorum.backup_agent import agent
+from kvorum.backup_agent.agent import Agent, Policy
+from kvorum.backup_agent.metrics import BackupMetrics
 from tests.backup.model import MemoryStore, ModelCluster, ids_of
 
 SNAPSHOT_SECONDS, RETENTION_SECONDS = 15.0, 25.0

@@ -16,11 +16,11 @@ from cluster.cli import main
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import encryption, layout
-from kvorum.backup.agent import Agent, Policy
 from kvorum.backup.archive import Archive, ArchiveError
-from kvorum.backup.metrics import BackupMetrics
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
+from kvorum.backup_agent.agent import Agent, Policy
+from kvorum.backup_agent.metrics import BackupMetrics
 from kvorum.ctl import backup_verify
 from kvorum.ctl.backup import Period
 from kvorum.ctl.errors import Failure

@@ -25,7 +25,7 @@ from kvorum.backup.encryption import (
     load_identities,
     load_recipients,
 )
-from kvorum.backup.store import MissingExtra
+from kvorum.backup.objects import MissingExtra
 from kvorum.backup.streams import CHUNK_BYTES, as_file
 from kvorum.ctl.main import main as kvorumctl
 

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from kvorum.backup.metrics import CONNECTIONS_MAX, BackupMetrics, serve
+from kvorum.backup_agent.metrics import CONNECTIONS_MAX, BackupMetrics, serve
 
 
 def get(port: int, path: str) -> tuple[int, str]:

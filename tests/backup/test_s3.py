@@ -15,9 +15,10 @@ import pytest
 import trustme
 
 from kvorum.backup import s3
+from kvorum.backup.objects import MissingExtra, ObjectExists, ObjectMissing, StoreError, StoreUnavailable
 from kvorum.backup.s3 import S3Store, part_bytes
 from kvorum.backup.s3_client import Patience
-from kvorum.backup.store import MissingExtra, ObjectExists, ObjectMissing, StoreError, StoreUnavailable, open_store
+from kvorum.backup.store import open_store
 from tests.backup.fake_s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Blob, FakeS3, Fault, Request, Upload, error
 from tests.backup.s3 import fake_s3, point_at, raw_client, seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy

@@ -8,9 +8,9 @@ import pytest
 
 from kvorum import errors
 from kvorum.backup.archive import Archive
-from kvorum.backup.metrics import BackupMetrics
-from kvorum.backup.service import Service
-from kvorum.backup.store import StoreError, StoreUnavailable
+from kvorum.backup.objects import StoreError, StoreUnavailable
+from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum.backup_agent.service import Service
 from tests.backup.model import MemoryStore
 
 

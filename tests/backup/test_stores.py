@@ -18,7 +18,8 @@ import pytest
 
 from kvorum.backup import s3
 from kvorum.backup.directory import PARTIAL_PREFIX
-from kvorum.backup.store import ObjectExists, ObjectMissing, Store, StoreError, StoreUnavailable, open_store
+from kvorum.backup.objects import ObjectExists, ObjectMissing, Store, StoreError, StoreUnavailable
+from kvorum.backup.store import open_store
 from kvorum.backup.streams import CHUNK_BYTES
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
 

@@ -35,8 +35,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.backup import layout
 from kvorum.backup.archive import Archive, Index
 from kvorum.backup.layout import ArchiveError, DamagedPiece, Head, History, Point, Position, RecordedHash, Snapshot
-from kvorum.backup.metrics import BackupMetrics
 from kvorum.backup.writer import Writer
+from kvorum.backup_agent.metrics import BackupMetrics
 
 FLUSH_SECONDS = 2.0
 """How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""

@@ -12,12 +12,12 @@ from collections.abc import Callable
 
 from kvorum import errors
 from kvorum.backup import layout
-from kvorum.backup.agent import Agent, log
 from kvorum.backup.archive import Archive
-from kvorum.backup.metrics import BackupMetrics
+from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.retention import Retention
-from kvorum.backup.source import ClusterSource
-from kvorum.backup.store import StoreError, StoreUnavailable
+from kvorum.backup_agent.agent import Agent, log
+from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum.backup_agent.source import ClusterSource
 
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
