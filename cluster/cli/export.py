@@ -16,7 +16,7 @@ from pathlib import Path
 from cluster.cli.wal import format_obstacle
 from cluster.runtime.exits import Exit
 from cluster.startup.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
-from kvorum.ctl import progress
+from kvorum._cli import progress
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse

@@ -33,8 +33,8 @@ from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from cluster.startup.data_dir import UnusableDataDir
 from kvorum._bbolt import Damaged, Database
+from kvorum._cli import progress
 from kvorum.backup import snapshot_file
-from kvorum.ctl import progress
 from storage.engine.rocks import RocksEngine
 from storage.log.entry import RESTORED
 from storage.log.wal import WriteAheadLog

@@ -30,12 +30,12 @@ from cluster.runtime.exits import Exit
 from cluster.startup import data_dir
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
+from kvorum._cli import progress, times
 from kvorum.backup import encryption, layout, point
 from kvorum.backup.archive import Archive, ArchiveError, DamagedPiece
 from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.point import ExactPoint, Reading, Target
 from kvorum.backup.store import open_store
-from kvorum.ctl import progress, times
 from storage.engine.rocks import RocksEngine
 from storage.snapshot import restore as from_snapshot
 from storage.snapshot.replay import Replay

@@ -13,10 +13,11 @@ from contextlib import AbstractContextManager, nullcontext
 
 import click
 
+from kvorum._cli import progress, times
 from kvorum._printable import printable
 from kvorum.core import browse
 from kvorum.core.browse import DiskUsage, Usage, Version
-from kvorum.ctl import go_format, progress, times
+from kvorum.ctl import go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
 from kvorum.sync.browse import pages

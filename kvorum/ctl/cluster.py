@@ -14,7 +14,8 @@ import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import environment, go_format, progress
+from kvorum._cli import progress
+from kvorum.ctl import environment, go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Revision, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health

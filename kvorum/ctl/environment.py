@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from kvorum.ctl import later
+from kvorum.ctl import unsupported_flags
 from kvorum.ctl.flag_syntax import BOOLEANS
 
 PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
@@ -33,7 +33,7 @@ def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[
         if not value or not variable.startswith(PREFIXES) or variable in known:
             continue
         flag = "--" + variable.partition("_")[2].lower().replace("_", "-")
-        if flag in later.BOOLEANS and BOOLEANS.get(value) == later.BOOLEANS[flag]:
+        if flag in unsupported_flags.BOOLEANS and BOOLEANS.get(value) == unsupported_flags.BOOLEANS[flag]:
             continue
         if (variable, value) != ("ETCDCTL_API", "3"):
-            yield f"{variable} is ignored: {later.FLAGS.get(flag, 'kvorumctl has no such variable')}"
+            yield f"{variable} is ignored: {unsupported_flags.FLAGS.get(flag, 'kvorumctl has no such variable')}"

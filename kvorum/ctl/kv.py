@@ -15,8 +15,9 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._cli import progress
 from kvorum.core.api import Request
-from kvorum.ctl import go_format, progress, txn_parser
+from kvorum.ctl import go_format, txn_parser
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, LineCommand, Revision, Settings, with_settings
 from kvorum.sync.client import Client

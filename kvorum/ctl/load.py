@@ -17,8 +17,8 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._cli import progress
 from kvorum.core.call import Call
-from kvorum.ctl import progress
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings

@@ -12,7 +12,7 @@ import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import progress
+from kvorum._cli import progress
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import Printer

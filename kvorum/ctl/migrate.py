@@ -15,6 +15,7 @@ from time import monotonic
 import click
 
 from kvorum import errors
+from kvorum._cli.progress import StatusLine
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import ListOption
 from kvorum.ctl.options import Bytes, Command, Duration, Endpoints, Settings, warn_if_given, with_settings
@@ -27,34 +28,8 @@ from kvorum.migration.tls import client_context
 
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
-LINE_SECONDS = 10.0
 CONFIRM_SECONDS = 10.0
 """How long the final renewal of the leases is retried."""
-
-
-class Display:
-    """Progress output: one line that is overwritten at a terminal, otherwise a new line every LINE_SECONDS."""
-
-    def __init__(self) -> None:
-        self._terminal = sys.stdout.isatty()
-        self._shown, self._next = "", 0.0
-
-    def state(self, text: str) -> None:
-        if text == self._shown or monotonic() < self._next:
-            return
-        print(f"\r\x1b[K{text}" if self._terminal else text, end="" if self._terminal else "\n", flush=True)
-        self._shown, self._next = text, monotonic() + (0.1 if self._terminal else LINE_SECONDS)
-
-    def line(self, text: str) -> None:
-        """Print a line that is not overwritten."""
-        print(f"\r\x1b[K{text}" if self._terminal else text, flush=True)
-        self._shown, self._next = "", 0.0
-
-    def end(self) -> None:
-        """End the progress line, so that other output starts on a new line."""
-        if self._terminal and self._shown:
-            print(flush=True)
-            self._shown = ""
 
 
 @click.command("migrate", cls=Command, short_help="Copies a running etcd into this cluster, or back")
@@ -155,7 +130,7 @@ def migrate(
         etcd = Etcd(urls, _tls(cacert, cert, key, unverified), login, settings.dial_timeout)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, str(error)) from None
-    display = Display()
+    display = StatusLine(sys.stdout)
     with settings.connected() as client:
         own = Kvorum(client, ",".join(settings.endpoints))
         begin, end = (etcd, own) if source else (own, etcd)
@@ -222,7 +197,7 @@ def _user(text: str, password: str) -> tuple[str, str] | None:
     return name, own if colon else password or click.prompt("Password", hide_input=True, err=True)
 
 
-def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display: Display) -> Report:
+def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display: StatusLine) -> Report:
     """Copy until finished or interrupted. After an error, resume from the position stored in the target."""
     try:
         copier.newest()
@@ -245,7 +220,7 @@ def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display
             time.sleep(RETRY_SECONDS)
 
 
-def _hold(leases: Leases, seconds: float, display: Display) -> None:
+def _hold(leases: Leases, seconds: float, display: StatusLine) -> None:
     """Keep the leases alive until their clients renew them at the target. If one is lost, the others are still kept."""
     end, reported = monotonic() + seconds, 0
     while (left := end - monotonic()) > 0:
@@ -260,7 +235,7 @@ def _hold(leases: Leases, seconds: float, display: Display) -> None:
         time.sleep(min(left, STEP_SECONDS))
 
 
-def _release(leases: Leases, display: Display) -> None:
+def _release(leases: Leases, display: StatusLine) -> None:
     """Renew all leases for the last time.
 
     Raises:

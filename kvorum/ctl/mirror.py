@@ -19,7 +19,7 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
-from kvorum.ctl import later, passwords
+from kvorum.ctl import passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Revision, Settings, with_settings
 from kvorum.results import Event, PutEvent
@@ -43,7 +43,9 @@ TXN_BYTES_MAX = 1 << 20
     help="Maximum number of operations per transaction at the destination.  [default: 128]",
 )
 @click.option("--dest-prefix", default="", help="Replace --prefix with this prefix in the destination's keys.")
-@later.flags("--dest-cacert", "--dest-cert", "--dest-key", "--dest-insecure-transport", reason=later.TLS)
+@unsupported_flags.flags(
+    "--dest-cacert", "--dest-cert", "--dest-key", "--dest-insecure-transport", reason=unsupported_flags.TLS
+)
 @click.option("--dest-user", default="", metavar="NAME[:PASSWORD]", help="Log in at the destination as this user.")
 @click.option("--dest-password", default="", help="The password for --dest-user, which is then only a name.")
 @click.option("--no-dest-prefix", is_flag=True, help="Strip --prefix from the destination's keys.")

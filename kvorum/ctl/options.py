@@ -21,7 +21,7 @@ from click.core import ParameterSource
 
 from kvorum import errors
 from kvorum.core.endpoints import DEFAULT_PORT
-from kvorum.ctl import environment, failover, go_format, later, passwords
+from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import LAST_LIST, GoFlags, ListOption
 from kvorum.ctl.printer import FORMATS, Printer
@@ -292,7 +292,7 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             help="The client's CURVE secret key (NAME.key_secret). Use it with --curve-server-key.",
         ),
         option("--debug", default=False, is_flag=True, help="Print the settings and the chosen endpoint to stderr."),
-        *later.options(),
+        *unsupported_flags.options(),
     ]
 
 

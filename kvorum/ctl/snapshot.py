@@ -19,8 +19,8 @@ from google.protobuf.message import DecodeError
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
+from kvorum._cli import progress
 from kvorum.core.snapshot import CHECKSUM_BYTES
-from kvorum.ctl import progress
 from kvorum.ctl.crc32c import Crc32c
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, with_settings

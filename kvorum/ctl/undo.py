@@ -15,8 +15,8 @@ import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._cli import progress, times
 from kvorum._printable import printable
-from kvorum.ctl import progress, times
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
 from kvorum.undo import Change, Conflict, Difference, Plan

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.ctl import times
+from kvorum._cli import times
 
 NOON = 1798286400  # 2026-12-26T12:00:00Z
 

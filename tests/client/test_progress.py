@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kvorum.ctl import progress
+from kvorum._cli import progress
 from tests.client.fake import FakeNode
 from tests.client.test_ctl import ctl
 

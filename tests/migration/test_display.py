@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import io
+import sys
 
 import pytest
 
-from kvorum.ctl import migrate
+from kvorum._cli import progress
 
 
 class Terminal(io.StringIO):
@@ -17,13 +18,13 @@ class Terminal(io.StringIO):
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     now = [100.0]
-    monkeypatch.setattr(migrate, "monotonic", lambda: now[0])
+    monkeypatch.setattr(progress, "monotonic", lambda: now[0])
     return now
 
 
 def show(clock: list[float]) -> None:
     """Twenty states within 19 seconds, a text that stays, and an error of somebody else."""
-    display = migrate.Display()
+    display = progress.StatusLine(sys.stdout)
     for number in range(20):
         display.state(f"state {number}")
         clock[0] += 1

@@ -1,17 +1,18 @@
-"""Progress indicators for `kvorumctl` and `kvorum`. They write to stderr, and only if it is a terminal."""
+"""Progress indicators. bar() and clock() write to stderr, and only if it is a terminal."""
 
 from __future__ import annotations
 
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Protocol
+from time import monotonic
+from typing import Protocol, TextIO
 
 import click
 
 STEPS = 1000
+LINE_SECONDS = 10.0
 
 
 class Update(Protocol):
@@ -40,18 +41,42 @@ def bar(label: str) -> Iterator[Update]:
         drawn.update(STEPS - drawn.pos)
 
 
+class StatusLine:
+    """One line that is overwritten at a terminal, otherwise a new line every LINE_SECONDS."""
+
+    def __init__(self, file: TextIO) -> None:
+        self._file, self._terminal = file, file.isatty()
+        self._shown, self._next = "", 0.0
+
+    def state(self, text: str) -> None:
+        if text != self._shown and monotonic() >= self._next:
+            self.line(text, end="" if self._terminal else "\n")
+            self._shown, self._next = text, monotonic() + (0.1 if self._terminal else LINE_SECONDS)
+
+    def line(self, text: str, end: str = "\n") -> None:
+        """Replace the state with `text`, which stays if `end` is a newline."""
+        print(f"\r\x1b[K{text}" if self._terminal else text, end=end, file=self._file, flush=True)
+        self._shown, self._next = "", 0.0
+
+    def end(self) -> None:
+        """End the state's line, so that other output starts on a new line."""
+        if self._terminal and self._shown:
+            print(file=self._file, flush=True)
+            self._shown = ""
+
+
 @contextmanager
 def clock(label: str) -> Iterator[None]:
     """Display the elapsed seconds of an operation that reports no progress. The line is erased at the end."""
     if not sys.stderr.isatty():
         yield
         return
-    began, ended = time.monotonic(), threading.Event()
+    began, ended, status = monotonic(), threading.Event(), StatusLine(sys.stderr)
 
     def show() -> None:
         while not ended.wait(1.0):
-            print(f"\r{label} ... {time.monotonic() - began:.0f} s", end="", file=sys.stderr, flush=True)
-        print("\r\x1b[K", end="", file=sys.stderr, flush=True)
+            status.state(f"{label} ... {monotonic() - began:.0f} s")
+        status.line("", end="")
 
     thread = threading.Thread(target=show)
     thread.start()
