@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 
 from cluster.config.settings import ConfigError
+from kvorum._durations import nanoseconds
 
 Get = Callable[[str], str]
 """Returns the unparsed value of a setting."""
@@ -71,20 +72,17 @@ def seconds(setting: str, get: Get, expected: str = "a duration like 30m or 1h30
 def milliseconds(setting: str, get: Get, expected: str = "a duration like 5s, 30m or 1h30m") -> int:
     """A duration, in milliseconds. A positive duration is at least 1, and a negative one is 0."""
     text = get(setting).strip()
-    if not _DURATION.fullmatch(text):
+    magnitude = text[1:] if text.startswith(("+", "-")) else text
+    found = 0 if magnitude == "0" else nanoseconds(magnitude)
+    if found is None or any(char.isdigit() and not char.isascii() for char in text):
         raise ConfigError(f"--{setting} {text!r}: expected {expected}")
-    found = sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
-    if found > DURATION_MS_MAX:
+    if found > DURATION_NS_MAX:
         raise ConfigError(f"--{setting} {text!r}: expected at most 292 years")
-    return max(1, round(found)) if found and not text.startswith("-") else 0
+    return max(1, round(found / 1e6)) if found and not text.startswith("-") else 0
 
 
-DURATION_MS_MAX = (1 << 63) / 1e6
+DURATION_NS_MAX = 1 << 63
 """Go's limit."""
 
 _OCTAL = re.compile(r"[-+]?0[0-7_]+")
 _PREFIXED = re.compile(r"[-+]?0[box]", re.IGNORECASE)
-_MICROSECONDS = ("us", "\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s")
-_UNITS = {"ms": 1.0, "ns": 1e-6, **dict.fromkeys(_MICROSECONDS, 1e-3), "h": 3.6e6, "m": 6e4, "s": 1e3}
-_PART = re.compile(rf"(\d+(?:\.\d*)?|\.\d+)({'|'.join(_UNITS)})", re.ASCII)
-_DURATION = re.compile(rf"[-+]?(?:0|(?:{_PART.pattern})+)", re.ASCII)

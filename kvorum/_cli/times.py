@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 
+from kvorum._durations import nanoseconds
+
 HELP = "RFC 3339, a local time such as '2026-12-26 14:05', or an age such as 10m or 2d12h"
 
 _YEAR_9999 = 253_370_764_800
 """Any earlier time can be shown in every time zone."""
-_UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_PART = r"([0-9]+(?:\.[0-9]+)?)(ms|[smhd])"
 _DATE_AND_TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]+)?)? ?(Z|[+-][0-9]{2}:?[0-9]{2})?"
 
 
@@ -26,9 +26,8 @@ def parse(text: str, now: float | None = None) -> float:
         or skips.
     """
     text = text.strip()
-    if re.fullmatch(f"(?:{_PART})+", text):
-        age = sum(float(number) * _UNITS[unit] for number, unit in re.findall(_PART, text))
-        seconds = (time.time() if now is None else now) - age
+    if (age := nanoseconds(text, days=True)) is not None:
+        seconds = (time.time() if now is None else now) - age / 1e9
     elif re.fullmatch(_DATE_AND_TIME, text.upper()):
         try:
             moment = datetime.fromisoformat(re.sub(" (?=[Z+-])", "", text.upper()))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 import signal
 import sys
 import time
@@ -11,7 +10,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
 
 import click
 
@@ -35,12 +33,9 @@ PROBE_SECONDS = 1.0
 
 
 class Period(Duration):
-    """A duration that can also begin with days, such as 7d or 1d12h."""
+    """A duration that can also have days, such as 7d or 1d12h."""
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if isinstance(value, str) and (days := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)d(.*)", value)):
-            return super().convert(f"{24 * float(days[1]):f}h{days[2]}", param, ctx)
-        return super().convert(value, param, ctx)
+    days = True
 
 
 @click.group("backup", cls=Group, short_help="Keeps and inspects a continuous backup")

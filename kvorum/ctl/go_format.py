@@ -1,5 +1,5 @@
 """Formats strings, durations, sizes, JSON and tables as Go does, because scripts parse etcdctl's output.
-Strings, numbers and durations are also parsed as Go parses them.
+Strings and numbers are also parsed as Go parses them.
 
 Pure: text in, text out.
 """
@@ -100,22 +100,6 @@ def integer(word: str, base: int) -> int:
 def hexed(raw: bytes) -> str:
     """--hex: every byte as \\x.."""
     return "".join(f"\\x{byte:02x}" for byte in raw)
-
-
-_UNITS = {"ns": 1, "us": 1e3, "µs": 1e3, "μs": 1e3, "ms": 1e6, "s": 1e9, "m": 60e9, "h": 3600e9}
-_DURATION = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)")
-
-
-def seconds(text: str) -> float:
-    """Parse a Go duration: "5s", "1m30s", "1.5h", "250ms".
-
-    Raises:
-      ValueError: malformed, for instance without a unit.
-    """
-    parts = _DURATION.findall(text)
-    if not parts or "".join(number + unit for number, unit in parts) != text:
-        raise ValueError(f"{text!r} is not a duration like 5s, 250ms or 1m30s")
-    return float(sum(float(number) * _UNITS[unit] for number, unit in parts) / 1e9)
 
 
 def duration(nanoseconds: int) -> str:

@@ -20,6 +20,7 @@ import click
 from click.core import ParameterSource
 
 from kvorum import errors
+from kvorum._durations import nanoseconds
 from kvorum.core.endpoints import DEFAULT_PORT
 from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
@@ -159,17 +160,17 @@ class Revision(click.ParamType[int]):
 
 class Duration(click.ParamType[float]):
     name = "duration"
+    days = False
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
-        try:
-            found = go_format.seconds(str(value))
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
+        found = nanoseconds(str(value), days=self.days)
+        if found is None:
+            self.fail(f"{value!r} is not a duration like 5s, 250ms or 1m30s", param, ctx)
         if found <= 0:
             self.fail(f"{value!r} is not positive", param, ctx)
-        return found
+        return found / 1e9
 
 
 class Endpoints(click.ParamType[list[str]]):

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import click
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum import _durations
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl import go_format, txn_parser
 from kvorum.ctl.errors import Failure
 from kvorum.ctl.kv import operation
+from kvorum.ctl.options import Duration
 
 
 @pytest.mark.parametrize(
@@ -61,20 +64,20 @@ def test_octal_escapes_are_bytes() -> None:
 )
 def test_durations_are_written_as_go_writes_them(written: str, nanoseconds: int) -> None:
     assert go_format.duration(nanoseconds) == written
-    assert go_format.seconds(written) == pytest.approx(nanoseconds / 1e9)
+    assert _durations.nanoseconds(written) == pytest.approx(nanoseconds)
 
 
 @pytest.mark.parametrize(
     ("written", "seconds"), [("5s", 5), ("250ms", 0.25), ("1m30s", 90), ("1.5h", 5400), (".5s", 0.5)]
 )
 def test_durations_are_read_as_go_reads_them(written: str, seconds: float) -> None:
-    assert go_format.seconds(written) == pytest.approx(seconds)
+    assert Duration().convert(written, None, None) == pytest.approx(seconds)
 
 
-@pytest.mark.parametrize("bad", ["", "5", "s", "5 s", "5x", "5s5", "-5s", "1..5s"])
+@pytest.mark.parametrize("bad", ["", "5", "s", "5 s", "5x", "5s5", "-5s", "1..5s", "1d"])
 def test_a_malformed_duration_is_refused(bad: str) -> None:
-    with pytest.raises(ValueError, match="not a duration"):
-        go_format.seconds(bad)
+    with pytest.raises(click.BadParameter, match="not a duration"):
+        Duration().convert(bad, None, None)
 
 
 @pytest.mark.parametrize(
