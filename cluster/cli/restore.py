@@ -41,7 +41,6 @@ from storage.log.wal import WriteAheadLog
 from storage.snapshot import restore
 from storage.snapshot.export import DELETIONS
 
-CHECKSUM_BYTES = 32
 _PEER_URL = "http://localhost:2380"
 
 
@@ -134,21 +133,16 @@ def create_log(config: NodeConfig) -> None:
 
 def _checksum(file: int, skip_hash_check: bool) -> bytes:
     """The SHA-256 of the database in a snapshot."""
-    size = os.fstat(file).st_size
-    if not size:
-        raise Damaged("the file is empty")
-    has_hash = size % 512 == CHECKSUM_BYTES  # etcd's rule: a database ends with a whole page
-    if not has_hash and not skip_hash_check:
+    expected = snapshot_file.stored_checksum(file)
+    if not expected and not skip_hash_check:
         missing = "snapshot missing hash but --skip-hash-check=false"
-        if size % 512:
+        if os.fstat(file).st_size % 512:
             raise Damaged(f"it is truncated, or is not a snapshot ({missing})")
         snapshot_file.database(file)  # raises Damaged if more than the hash is missing
         raise Refused(
             f"{missing}. Give that flag for etcd's member/snap/db; a saved snapshot without a hash is damaged"
         )
-    size -= CHECKSUM_BYTES * has_hash
-    digest = snapshot_file.sha256(file, size)
-    expected = snapshot_file.read(file, size, CHECKSUM_BYTES)
+    digest = snapshot_file.sha256(file)
     if not skip_hash_check and expected != digest:
         raise Damaged(f"expected sha256 {expected.hex()}, got {digest.hex()}")
     return digest

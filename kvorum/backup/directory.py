@@ -18,6 +18,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from kvorum._files import sync_dir
 from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,
@@ -200,9 +201,8 @@ def _write_all(descriptor: int, chunk: bytes) -> None:
 
 
 def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        with _if_supported():
-            os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        sync_dir(folder)
+    except OSError as error:
+        if error.filename or error.errno not in _UNSUPPORTED:  # only an error of open() has a file name
+            raise

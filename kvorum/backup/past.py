@@ -144,8 +144,7 @@ def from_snapshot(
     with _empty(start, end) as state:
         try:
             with open(path, "rb") as file:
-                snapshot = snapshot_file.database(file.fileno())
-                snapshot_file.check(file.fileno())
+                snapshot = snapshot_file.verified(file.fileno())
                 oldest, newest = state._load(snapshot, revision, progress or _ignore)
         except Damaged as damage:
             raise point.Broken(f"{path} is damaged: {damage}") from damage

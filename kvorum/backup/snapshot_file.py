@@ -7,8 +7,8 @@ import os
 from functools import partial
 
 from kvorum._bbolt import Damaged, Database
-from kvorum.core.snapshot import CHECKSUM_BYTES
 
+_CHECKSUM_BYTES = 32
 _READ_BYTES = 1 << 20
 
 
@@ -20,17 +20,26 @@ def database(file: int) -> Database:
     return Database(partial(read, file), size)
 
 
-def check(file: int) -> None:
-    """Verify the checksum at the end. A copy of etcd's database file has none. Raises Damaged and OSError."""
-    size = os.fstat(file).st_size
-    if size % 512 not in (0, CHECKSUM_BYTES):
+def verified(file: int) -> Database:
+    """Like database(), but also verifies the checksum at the end. A copy of etcd's database file has none."""
+    found = database(file)  # first, because it gives the better error for a file that is not a database
+    expected = stored_checksum(file)
+    if not expected and os.fstat(file).st_size % 512:
         raise Damaged("it is cut off, or has extra bytes at its end")
-    if size % 512 and sha256(file, size - CHECKSUM_BYTES) != read(file, size - CHECKSUM_BYTES, CHECKSUM_BYTES):
+    if expected and expected != sha256(file):
         raise Damaged("the checksum at its end is wrong")
+    return found
 
 
-def sha256(file: int, size: int) -> bytes:
-    """The checksum of the first `size` bytes."""
+def stored_checksum(file: int) -> bytes:
+    """The checksum that follows the database, or b"". As in etcd, the size decides: a database has whole pages."""
+    size = os.fstat(file).st_size
+    return read(file, size - _CHECKSUM_BYTES, _CHECKSUM_BYTES) if size % 512 == _CHECKSUM_BYTES else b""
+
+
+def sha256(file: int) -> bytes:
+    """The checksum of everything before the stored one."""
+    size = os.fstat(file).st_size - len(stored_checksum(file))
     checksum, at = hashlib.sha256(), 0
     while at < size:
         piece = read(file, at, min(_READ_BYTES, size - at))

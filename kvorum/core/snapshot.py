@@ -17,7 +17,6 @@ from kvorum.core.call import TIMEOUT_SECONDS
 from kvorum.errors import Code, DeadlineExceeded, Unavailable
 from kvorum.wire import Method
 
-CHECKSUM_BYTES = 32
 PREPARE_SECONDS = 600.0
 """The default time limit for the first chunk. The node reads its whole store before that, to compute the size."""
 

@@ -7,6 +7,7 @@ import sys
 
 import click
 
+from kvorum._files import sync_dir
 from kvorum.backup.encryption import generate_key
 from kvorum.backup.objects import MissingExtra
 from kvorum.ctl.errors import Exit, Failure
@@ -42,8 +43,4 @@ def _write_private(path: str, text: str) -> None:
         except OSError:
             os.unlink(path)
             raise
-    folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
-    try:
-        os.fsync(folder)
-    finally:
-        os.close(folder)
+    sync_dir(os.path.dirname(path))

@@ -6,8 +6,6 @@ does not exist. status also reads files that etcd's tools have saved.
 
 from __future__ import annotations
 
-import hashlib
-import mmap
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -20,13 +18,12 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
 from kvorum._cli import progress
-from kvorum.core.snapshot import CHECKSUM_BYTES
-from kvorum.ctl.crc32c import Crc32c
+from kvorum._files import sync_dir
+from kvorum.backup import snapshot_file
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, with_settings
 from kvorum.ctl.printer import SnapshotStatus
 
-_HASH_BYTES = 1 << 20
 _DELETED = b"t"
 """The suffix that marks a deletion. It follows the change's revision (8 bytes, "_", 8 bytes)."""
 
@@ -60,7 +57,7 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
             file.flush()
             os.fsync(file.fileno())
         part.rename(target)
-        _sync_dir(target.parent)
+        sync_dir(target.parent)
     except OSError as error:
         part.unlink(missing_ok=True)
         raise Failure(Exit.IO, str(error)) from None
@@ -81,14 +78,14 @@ def status(settings: Settings, filename: tuple[Path, ...]) -> None:
         raise Failure(Exit.BAD_ARGS, "snapshot status requires exactly one argument")
     printer = settings.printer()
     printer.refuse("protobuf")
-    with mapped(filename[0]) as data, progress.bar("Reading") as show:
-        found = _status_of(data, show)
+    with open_snapshot(filename[0]) as database, progress.bar("Reading") as show:
+        found = _status_of(database, show)
     printer.snapshot_status(found)
 
 
 @contextmanager
-def mapped(path: Path) -> Iterator[memoryview]:
-    """Map a snapshot file into memory and verify its checksum. A plain copy of a database file has no checksum.
+def open_snapshot(path: Path) -> Iterator[Database]:
+    """Open a snapshot file and verify its checksum. A plain copy of a database file has no checksum.
 
     Raises:
       Failure: the file can't be read, or it is damaged. Damaged and decoding errors that are raised inside the context
@@ -96,54 +93,32 @@ def mapped(path: Path) -> Iterator[memoryview]:
     """
     try:
         with open(path, "rb") as file:
-            if not os.fstat(file.fileno()).st_size:
-                raise Damaged("the file is empty")
-            data = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
-        Database.from_bytes(data)  # gives a better error than the checks below if the file is not a database
-        if len(data) % 512 not in (0, CHECKSUM_BYTES):
-            raise Damaged("it is cut off, or has extra bytes at its end")
-        if len(data) % 512 and hashlib.sha256(data[:-CHECKSUM_BYTES]).digest() != data[-CHECKSUM_BYTES:]:
-            raise Damaged("the checksum at its end is wrong")
-        yield data
+            yield snapshot_file.verified(file.fileno())
     except OSError as error:
         raise Failure(Exit.ERROR, str(error)) from None
     except (Damaged, DecodeError, UnicodeDecodeError) as error:
         raise Failure(Exit.ERROR, f"{path} is damaged: {error}") from None
 
 
-def _status_of(data: memoryview, progress: Callable[[int, int], None]) -> SnapshotStatus:
-    database = Database.from_bytes(data)
-    crc = Crc32c()
-    gathered = bytearray()
-    revision, keys, read = 0, set[bytes](), 0
-    version = ""
+def _status_of(database: Database, show: progress.Update) -> SnapshotStatus:
+    import google_crc32c  # lazily: without its C extension, the import prints a warning
+
+    extend: Callable[[int, bytes], int] = google_crc32c.extend
+    crc, revision, keys, version = 0, 0, set[bytes](), ""
     for name in database.buckets:
-        gathered += name
-        for key, value in database.entries(name):
-            gathered += key
-            gathered += value
-            if name == b"key":
-                revision = int.from_bytes(key[:8], "big")
-                change = keys.discard if key[17:] == _DELETED else keys.add
-                change(pb.KeyValue.FromString(value).key)
-            elif (name, key) == (b"meta", b"storageVersion"):
-                version = value.decode("utf-8", "replace")
-            if len(gathered) > _HASH_BYTES:
-                read += len(gathered)
-                progress(read, len(data))
-                crc.update(bytes(gathered))
-                gathered.clear()
-    crc.update(bytes(gathered))
-    return SnapshotStatus(crc.value, revision, len(keys), database.size, version)
+        crc = extend(crc, name)
+        for leaf in database.leaves(name):
+            show(database.walked, 1)
+            for key, value in leaf:
+                crc = extend(crc, key + value)
+                if name == b"key":
+                    revision = int.from_bytes(key[:8], "big")
+                    change = keys.discard if key[17:] == _DELETED else keys.add
+                    change(pb.KeyValue.FromString(value).key)
+                elif (name, key) == (b"meta", b"storageVersion"):
+                    version = value.decode("utf-8", "replace")
+    return SnapshotStatus(crc, revision, len(keys), database.size, version)
 
 
 def _private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
-
-
-def _sync_dir(path: Path) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

@@ -14,7 +14,7 @@ from kvorum.ctl import go_format, passwords
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings
 from kvorum.ctl.printer import Printer
-from kvorum.ctl.snapshot import mapped
+from kvorum.ctl.snapshot import open_snapshot
 
 ROOT = "root"
 PERMISSIONS = ("read", "write", "readwrite")
@@ -164,8 +164,8 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "user import requires the name of a snapshot file")
     printer = settings.printer()
-    with mapped(filename[0]) as data:
-        roles, users = _auth_of(data)
+    with open_snapshot(filename[0]) as database:
+        roles, users = _auth_of(database)
     known, refused = 0, []
     with settings.connected() as client:
         for name, permissions in roles.items():
@@ -192,9 +192,8 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
         raise Failure(Exit.ERROR, f"these users could not be added: {'; '.join(refused)}")
 
 
-def _auth_of(data: memoryview) -> tuple[dict[str, list[tuple[str, bytes, bytes]]], dict[str, pb.User]]:
+def _auth_of(database: Database) -> tuple[dict[str, list[tuple[str, bytes, bytes]]], dict[str, pb.User]]:
     """The roles and the users, each by name. A role is a list of permissions as grant_permission takes them."""
-    database = Database.from_bytes(data)
     rows = {
         name: [value for _, value in database.entries(name)] for name in database.buckets if name.startswith(b"auth")
     }

@@ -20,7 +20,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
 from kvorum.core.api import Request
 from kvorum.core.snapshot import SnapshotReader
-from kvorum.ctl.crc32c import Crc32c
 from native._wal import lib
 from storage.snapshot import bolt
 from tests.client.fake import FakeNode
@@ -148,12 +147,12 @@ def test_pages_in_a_circle_are_damage() -> None:
         read(bytes(data))
 
 
-@given(st.lists(st.binary(max_size=50)))
-def test_the_hash_is_crc_32c_whatever_the_chunks(parts: list[bytes]) -> None:
-    crc = Crc32c()
-    for part in parts:
-        crc.update(part)
-    assert crc.value == lib.crc32c(0, b"".join(parts), sum(map(len, parts)))
+def test_the_hash_is_the_crc_32c_of_bucket_names_keys_and_values(tmp_path: Path) -> None:
+    content = {b"empty": [], b"many": [(b"%06d" % number, b"v" * (number % 50)) for number in range(2000)]}
+    (tmp_path / "file").write_bytes(written(content))
+    hashed = b"".join(name + b"".join(map(b"".join, entries)) for name, entries in content.items())
+    code, out, _ = ctl("snapshot", "status", str(tmp_path / "file"))
+    assert (code, int(out.split(b",")[0], 16)) == (0, lib.crc32c(0, hashed, len(hashed)))
 
 
 def test_status_refuses_an_incomplete_snapshot(tmp_path: Path) -> None:
