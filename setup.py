@@ -39,7 +39,14 @@ ROOT = Path(__file__).resolve().parent
 VERSION = re.findall(r'^__version__ = "(.+)"', (ROOT / "kvorum/__init__.py").read_text(encoding="utf-8"), re.M)[0]
 FOLDERS = ("kvorum", "cluster", "storage", "native")
 
-CLIENT_NEEDS = ["click>=8.4", "google-crc32c>=1.6", "protobuf>=5.29", "pyzmq>=26.0", "setproctitle>=1.3.2"]
+CLIENT_NEEDS = [
+    "click>=8.4",
+    "google-crc32c>=1.6",
+    "prometheus-client>=0.20",
+    "protobuf>=5.29",
+    "pyzmq>=26.0",
+    "setproctitle>=1.3.2",
+]
 NODE_NEEDS = [
     "bcrypt>=4.1.1",
     "cffi>=1.16",

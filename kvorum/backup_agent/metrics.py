@@ -1,25 +1,25 @@
-"""The metrics of `kvorumctl backup run`, and the HTTP server that exposes them to Prometheus.
-
-The client package does not depend on prometheus_client, and these few series have no labels that need escaping.
-"""
+"""The metrics of `kvorumctl backup run`, and the HTTP server that exposes them to Prometheus."""
 
 from __future__ import annotations
 
 import socket
-import socketserver
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler
-from typing import Any, Literal, NamedTuple, get_args
+from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
+
+from kvorum._http import LimitedServer, Response
+
+if TYPE_CHECKING:
+    import prometheus_client
 
 Kind = Literal["snapshot", "segment"]
 Source = Literal["cluster", "store"]
 
 CONNECTIONS_MAX = 16
-IDLE_SECONDS = 5
+HEAD_SECONDS_MAX = 5
 
 
 class Metric(NamedTuple):
@@ -79,16 +79,24 @@ class BackupMetrics:
         with self._lock:
             self._values[FAILURES][source] += 1
 
+    def collect(self) -> Iterator[prometheus_client.Metric]:
+        """prometheus_client's collector interface. Its own Counter would add `_created` series."""
+        from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+        with self._lock:
+            current = {metric: dict(values) for metric, values in self._values.items()}
+        for metric, values in current.items():
+            kind = CounterMetricFamily if metric.type == "counter" else GaugeMetricFamily
+            family = kind(metric.name, metric.help, labels=[metric.label] if metric.label else [])
+            for label_value, value in values.items():
+                family.add_metric([label_value], value)
+            yield family
+
     def render(self) -> str:
         """Prometheus' text format."""
-        lines = []
-        with self._lock:
-            for metric, values in self._values.items():
-                lines += [f"# HELP {metric.name} {metric.help}", f"# TYPE {metric.name} {metric.type}"]
-                for label_value, value in values.items():
-                    labels = f'{{{metric.label}="{label_value}"}}' if metric.label else ""
-                    lines.append(f"{metric.name}{labels} {value}")
-        return "\n".join(lines) + "\n"
+        from prometheus_client import generate_latest  # lazily: every kvorumctl command imports this module
+
+        return generate_latest(self).decode()
 
 
 @contextmanager
@@ -100,53 +108,30 @@ def serve(metrics: BackupMetrics, address: str) -> Iterator[int]:
     host, _, port = address.removeprefix("http://").rpartition(":")
     if not (host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
         raise ValueError(f"the address for metrics must be HOST:PORT, not {address!r}")
-    try:
-        server = _Server(host.strip("[]"), int(port), metrics)
-    except OSError as error:
-        raise OSError(f"cannot serve metrics at {address}: {error.strerror}") from error
-    with server:
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as listener:
+        try:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind((host.strip("[]"), int(port)))
+            listener.listen()
+        except OSError as error:
+            raise OSError(f"cannot serve metrics at {address}: {error.strerror}") from error
+        server = _Server(listener, metrics)
         threading.Thread(target=server.serve_forever, args=(0.2,), name="kvorum-metrics", daemon=True).start()
         try:
-            yield server.server_address[1]
+            yield listener.getsockname()[1]
         finally:
             server.shutdown()
 
 
-class _Server(socketserver.ThreadingTCPServer):
-    allow_reuse_address = True
-    daemon_threads = True
+class _Server(LimitedServer):
+    def __init__(self, listener: socket.socket, metrics: BackupMetrics) -> None:
+        super().__init__(listener, CONNECTIONS_MAX, HEAD_SECONDS_MAX)
+        self._metrics = metrics
 
-    def __init__(self, host: str, port: int, metrics: BackupMetrics) -> None:
-        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self.metrics = metrics
-        self._slots = threading.Semaphore(CONNECTIONS_MAX)
-        super().__init__((host, port), _Handler)
-
-    def verify_request(self, request: Any, client_address: Any) -> bool:
-        return self._slots.acquire(blocking=False)
-
-    def finish_request(self, request: Any, client_address: Any) -> None:
-        try:
-            with suppress(ConnectionError):  # the client has left
-                super().finish_request(request, client_address)
-        finally:
-            self._slots.release()
-
-
-class _Handler(BaseHTTPRequestHandler):
-    server: _Server
-    timeout = IDLE_SECONDS
-
-    def do_GET(self) -> None:
-        if self.path.partition("?")[0] != "/metrics":
-            self.send_error(HTTPStatus.NOT_FOUND)
-            return
-        body = self.server.metrics.render().encode()
-        self.send_response(HTTPStatus.OK)
-        self.send_header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Scrapes are not logged."""
+    def respond(self, method: str, path: str) -> Response:
+        if method != "GET":
+            return HTTPStatus.NOT_IMPLEMENTED, [], b"only GET is supported\n"
+        if path.partition("?")[0] != "/metrics":
+            return HTTPStatus.NOT_FOUND, [], b"only /metrics is served\n"
+        body = self._metrics.render().encode()
+        return HTTPStatus.OK, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], body

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import http.client
 import socket
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
@@ -39,6 +39,14 @@ def test_a_scrape_has_the_reported_values() -> None:
         "kvorum_backup_failures_total store": 1,
     }
     assert found["kvorum_backup_failures_total cluster"] == 0
+
+
+def test_idle_connections_beyond_the_limit_do_not_block_a_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.backup_agent.metrics.HEAD_SECONDS_MAX", 600)
+    with serve(BackupMetrics(), "127.0.0.1:0") as port, ExitStack() as stack:
+        idle = [stack.enter_context(socket.create_connection(("127.0.0.1", port), 60)) for _ in range(CONNECTIONS_MAX)]
+        assert get(port, "/metrics")[0] == 200
+        assert idle[0].recv(1) == b""
 
 
 @pytest.mark.parametrize("address", ["2390", ":2390", "127.0.0.1:", "127.0.0.1:65536", "127.0.0.1:x"])
