@@ -61,7 +61,6 @@ NODE_NEEDS = [
     "pyzmq>=26.0",
     "rocksdict>=0.3.29",
     "setproctitle>=1.3.2",
-    "sortedcontainers>=2.4",
     "wsproto>=1.2",
 ]
 NEEDS = sorted({*CLIENT_NEEDS, *NODE_NEEDS})
@@ -83,6 +82,7 @@ EXTRAS = {
         "pytest>=8.2",
         "pytest-xdist>=3.6",
         "ruff>=0.17,<0.18",  # a newer linter may have new complaints about the same code
+        "sortedcontainers>=2.4",
         "trustme>=1.1",
         "types-pyyaml",
         "types-setuptools",
