@@ -180,9 +180,9 @@ def move_leader(settings: Settings, words: tuple[str, ...]) -> None:
     printer.changed(answer, f"Leadership transferred from {leader:x} to {target:x}")
 
 
-@click.group("downgrade", cls=Group, short_help="Validates, enables or cancels a downgrade")
+@click.group("downgrade", cls=Group, short_help="Sends downgrade requests, which kvorum refuses")
 def downgrade() -> None:
-    """Prepares the cluster for a downgrade to an older release."""
+    """Sends etcd's downgrade requests. kvorum does not support downgrades, and refuses them all."""
 
 
 def _downgrade(settings: Settings, action: str, version: str = "") -> None:
@@ -197,22 +197,22 @@ def _downgrade(settings: Settings, action: str, version: str = "") -> None:
 @click.argument("version", metavar="TARGET_VERSION")
 @with_settings
 def downgrade_validate(settings: Settings, version: str) -> None:
-    """Checks whether the cluster can be downgraded to TARGET_VERSION, given as MAJOR.MINOR."""
+    """Checks whether the cluster can be downgraded to TARGET_VERSION (MAJOR.MINOR). kvorum refuses every target."""
     _downgrade(settings, "validate", version)
 
 
-@downgrade.command("enable", cls=Command, short_help="Starts a downgrade")
+@downgrade.command("enable", cls=Command, short_help="Requests a downgrade")
 @click.argument("version", metavar="TARGET_VERSION")
 @with_settings
 def downgrade_enable(settings: Settings, version: str) -> None:
-    """Starts a downgrade: members that run TARGET_VERSION, given as MAJOR.MINOR, can then join the cluster."""
+    """Requests a downgrade to TARGET_VERSION (MAJOR.MINOR). kvorum refuses every target."""
     _downgrade(settings, "enable", version)
 
 
 @downgrade.command("cancel", cls=Command, short_help="Cancels the ongoing downgrade")
 @with_settings
 def downgrade_cancel(settings: Settings) -> None:
-    """Cancels the downgrade that is in progress."""
+    """Cancels the downgrade in progress. kvorum never has one, so this always fails."""
     _downgrade(settings, "cancel")
 
 

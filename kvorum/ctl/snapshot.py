@@ -35,7 +35,7 @@ def snapshot() -> None:
 
 
 @snapshot.command("save", cls=Command, short_help="Stores a snapshot of a node to a file")
-@click.argument("filename", nargs=-1, type=click.Path(path_type=Path))
+@click.argument("filename", nargs=-1, type=click.Path(path_type=Path), metavar="FILENAME")
 @with_settings
 def save(settings: Settings, filename: tuple[Path, ...]) -> None:
     """Saves a snapshot to FILENAME. --endpoints must name exactly one endpoint. --command-timeout applies to each
@@ -69,7 +69,7 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
 
 
 @snapshot.command("status", cls=Command, short_help="Gets the status of a snapshot file")
-@click.argument("filename", nargs=-1, type=click.Path(path_type=Path))
+@click.argument("filename", nargs=-1, type=click.Path(path_type=Path), metavar="FILENAME")
 @with_settings
 def status(settings: Settings, filename: tuple[Path, ...]) -> None:
     """Prints the hash, revision, total keys, total size and storage version of the snapshot file FILENAME. Reads the

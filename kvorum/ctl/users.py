@@ -156,7 +156,7 @@ def get(settings: Settings, words: tuple[str, ...], detail: bool) -> None:
 
 
 @user.command("import", cls=Command, short_help="Adds the users and roles of a snapshot")
-@click.argument("filename", nargs=-1, type=click.Path(path_type=Path))
+@click.argument("filename", nargs=-1, type=click.Path(path_type=Path), metavar="FILENAME")
 @with_settings
 def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
     """Imports the roles and users from the etcd or kvorum snapshot FILENAME, with their permissions and passwords. An
