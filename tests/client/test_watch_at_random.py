@@ -13,7 +13,12 @@ from kvorum.core.watch import (
     Watch,
 )
 from kvorum.wire import Kind, Method, Record
-from tests.client.watch_harness import Harness, events, header, revisions
+from tests.client.watch_harness import Harness, header
+
+
+def keys_of(revision: int) -> list[bytes]:
+    """The keys that a revision changes, in order."""
+    return [b"k%d" % number for number in range(1 + revision % 3)]
 
 
 class Node:
@@ -46,11 +51,12 @@ class Node:
             if not todo:
                 continue
             self.at[stream] = todo[-1] + 1
-            if self.dice.random() < 0.3:  # a fragmented revision, and then the rest
-                out += [self.frame(stream, events(todo[0], fragment=True)), self.frame(stream, events(todo[0]))]
-                todo = todo[1:]
-            if todo:
-                out.append(self.frame(stream, events(*todo)))
+            changes = [pb.Event(kv=pb.KeyValue(key=key, mod_revision=one)) for one in todo for key in keys_of(one)]
+            while changes:
+                count = self.dice.randint(1, len(changes)) if self.dice.random() < 0.3 else len(changes)
+                part, changes = changes[:count], changes[count:]
+                response = pb.WatchResponse(header=header(todo[-1]), events=part, fragment=bool(changes))
+                out.append(self.frame(stream, response))
         return out
 
     def frame(self, stream: int, response: pb.WatchResponse) -> bytes:
@@ -64,10 +70,10 @@ def test_every_event_is_delivered_once_and_in_order_whatever_happens_to_connecti
     dice = Random(seed)
     history = [1]
     harness = Harness(nodes=dice.randint(1, 3), seed=seed)
-    watch = Watch(b"k", start_revision=dice.choice([0, 1, 5]))
+    watch = Watch(b"k", range_end=b"l", start_revision=dice.choice([0, 1, 5]))
     harness.add(watch)
     node: Node | None = None
-    seen: list[int] = []
+    seen: list[tuple[int, bytes]] = []
     starts_at = watch.next
     for step in range(400):
         healed = step > 300
@@ -88,13 +94,10 @@ def test_every_event_is_delivered_once_and_in_order_whatever_happens_to_connecti
                 harness.core.received(harness.core.current, frame, harness.now)
                 for found in harness.given():
                     if found is not None:
-                        numbers = revisions(found)
-                        seen += numbers
+                        seen += [(event.mod_revision, event.key) for event in found.events]
+                        assert not seen or seen[-1][1] == keys_of(seen[-1][0])[-1], "a revision was split"
                 if not starts_at and watch.next:
                     starts_at = watch.next
             if breaks:
                 harness.core.lost(harness.core.current, harness.now, "lost in the middle")
-    once = sorted(set(seen))
-    assert seen == sorted(seen)
-    assert once == [revision for revision in history if revision >= starts_at]
-    assert all(seen.count(revision) in (1, 2) for revision in once), "2: a revision in two fragments"
+    assert seen == [(revision, key) for revision in history if revision >= starts_at for key in keys_of(revision)]
