@@ -10,6 +10,14 @@
 kvorum.txn the operations and comparisons of transactions, and kvorum.recipes locks, elections and more.
 docs/python.md is the reference, and lists what is public.
 
+The package has five layers. Imports go only down, and the server uses only the lowest two (tests/test_layout.py).
+
+    tools                 ctl/ (kvorumctl), migration/, backup_agent/, examples/
+    clients and recipes   sync/ and aio/, above undo/ and recipes/, which see a client through core/interfaces.py
+    client core           core/ (logic without I/O), txn, results, transport
+    shared libraries      backup/ (archives), overview/ (cluster health), _cli/, _http, _bbolt and small helpers
+    protocol              etcd_pb2, errors, wire, json_codec, keys
+
 `import kvorum` loads only this file. ZeroMQ is loaded when `kvorum.client` is first used, because the server also uses
 kvorum.wire and kvorum.errors, in modules that must not load it.
 """

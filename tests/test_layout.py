@@ -10,26 +10,33 @@ import ast
 import re
 from collections.abc import Callable, Iterator
 from functools import cache
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import pytest
 
-from native.compile import MODULES
+import kvorum
 
 pytestmark = pytest.mark.xdist_group("layout")  # in one process, which parses each file once
 ROOT = Path(__file__).parents[1]
 PACKAGES = ("kvorum", "cluster", "storage", "native")
 
-SHARED = {
-    *("kvorum.wire", "kvorum.errors", "kvorum.etcd_pb2", "kvorum.json_codec", "kvorum.overview"),
-    *("kvorum.__version__", "kvorum._manual", "kvorum._bbolt", "kvorum.ctl.progress", "kvorum._printable"),
-    *("kvorum.backup", "kvorum.ctl.times", "kvorum._files", "kvorum.keys"),
+CLIENT_LAYERS = {
+    "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
+    "shared libraries": "_files _durations _printable _manual _bbolt _http _cli backup overview",
+    "client core": "_deprecation results txn core transport _lookup",
+    "clients and recipes": "recipes undo sync aio aiolease lease pipeline verbs watcher watches __init__",
+    "tools": "backup_agent migration ctl examples",
 }
-"""The modules of kvorum that every package may use."""
+"""The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""
+
+SHARED = {f"kvorum.{name}" for each in ("protocol", "shared libraries") for name in CLIENT_LAYERS[each].split()}
+"""The parts of kvorum that the server may import."""
 
 BELOW = {"kvorum": set[str](), "native": set[str](), "storage": {"native"}, "cluster": {"storage", "native"}}
 
 LAYERS = (
+    *(f"kvorum.{name}" for names in CLIENT_LAYERS.values() for name in names.split()),
     *("storage.formats", "storage.tags", "storage.failpoint", "storage.protobuf", "storage.row_keys"),
     *("storage.store_state", "storage.proposal_format", "storage.log", "storage.engine"),
     *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.migrations"),
@@ -40,7 +47,7 @@ LAYERS = (
     *("cluster.raftd", "cluster.applyd", "cluster.watchd", "cluster.gatewayd"),
     *("cluster.entry", "cluster.supervisor", "cluster.cli"),
 )
-"""The folders and top-level modules of the server, lowest first. Each may import only those before it."""
+"""The folders and top-level modules, lowest first. Each may import only those before it."""
 
 PURE_MARK = re.compile(r"(?:^|[.)]\s+|\n)Pure[.:,]")
 """A sentence of the module's docstring that declares the module pure."""
@@ -133,6 +140,8 @@ def wrong_directions(package: str, module: ast.Module) -> list[str]:
 def layer(name: str) -> int | None:
     """The index in LAYERS of the innermost layer that contains `name`."""
     containing = [each for each in LAYERS if is_within(name, each)]
+    if not containing and name in ("kvorum", *(f"kvorum.{each}" for each in kvorum.__all__)):
+        return LAYERS.index("kvorum.__init__")
     return LAYERS.index(max(containing, key=len)) if containing else None
 
 
@@ -140,6 +149,19 @@ def upward_imports(name: str, module: ast.Module) -> list[str]:
     """The imports of module `name` from higher layers. A module outside all layers counts as the lowest."""
     own = layer(name) or 0
     return [each for each in imported(module) if (layer(each) or 0) > own]
+
+
+def import_cycle(trees: dict[str, ast.Module]) -> set[str]:
+    """The modules of one import cycle, if there is any. Imports in functions and for type checking count too."""
+    graph = {
+        name: {each if each in trees else each.rpartition(".")[0] for each in imported(module)}
+        for name, module in trees.items()
+    }
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        return set(error.args[1])
+    return set()
 
 
 def impurities(module: ast.Module) -> list[str]:
@@ -194,10 +216,10 @@ def test_imports_go_down() -> None:
 
 
 def test_no_import_between_folders_runs_upward() -> None:
-    server = modules("cluster", "storage")
-    unplaced = [name for name in map(module_name, server) if layer(name) is None]
+    paths = modules("kvorum", "cluster", "storage")
+    unplaced = [name for name in map(module_name, paths) if layer(name) is None]
     assert unplaced == ["cluster.__init__", "storage.__init__"], "add the new folder or module to LAYERS"
-    assert not faulty(server, lambda path: upward_imports(module_name(path), tree(path)))
+    assert not faulty(paths, lambda path: upward_imports(module_name(path), tree(path)))
 
 
 def test_the_consensus_core_imports_nothing_else_of_cluster() -> None:
@@ -209,11 +231,8 @@ def test_the_consensus_core_imports_nothing_else_of_cluster() -> None:
     assert not faulty(modules("cluster/raft"), outside)
 
 
-def test_every_compiled_module_exists() -> None:
-    """After a move, a stale name in MODULES would leave the moved module interpreted."""
-    compiled = {name for group in MODULES.values() for name in group}
-    assert compiled
-    assert compiled - set(map(module_name, modules(*PACKAGES))) == set()
+def test_the_client_package_has_no_import_cycle() -> None:
+    assert not import_cycle({module_name(path).removesuffix(".__init__"): tree(path) for path in modules("kvorum")})
 
 
 def test_pure_modules_are_pure() -> None:
@@ -251,6 +270,9 @@ def test_every_module_has_a_docstring() -> None:
         ("cluster.raft.core", "def late():\n    import cluster.raftd", ["cluster.raftd"]),
         ("cluster.apply.reads.reader", "from cluster.apply import admission", ["cluster.apply.admission"]),
         ("cluster.apply.admission", "from cluster.apply.reads import reader", []),
+        ("kvorum.recipes.lock", "if TYPE_CHECKING:\n    from kvorum.sync import Client", ["kvorum.sync.Client"]),
+        ("kvorum.core.api", "import kvorum\nfrom kvorum import Client, errors", ["kvorum", "kvorum.Client"]),
+        ("kvorum.backup.past", "from kvorum.backup_agent import source", ["kvorum.backup_agent.source"]),
         ("cluster.__init__", "from cluster import supervisor", ["cluster.supervisor"]),
     ],
 )
@@ -275,6 +297,7 @@ def test_the_mark_of_pure_modules_is_found(docstring: str, pure: bool) -> None:
         ("kvorum", "from kvorum import wire", []),
         ("cluster", "from kvorum import wire, sync", ["kvorum.sync"]),
         ("cluster", "from kvorum import client", ["kvorum.client"]),
+        ("cluster", "from kvorum.ctl import options", ["kvorum.ctl.options"]),
         ("cluster", "import kvorum", ["kvorum"]),
         ("cluster", "from kvorum.errors import Refused\nfrom storage import tags\nimport zmq", []),
     ],
@@ -314,6 +337,13 @@ def test_the_rule_for_pure_modules_finds(source: str, found: list[str]) -> None:
 )
 def test_the_rule_for_sockets_finds(source: str, found: list[str]) -> None:
     assert sockets_made(ast.parse(source)) == found
+
+
+def test_the_rule_for_cycles_finds() -> None:
+    sources = {"p": "from p.a import A", "p.a": "def late():\n    from p import b", "p.b": "import os"}
+    trees = {name: ast.parse(source) for name, source in sources.items()}
+    assert import_cycle(trees) == set()
+    assert import_cycle(trees | {"p.b": ast.parse("if TYPE_CHECKING:\n    from p import A")}) == {"p", "p.a", "p.b"}
 
 
 def test_the_rule_for_forks_finds() -> None:
