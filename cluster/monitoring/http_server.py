@@ -48,7 +48,7 @@ class _Server(LimitedServer):
     def handshake(self, connection: Any, host: str) -> bool:
         try:
             if self._tls is not None:
-                self._tls.handshake(connection)
+                connection.handshake()
         except (ConnectionResetError, TimeoutError):  # typical of a load balancer's TCP check
             return False
         except ConnectionAbortedError as error:

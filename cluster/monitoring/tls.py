@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class TlsFiles:
-    """Wraps connections in TLS, and logs once when the files become unusable. Only handshake() is thread-safe."""
+    """Wraps connections in TLS, and logs once when the files become unusable. Not thread-safe."""
 
     def __init__(self, tls: Tls) -> None:
         from native.tls_socket import TlsServer  # a port without TLS need not load OpenSSL
@@ -32,7 +32,7 @@ class TlsFiles:
         self._error = ""
 
     def wrap(self, connection: socket.socket) -> TlsSocket:
-        """Wrap the connection in TLS. The blocking handshake is done separately, in handshake().
+        """Wrap the connection in TLS. The blocking handshake is done separately, by TlsSocket.handshake().
 
         Raises OSError if the files have never been usable.
         """
@@ -46,8 +46,3 @@ class TlsFiles:
             connection.close()
             raise ConnectionAbortedError(f"no TLS: {error}")
         return wrapped
-
-    def handshake(self, connection: TlsSocket) -> None:
-        """Perform the handshake within the connection's timeout. Raises ConnectionAbortedError with the reason if the
-        client is rejected, and another OSError if it disconnects or is too slow."""
-        connection.handshake()

@@ -68,10 +68,6 @@ def load_identities(paths: Iterable[str | Path]) -> Identities:
     return [identity for path in paths for identity in _read_identities(str(path))]
 
 
-def is_encrypted(start: bytes) -> bool:
-    return start.startswith(MAGIC)
-
-
 def encrypt(data: bytes | Iterable[bytes], recipients: Recipients) -> Generator[bytes, None, None]:
     """Encrypt `data` so that each of the recipients can decrypt it. An exception of `data` propagates."""
     if not recipients:

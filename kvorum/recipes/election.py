@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from types import TracebackType
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
@@ -214,9 +213,7 @@ class Election(BaseElection):
     def __enter__(self) -> Election:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
 

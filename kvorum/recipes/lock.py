@@ -13,8 +13,6 @@ token that is older than one it has seen. If the resource is a key in this store
 
 from __future__ import annotations
 
-from types import TracebackType
-
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
@@ -129,8 +127,6 @@ class Lock(BaseLock):
         self.acquire()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         if self._entry is not None:
             self.release()

@@ -15,7 +15,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from types import TracebackType
 
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import SyncClient, SyncWatch
@@ -177,7 +176,5 @@ class View(BaseView):
     def __enter__(self) -> View:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()

@@ -12,7 +12,7 @@ kvorum.undo.aio has the same for the asyncio client.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Self, Unpack
+from typing import Unpack
 
 from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import run
@@ -43,12 +43,6 @@ class Plan(BasePlan):
           Conflict: somebody else has changed a key of the range since the plan was made.
         """
         run(self._client, self._apply(skip_conflicts, progress))
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 def plan_undo(client: SyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:

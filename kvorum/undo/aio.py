@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from typing import Self, Unpack
+from typing import Unpack
 
 from kvorum.core.interfaces import AsyncClient
 from kvorum.recipes.aio.steps import run
@@ -27,12 +27,6 @@ class Plan(BasePlan):
     async def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
         """Like kvorum.undo.Plan.apply(). A cancellation waits for the transaction in flight."""
         await run(self._client, self._apply(skip_conflicts, progress))
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import datetime
-from typing import Literal, TypedDict
+from typing import Literal, Self, TypedDict
 
 from kvorum import errors, txn
 from kvorum.core import api
@@ -170,6 +170,12 @@ class BasePlan:
         for row in self._file.rows(f"action != '{UNCHANGED}'"):
             value = self._file.value(row)
             yield Change(row.key, row.action, value, row.lease, bool(row.lease_ended), bool(row.done))  # type: ignore[arg-type]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def close(self) -> None:
         """Release the plan. Its state file is removed, unless apply() has begun and not finished."""

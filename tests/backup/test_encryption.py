@@ -21,7 +21,6 @@ from kvorum.backup.encryption import (
     decrypt,
     encrypt,
     generate_key,
-    is_encrypted,
     load_identities,
     load_recipients,
 )
@@ -63,8 +62,7 @@ def test_round_trip_in_any_chunks(key: Key, size: int) -> None:
     dice = random.Random(size)
     data = dice.randbytes(size)
     encrypted = key.encrypt(split(data, dice))
-    assert is_encrypted(encrypted)
-    assert not is_encrypted(data)
+    assert encrypted.startswith(b"age-encryption.org/v1\n")
     assert as_file(decrypt(split(encrypted, dice), load_identities([key.path]))).read() == data
 
 
