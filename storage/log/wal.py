@@ -36,6 +36,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
+from kvorum import _files
 from native import segments
 from native._wal import ffi, lib
 from native.segments import Damaged, dump, verify
@@ -46,6 +47,12 @@ from storage.log.wal_errors import NoSpace, Released, WalFailed
 
 __all__ = ["Damaged", "NoSpace", "Recovered", "Released", "WalFailed", "WalStats", "WriteAheadLog", "dump", "verify"]
 
+SEGMENT_BYTES = 64 << 20
+TEST_VARIABLE = "TEST_KVORUM_SEGMENT_BYTES"
+"""Environment variable for tests: a smaller size for a node's segments and its reserve file.
+
+An append that is too large for such segments switches the WAL to SEGMENT_BYTES. The thresholds of a full disk assume
+that size too, so tests of a full disk must leave the variable unset or empty."""
 ENTRY_OVERHEAD_BYTES = 56
 """At most this much is written for an entry besides its data. An entry is never split over two segments."""
 CALL_OVERHEAD_BYTES = 128
@@ -59,6 +66,16 @@ _clear: Final = lib.wal_clear
 _durable: Final = lib.wal_durable
 _failed: Final = lib.wal_failed
 _free_bytes: Final = lib.wal_room
+
+
+def node_segment_bytes() -> int:
+    """SEGMENT_BYTES, unless TEST_VARIABLE is set. Raises ValueError."""
+    text = os.environ.get(TEST_VARIABLE, "")
+    if text and not (
+        text.isdecimal() and lib.WAL_SEGMENT_BYTES_MIN <= int(text) <= SEGMENT_BYTES and int(text) % 8 == 0
+    ):
+        raise ValueError(f"{TEST_VARIABLE}={text}: expected a multiple of 8 from 4096 to {SEGMENT_BYTES}")
+    return int(text or SEGMENT_BYTES)
 
 
 class Recovered(NamedTuple):
@@ -117,6 +134,7 @@ class WriteAheadLog:
         self._positions = positions
         self._log_id = log_id
         self._segment_bytes = segment_bytes
+        self._may_grow = False  # see TEST_VARIABLE
         self._oldest = oldest  # segments below it have been released
         self.newest = 0
         """The segment of the last entry that was appended; 0 if there was none since opening."""
@@ -135,7 +153,7 @@ class WriteAheadLog:
         *,
         cluster_id: int,
         member_id: int,
-        segment_bytes: int = 64 << 20,
+        segment_bytes: int | None = None,
         prev: tuple[int, int] = (0, 0),
     ) -> tuple[WriteAheadLog, Recovered]:
         """Read the log in `directory` and open it for appending, or create one if there is none.
@@ -145,7 +163,7 @@ class WriteAheadLog:
         Args:
           cluster_id, member_id: the ids that every segment must have.
           segment_bytes: size of segments made from now on, a multiple of 8 from 4 KiB to 1 GiB. An entry and its
-            overhead must fit into one.
+            overhead must fit into one. The default is `node_segment_bytes()`.
           prev: (index, term) of the entry after which a new log begins. It counts as committed, because the restored
             store contains its effects.
         Raises:
@@ -154,13 +172,19 @@ class WriteAheadLog:
           WalFailed: the disk refused a write or sync.
           OSError: the directory is held by another process (EWOULDBLOCK) or can't be read.
         """
+        may_grow = False
+        if segment_bytes is None:
+            segment_bytes = node_segment_bytes()
+            may_grow = segment_bytes < SEGMENT_BYTES
         if not (lib.WAL_SEGMENT_BYTES_MIN <= segment_bytes <= lib.WAL_SEGMENT_BYTES_MAX) or segment_bytes % 8:
             raise ValueError(f"segment_bytes {segment_bytes}: a multiple of 8 from 4 KiB to 1 GiB")
         directory.mkdir(0o700, parents=True, exist_ok=True)
         lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             _acquire_lock(lock, directory)
-            return cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev)
+            wal, found = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev)
+            wal._may_grow = may_grow
+            return wal, found
         except BaseException:
             os.close(lock)
             raise
@@ -239,6 +263,11 @@ class WriteAheadLog:
             hard = self._hard
             hard[0] = hard_state
         error = _append(writer, hard, prev_term, rows, count, self._position)
+        if self._may_grow and error == errno.EMSGSIZE:
+            self._may_grow, self._segment_bytes = False, SEGMENT_BYTES
+            error = lib.wal_resize(writer, SEGMENT_BYTES) or _append(
+                writer, hard, prev_term, rows, count, self._position
+            )
         if error:
             self._raise_error(error)
         position: int = self._position[0]
@@ -413,6 +442,8 @@ class WriteAheadLog:
         free_bytes: int = _free_bytes(writer)
         if not free_bytes and _failed(writer):
             self._raise_error(0)
+        if self._may_grow and _files.free_bytes(self._directory) >= 4 * SEGMENT_BYTES:
+            return SEGMENT_BYTES  # `append` waits for as many new segments as it needs
         return free_bytes
 
     def stats(self) -> WalStats:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -26,6 +25,8 @@ DEFRAGMENT = wire.encode(Method.DEFRAGMENT, Kind.CALL, 0, 1, b"")
 
 class Disk(MemoryEngine):
     """An engine with files of a given size, on a disk with a reserve."""
+
+    file_bytes = RESERVE_FILE_BYTES
 
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
@@ -161,9 +162,11 @@ def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:
         harness.tick(2)
 
 
-def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("segment", "size"), [("", RESERVE_FILE_BYTES), (str(MIB), MIB)])
+def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path, monkeypatch, segment, size) -> None:
+    monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", segment)
     ReserveFile(str(tmp_path)).hold()
-    assert (tmp_path / "reserve").stat().st_blocks * 512 >= RESERVE_FILE_BYTES
+    assert size <= (tmp_path / "reserve").stat().st_blocks * 512 < 2 * size
     reserve = ReserveFile(str(tmp_path))
     assert reserve.held
     reserve.release()

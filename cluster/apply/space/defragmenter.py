@@ -44,9 +44,10 @@ def sizes(keyspace: Keyspace) -> tuple[int, int]:
 
 
 class Reserve(Protocol):
-    """RESERVE_FILE_BYTES of disk space that are kept from other programs (cluster/apply/space/reserve_file.py)."""
+    """`file_bytes` of disk space that are kept from other programs (cluster/apply/space/reserve_file.py)."""
 
     held: bool
+    file_bytes: int
 
     def hold(self) -> None: ...
     def release(self) -> None: ...
@@ -97,7 +98,7 @@ class Defragmenter:
             if (wanted or sweeping) and self._quota.disk_free_bytes < DISK_RESERVE_BYTES:
                 reserve.release()
                 return  # the next tick measures the new free space
-        elif reserve is not None and self._quota.disk_headroom >= 2 * RESERVE_FILE_BYTES:
+        elif reserve is not None and self._quota.disk_headroom >= 2 * reserve.file_bytes:
             reserve.hold()
         if wanted and not sweeping:
             self._begin()
@@ -108,7 +109,7 @@ class Defragmenter:
             return False
         size, free = self._keyspace.size_bytes, self._quota.disk_free_bytes
         if self._reserve is not None and self._reserve.held and free < DISK_RESERVE_BYTES:
-            free += RESERVE_FILE_BYTES
+            free += self._reserve.file_bytes
         worthwhile = self._peak_bytes - size >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
         return worthwhile and self._rewrite_bytes(size) <= free
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from cluster.apply.space.defragmenter import RESERVE_FILE_BYTES
 from cluster.runtime import log
+from storage.log.wal import SEGMENT_BYTES, node_segment_bytes
 
 
 class ReserveFile:
@@ -20,13 +21,14 @@ class ReserveFile:
     def __init__(self, data_dir: str) -> None:
         self._path = Path(data_dir, "reserve")
         self._failures = log.RateLimited()
-        self.held = self._path.exists() and self._path.stat().st_size == RESERVE_FILE_BYTES
+        self.file_bytes = RESERVE_FILE_BYTES * node_segment_bytes() // SEGMENT_BYTES
+        self.held = self._path.exists() and self._path.stat().st_size == self.file_bytes
 
     def hold(self) -> None:
         try:
             fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(fd, 0, RESERVE_FILE_BYTES)
+                os.posix_fallocate(fd, 0, self.file_bytes)
             finally:
                 os.close(fd)
             self.held = True
@@ -35,6 +37,6 @@ class ReserveFile:
 
     def release(self) -> None:
         if self.held:
-            log.warn(f"the disk is full: using the {RESERVE_FILE_BYTES >> 20} MiB of {self._path} to free more")
+            log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
         self._path.unlink(missing_ok=True)
         self.held = False
