@@ -24,6 +24,7 @@ from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
 from kvorum import etcd_pb2 as pb
+from kvorum._files import free_bytes
 from kvorum.errors import Code
 from kvorum.wire import Method
 from storage.keyspace import Keyspace
@@ -49,8 +50,7 @@ class Measurements:
         yield from self._from_native_calls()
         yield from self._from_processes()
         for directory, path in (("data", self._config.data_dir), ("wal", self._config.wal_dir)):
-            disk = os.statvfs(path)
-            yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(disk.f_bavail * disk.f_frsize)
+            yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(free_bytes(path))
         yield from self._from_certificates()
 
     @cached_property

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import time
 from collections.abc import Sequence
@@ -39,6 +38,7 @@ from cluster.runtime.heap import KEPT_SECONDS, Heap
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
+from kvorum._files import free_bytes
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.engine.write_buffer import WriteBuffer
@@ -53,11 +53,6 @@ if TYPE_CHECKING:
 
 CHECK_MS = 500
 """How often the store is checked for errors from its background work or from an export."""
-
-
-def _free_bytes(path: str) -> int:
-    found = os.statvfs(path)
-    return found.f_bavail * found.f_frsize
 
 
 def _replace(process: Process, engine: RocksEngine, store: Path) -> int:
@@ -153,7 +148,7 @@ def _options(
             flush_entries=config.snapshot_count,
             auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
             reclaim_min_age=config.auto_reclaim_min_age_ms / 1000 if config.auto_reclaim else None,
-            disk_free_bytes=partial(_free_bytes, config.store_dir),
+            disk_free_bytes=partial(free_bytes, config.store_dir),
             rewriting_bytes=engine.rewriting_bytes,
             reserve=reserve,
         ),
@@ -213,7 +208,7 @@ def _serve(
             if applyd.raft.ticks != tick:
                 tick = applyd.raft.ticks
                 applyd.activity.tick(link.tracker)
-                engine.fit_compactions(_free_bytes(config.store_dir))
+                engine.fit_compactions(free_bytes(config.store_dir))
             if applyd.raft.ticks >= check_at:
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
                 if engine.check():

@@ -30,6 +30,7 @@ from google.protobuf.message import Message
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
+from kvorum.keys import prefix_end
 from kvorum.wire import Method
 
 LEASE_SECONDS = 60
@@ -169,7 +170,7 @@ def observe(request: pb.LeaderRequest) -> Steps[None]:
 
 def _wait_for_put(prefix: bytes, start: int) -> Steps[tuple[pb.ResponseHeader, pb.KeyValue] | None]:
     """Wait for a put under `prefix`. Returns None if the events are compacted; the caller must then read again."""
-    response: pb.WatchResponse = yield WatchRange(prefix, _prefix_end(prefix), start)
+    response: pb.WatchResponse = yield WatchRange(prefix, prefix_end(prefix), start)
     while not response.canceled:
         for event in response.events:
             if event.type == pb.Event.PUT:
@@ -204,15 +205,10 @@ def _key(prefix: bytes, lease: int) -> bytes:
     return prefix + b"%x" % lease
 
 
-def _prefix_end(prefix: bytes) -> bytes:
-    """The end of a prefix that ends in a slash."""
-    return prefix[:-1] + b"0"
-
-
 def _oldest(prefix: bytes) -> pb.RangeRequest:
     return pb.RangeRequest(
         key=prefix,
-        range_end=_prefix_end(prefix),
+        range_end=prefix_end(prefix),
         limit=1,
         sort_order=pb.RangeRequest.ASCEND,
         sort_target=pb.RangeRequest.CREATE,
@@ -242,7 +238,7 @@ def _wait_for_older(prefix: bytes, created: int) -> Steps[bool]:
     waited = False
     newest = pb.RangeRequest(
         key=prefix,
-        range_end=_prefix_end(prefix),
+        range_end=prefix_end(prefix),
         limit=1,
         sort_order=pb.RangeRequest.DESCEND,
         sort_target=pb.RangeRequest.CREATE,

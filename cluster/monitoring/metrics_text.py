@@ -7,6 +7,7 @@ itself.
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from prometheus_client import generate_latest
@@ -151,9 +152,12 @@ class NodeMetrics:
         size = GaugeMetricFamily(
             "kvorum_disk_size_bytes", "Size in bytes of the file system that holds the directory.", labels=["directory"]
         )
-        for directory, disk in _disks({"data": self._config.data_dir, "wal": self._config.wal_dir}).items():
-            free.add_metric([directory], disk.f_bavail * disk.f_frsize)
-            size.add_metric([directory], disk.f_blocks * disk.f_frsize)
+        data, wal = self._config.data_dir, self._config.wal_dir
+        disks = {"data": data} if os.stat(data).st_dev == os.stat(wal).st_dev else {"data": data, "wal": wal}
+        for directory, path in disks.items():
+            disk = shutil.disk_usage(path)
+            free.add_metric([directory], disk.free)
+            size.add_metric([directory], disk.total)
         ends = GaugeMetricFamily(
             "kvorum_certificate_ends_seconds",
             "Expiry time of the certificate, in seconds since the Unix epoch.",
@@ -177,11 +181,3 @@ class NodeMetrics:
             family = GaugeMetricFamily(name, "Always 1; the label holds the value.", labels=[label])
             family.add_metric([value], 1)
             yield family
-
-
-def _disks(directories: Mapping[str, str]) -> dict[str, os.statvfs_result]:
-    """The distinct file systems that hold the directories."""
-    disks: dict[int, tuple[str, os.statvfs_result]] = {}
-    for name, path in directories.items():
-        disks.setdefault(os.stat(path).st_dev, (name, os.statvfs(path)))
-    return dict(disks.values())

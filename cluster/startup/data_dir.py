@@ -46,6 +46,7 @@ from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.startup import etcd_data, ownership
 from cluster.startup.ownership import Owner
+from kvorum._files import sync_dir
 from storage.failpoint import hit
 from storage.migrations import detection
 
@@ -341,7 +342,7 @@ def _write_member(path: str, member: Mapping[str, object], *, new: bool) -> None
 def _create(path: str) -> None:
     if not os.path.isdir(path):
         os.makedirs(path, mode=0o700)
-        _sync_dir(os.path.dirname(path))
+        sync_dir(os.path.dirname(path))
 
 
 def _make_private(path: str) -> None:
@@ -396,12 +397,4 @@ def replace_file(directory: str, name: str, text: str, *, durable: bool = True) 
     os.rename(f"{path}.new", path)
     hit(f"datadir.{name}.after_rename")
     if durable:
-        _sync_dir(directory)
-
-
-def _sync_dir(path: str) -> None:
-    fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+        sync_dir(directory)

@@ -20,6 +20,8 @@ from bisect import bisect_right, insort
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
+from storage.mvcc.pages import upper_bound
+
 T = TypeVar("T")
 
 BALANCE = 0.7
@@ -166,7 +168,7 @@ class RangeIndex(Generic[T]):
             if key not in self._from:
                 insort(self._starts, key)
             interval = self._from.setdefault(key, Interval(key, end))
-        elif end == prefix_end(key):
+        elif end == upper_bound(key):
             interval = self._prefix.setdefault(len(key), {}).setdefault(key, Interval(key, end))
         else:
             interval = self._tree.get_or_add(key, end)
@@ -181,7 +183,7 @@ class RangeIndex(Generic[T]):
             if _discard(self._from[key], value):
                 del self._from[key]
                 del self._starts[bisect_right(self._starts, key) - 1]
-        elif end == prefix_end(key):
+        elif end == upper_bound(key):
             by_prefix = self._prefix[len(key)]
             if _discard(by_prefix[key], value):
                 del by_prefix[key]
@@ -220,9 +222,3 @@ def _discard(interval: Interval[T], value: T) -> bool:
     """Returns whether that was the last value."""
     del interval.values[value]
     return not interval.values
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys with this prefix; b"" if it has none."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""

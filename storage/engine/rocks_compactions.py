@@ -26,6 +26,7 @@ from pathlib import Path
 
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
+from kvorum import _files
 from storage.engine import blob_files, blob_garbage
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import data_files
@@ -88,10 +89,6 @@ class Compactions:
                 size += 512 * path.stat().st_blocks
         return max(0, size - self._property("live-sst-files-size") - self._property("live-blob-file-size"))
 
-    def _free_bytes(self) -> int:
-        found = os.statvfs(self._db.path())
-        return found.f_bavail * found.f_frsize
-
     def fit(self, free_bytes: int) -> None:
         """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
         short = free_bytes < COMPACTION_BYTES + FLUSHES_BYTES and (
@@ -138,7 +135,9 @@ class Compactions:
         self._overhead = min(self._overhead, max(0, blobs.live - data_bytes))
         uncounted = blobs.live - data_bytes - self._overhead
         waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
-        allowance = blob_garbage.allowance(min(blobs.live, data_bytes) + self.table_bytes(), self._free_bytes())
+        allowance = blob_garbage.allowance(
+            min(blobs.live, data_bytes) + self.table_bytes(), _files.free_bytes(self._db.path())
+        )
         if uncounted > allowance // 2:
             self._collection = self._thread.submit(self._count_garbage, data_bytes)
         elif waste > allowance:
@@ -168,7 +167,7 @@ class Compactions:
         try:
             while files and files[0].number <= last and not (self._interrupted or self._closing):
                 if step < files[0].number:
-                    step = blob_garbage.last_of_step(files, last, self._free_bytes() - FLUSHES_BYTES)
+                    step = blob_garbage.last_of_step(files, last, _files.free_bytes(self._db.path()) - FLUSHES_BYTES)
                 # RocksDB takes a share of the current number of files, and rounds down.
                 cutoff = min(1.0, (sum(file.number <= step for file in files) + 0.5) / len(files))
                 self._set_options(

@@ -540,13 +540,9 @@ def sync_names_above(directory: Path) -> None:
     while not os.path.ismount(above):
         above = above.parent
         try:
-            fd = os.open(above, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            _files.sync_dir(above)
         except PermissionError:
             return  # not this user's directory, so kvorum has not created it
-        try:
-            os.fsync(fd)
-        finally:
-            os.close(fd)
 
 
 def _acquire_lock(fd: int, directory: Path) -> None:

@@ -33,6 +33,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from kvorum._files import sync_dir
 from native import segments
 from storage import formats, row_keys, store_state
 from storage.engine.copies import DATA_SUFFIXES
@@ -179,7 +180,7 @@ def _discard_copies(member: Member) -> None:
     for copy in (member.new_store, member.new_wal):
         if copy.exists():
             shutil.rmtree(copy)
-            sync(copy.parent)  # otherwise a crash could restore the copy, and a later commit would install it
+            sync_dir(copy.parent)  # otherwise a crash could restore the copy, and a later commit would install it
 
 
 def _prepare(member: Member, outdated: Outdated, progress: Progress, segment_bytes: int) -> None:
@@ -204,7 +205,7 @@ def _write_wal(member: Member, old: OldLog, progress: Callable[[float], None], s
             hit("migration.wal")
             progress((wal.last_index - old.prev[0]) / (old.last_index - old.prev[0]))
         assert wal.last_index == old.last_index, (wal.last_index, old.last_index)
-    sync(member.wal_dir)
+    sync_dir(member.wal_dir)
 
 
 def _batches(entries: Iterator[Entry], bytes_max: int) -> Iterator[list[Entry]]:
@@ -269,14 +270,14 @@ def _install(directory: Path, files: Callable[[Path], list[Path]]) -> None:
         for path in files(directory):
             path.unlink()
             hit("migration.install")
-        sync(directory)
+        sync_dir(directory)
         _rename(copy, installing)
     if installing.exists():
         for path in files(installing):
             _rename(path, directory / path.name)
         shutil.rmtree(installing)
     if directory.exists():
-        sync(directory)
+        sync_dir(directory)
 
 
 def _wal_files(directory: Path) -> list[Path]:
@@ -290,4 +291,4 @@ def _rename(source: Path, target: Path) -> None:
     source.rename(target)
     hit("migration.install")
     for directory in {source.parent, target.parent}:
-        sync(directory)
+        sync_dir(directory)

@@ -39,7 +39,7 @@ def page(
                     name, is_folder = pages.child(key, depth, separator)
                     response.names.append(name)
                     if is_folder:
-                        after = pages.prefix_end(name)
+                        after = pages.upper_bound(name)
                         if after is None:
                             return response
                         cursor = after

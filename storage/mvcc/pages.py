@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from kvorum.keys import prefix_end
+
 PAGE_COST = 2 << 20
 """The work of one page. A byte that is read costs 1."""
 ROW_COST: Final = 1 << 10
@@ -18,10 +20,10 @@ KeyRange = tuple[bytes, bytes | None]
 """[start, end); an end of None means unbounded."""
 
 
-def prefix_end(prefix: bytes) -> bytes | None:
+def upper_bound(prefix: bytes) -> bytes | None:
     """The smallest key above all keys with this prefix, or None if there is none."""
-    cut = prefix.rstrip(b"\xff")
-    return cut[:-1] + bytes([cut[-1] + 1]) if cut else None
+    end = prefix_end(prefix)
+    return None if end == b"\0" else end
 
 
 def clipped(ranges: Sequence[KeyRange], start: bytes, end: bytes | None) -> list[KeyRange]:

@@ -21,11 +21,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum._files import sync_dir
 from storage import row_keys, store_state
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot import replacement, store_dir
-from storage.snapshot.store_dir import auxiliary, sync
+from storage.snapshot.store_dir import auxiliary
 
 
 class Note(NamedTuple):
@@ -97,7 +98,7 @@ def set_aside(store: Path) -> None:
         _remove(store)
     else:
         store.rename(aside(store))
-    sync(store.parent)
+    sync_dir(store.parent)
 
 
 def _set_files_aside(store: Path) -> None:
@@ -108,9 +109,9 @@ def _set_files_aside(store: Path) -> None:
         links.mkdir(0o700)
         for path in store_dir.files(store):
             os.link(path, links / path.name)
-        sync(links)
+        sync_dir(links)
         links.rename(aside(store))
-        sync(store)
+        sync_dir(store)
     store_dir.replace_files(store, None)
 
 

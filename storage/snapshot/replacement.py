@@ -32,6 +32,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from kvorum._files import free_bytes, sync_dir
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
 from storage.snapshot import store_dir
@@ -107,14 +108,10 @@ class Incoming:
     def _make_room(self, plan: list[File]) -> None:
         """Files that are not in the plan are kept while there is space, in case their source is asked again."""
         wanted = sum(file.size for file in plan if file.follows)
-        if self._free_bytes() < wanted + ROOM_BYTES:
+        if free_bytes(self._next) < wanted + ROOM_BYTES:
             self._remove_all_but({file.label for file in plan})
-        if self._free_bytes() < wanted + ROOM_BYTES:
+        if free_bytes(self._next) < wanted + ROOM_BYTES:
             raise OSError(errno.ENOSPC, f"the snapshot needs {wanted} more bytes, but the disk has too little space")
-
-    def _free_bytes(self) -> int:
-        found = os.statvfs(self._next)
-        return found.f_bavail * found.f_frsize
 
     def _remove_all_but(self, names: set[str]) -> None:
         for path in self._next.iterdir():
@@ -158,11 +155,11 @@ class Incoming:
         (self._next / "CONTENTS").write_text(json.dumps([*contents[:2], contents.membership.hex()]))
         for path in self._next.iterdir():
             sync(path)
-        sync(self._next)
+        sync_dir(self._next)
         ready = auxiliary(self._store, "ready")
         shutil.rmtree(ready, ignore_errors=True)
         self._next.rename(ready)
-        sync(ready.parent)
+        sync_dir(ready.parent)
         hit("replacement.ready")
         return contents
 
@@ -184,7 +181,7 @@ def install(store: Path) -> None:
         store_dir.replace_files(store, auxiliary(store, "ready"))
     else:
         store.rename(auxiliary(store, "old"))
-        sync(store.parent)
+        sync_dir(store.parent)
     hit("replacement.removed")
     recover(store)
 
@@ -196,7 +193,7 @@ def recover(store: Path) -> None:
     old, new = auxiliary(store, "old"), auxiliary(store, "ready")
     if old.exists() and not store.exists():
         (new if new.exists() else old).rename(store)
-        sync(store.parent)
+        sync_dir(store.parent)
         hit("replacement.installed")
     (store / "CONTENTS").unlink(missing_ok=True)
     remove_old(store)

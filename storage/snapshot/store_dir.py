@@ -17,6 +17,7 @@ import os
 import re
 from pathlib import Path
 
+from kvorum._files import sync_dir
 from storage.failpoint import hit
 
 
@@ -46,7 +47,7 @@ def replace_files(store: Path, source: Path | None) -> None:
         clearing.mkdir(0o700)
     else:
         source.rename(clearing)
-    sync(store)
+    sync_dir(store)
     finish_replacement(store)
 
 
@@ -59,26 +60,27 @@ def finish_replacement(store: Path) -> None:
     clearing, installing = _stages(store)
     if clearing.exists():
         (store / "CURRENT").unlink(missing_ok=True)
-        sync(store)
+        sync_dir(store)
         for path in files(store):
             hit("store_dir.replace")
             path.unlink()
-        sync(store)
+        sync_dir(store)
         clearing.rename(installing)
-        sync(store)
+        sync_dir(store)
     if installing.exists():
         for path in sorted(files(installing), key=lambda path: path.name == "CURRENT"):
             if path.name == "CURRENT":
-                sync(store)
+                sync_dir(store)
             hit("store_dir.replace")
             path.rename(store / path.name)
-        sync(store)
+        sync_dir(store)
         hit("store_dir.replace")
         installing.rmdir()
-        sync(store)
+        sync_dir(store)
 
 
 def sync(path: Path) -> None:
+    """Make a file that is already closed durable. It also accepts a directory."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)

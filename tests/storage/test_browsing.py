@@ -99,7 +99,7 @@ def check_level(store: Store, model: Model, random: Random) -> int:
     for row, head in store.engine.scan(row_keys.HISTORY, row_keys.HISTORY_END):
         if readable is None or readable.has(row_keys.history_user_key(row)):
             stored[row_keys.history_user_key(row)] += row_keys.size_in_history(head)
-    if readable is not None and not pages.clipped(readable.pairs, prefix or b"\0", pages.prefix_end(prefix)):
+    if readable is not None and not pages.clipped(readable.pairs, prefix or b"\0", pages.upper_bound(prefix)):
         with pytest.raises(errors.PermissionDenied):
             client.du(prefix, separator=separator)
         return 0

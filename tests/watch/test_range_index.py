@@ -7,7 +7,8 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.watch.range_index import EMPTY_MAX, RangeIndex, _in_order, prefix_end
+from cluster.watch.range_index import EMPTY_MAX, RangeIndex, _in_order
+from storage.mvcc.pages import upper_bound
 
 Span = tuple[bytes, bytes | None]
 
@@ -20,7 +21,7 @@ def spans() -> st.SearchStrategy[Span]:
         st.tuples(_KEYS, st.none()),
         st.tuples(_KEYS, st.just(b"")),
         st.tuples(_KEYS, _KEYS),
-        _KEYS.map(lambda key: (key, prefix_end(key))),
+        _KEYS.map(lambda key: (key, upper_bound(key) or b"")),
     )
 
 

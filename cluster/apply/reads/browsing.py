@@ -70,7 +70,7 @@ class Browser:
         """The requested ranges that the user may read, the length of the parent's name, and whether a part of the
         parent is unreadable. Raises PermissionDenied if nothing is readable."""
         parent = prefix + separator if folder else prefix
-        start, end = parent or _FIRST_KEY, pages.prefix_end(parent)
+        start, end = parent or _FIRST_KEY, pages.upper_bound(parent)
         wanted: list[KeyRange] = [(prefix, prefix + b"\0"), (start, end)] if folder and prefix else [(start, end)]
         readable = self._readable(caller)
         if readable is None:
