@@ -79,7 +79,7 @@ from cluster.replica.apply_feed import ApplyFeed
 from cluster.replica.change_request import unpack
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.divergence import is_foreign, proves_lost_log
-from cluster.replica.handover import FREE_BYTES_MIN, Handover
+from cluster.replica.handover import Handover
 from cluster.replica.leader_contact import LeaderContact
 from cluster.replica.links import FromPeer, Link
 from cluster.replica.listening import Listening
@@ -87,11 +87,12 @@ from cluster.replica.log_retention import LogRetention
 from cluster.replica.member_changes import MemberChanges
 from cluster.replica.participation import Participation, PeerLogIds, already_bootstrapped, check_log
 from cluster.replica.peers import Peers, read_membership
-from cluster.replica.reporter import VOTES_BYTES, RaftReporter
+from cluster.replica.reporter import RaftReporter
 from cluster.replica.request_ids import RequestIds
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
+from storage.disk_space import HANDOVER_BYTES, VOTES_BYTES
 from storage.failpoint import hit
 from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
@@ -104,8 +105,6 @@ LARGE_BYTES = 8 << 20
 """apply can be unresponsive for one more election timeout per LARGE_BYTES of the entry that it is applying."""
 REACH_TICKS = 3 * DURABLE_INDEX_TICKS
 """A member is unreachable after this time without a message. Followers send each other only `DurableIndex`."""
-RESERVE_BYTES = 12 << 20
-"""The free space that a leader's proposals leave in the WAL: more than the largest entry."""
 
 
 class Wal(Protocol):
@@ -229,7 +228,7 @@ class Raftd:
             if self.wal.newest != self._newest_segment:  # recycle the oldest one before a spare is allocated
                 self._newest_segment = self.wal.newest
                 self._release()
-            elif self.core.writes.free_bytes < FREE_BYTES_MIN:  # the rest may be used up before the next tick
+            elif self.core.writes.free_bytes < HANDOVER_BYTES:  # the rest may be used up before the next tick
                 self._release()
             hit("raftAfterSave")
         for member, index in ready.snapshots:
@@ -460,7 +459,7 @@ class Raftd:
         """Release the entries that this member's store has applied durably, but none above the commit index, which can
         lag after a restart. On a nearly full disk, free space matters more than keeping entries for other members."""
         active = [id for id in self._peers.urls if self._peers.reachable(id, self._ticks)]
-        bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= FREE_BYTES_MIN else 0
+        bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= HANDOVER_BYTES else 0
         up_to = self._retention.up_to(active=active, excess=self.wal.excess(bytes_max))
         up_to = min(up_to, self.core.applicable)
         if up_to > self._released:

@@ -12,7 +12,7 @@ from cluster.config.node import NodeConfig
 from cluster.ipc.messages import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
-from cluster.raftd import RESERVE_BYTES, MembersFound, Raftd
+from cluster.raftd import MembersFound, Raftd
 from cluster.replica.apply_feed import SLICE_BYTES
 from cluster.replica.listening import LISTEN_SECONDS, Listening
 from cluster.replica.member_changes import MemberRemoved
@@ -26,6 +26,7 @@ from cluster.runtime.process import Process, exit_for
 from cluster.startup.data_dir import UnusableDataDir
 from cluster.startup.join import BootstrapCheck
 from cluster.startup.own_log import OwnLog
+from storage.disk_space import WAL_RESERVE_BYTES
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
@@ -74,7 +75,7 @@ def build(
     )
     election_ticks = node.election_ms // node.heartbeat_ms
     listen_ticks = math.ceil((LISTEN_SECONDS - listened_seconds) * 1000 / node.heartbeat_ms)
-    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=RESERVE_BYTES)
+    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=WAL_RESERVE_BYTES)
     core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
     raftd = Raftd(
         core,

@@ -15,10 +15,8 @@ from __future__ import annotations
 
 from cluster.raft.core import Raft, Role
 from cluster.replica.peers import Peers
+from storage.disk_space import HANDOVER_BYTES
 
-FREE_BYTES_MIN = 20 << 20
-"""A leader transfers the leadership when its WAL has less free space than this. A WAL on a disk that is not full has at
-least 28 MiB."""
 READY_ENTRIES = 1000
 """A member that is at most this many entries behind can take over at once."""
 
@@ -55,7 +53,7 @@ class Handover:
         else:
             self.problem = ""
         self._core.eligible = participates and not self.problem
-        if not self.problem and free_bytes < FREE_BYTES_MIN:
+        if not self.problem and free_bytes < HANDOVER_BYTES:
             self.problem = "the disk of its log is nearly full"
         return self.problem != before
 

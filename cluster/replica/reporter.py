@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Protocol
 
 from cluster.raft.core import Raft, Role
 from cluster.replica.cluster_log import ClusterLog
@@ -12,10 +12,8 @@ from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
 from cluster.runtime.cells import Histogram
 from cluster.runtime.metrics import RaftMetrics
+from storage.disk_space import VOTES_BYTES
 from storage.log.wal import WalStats
-
-VOTES_BYTES: Final = 256 << 10
-"""The WAL space reserved for a few thousand terms and votes. Without it the member could not vote or campaign."""
 
 SLOW_TICKS = 10
 

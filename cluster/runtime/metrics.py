@@ -348,6 +348,10 @@ class ApplyMetrics(MemberMetricSet):
             "etcd_mvcc_range_total", "Range operations, including transaction comparisons and reads of previous values."
         )
         self.txns = self.counter("etcd_mvcc_txn_total", "Store transactions with more than one operation.")
+        self.disk_headroom_bytes = self.gauge(
+            "kvorum_disk_headroom_bytes",
+            "Free bytes on the store's disk, less those kept for recovery. Below 0, this member refuses writes.",
+        )
         self.open_reads = self.gauge(
             "etcd_mvcc_db_open_read_transactions", "Long-running reads and snapshots in progress."
         )

@@ -5,6 +5,7 @@ Pure: a survey in, problems out. Each function looks for one kind of problem. Th
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -15,8 +16,8 @@ from kvorum.overview.survey import Seen, Survey
 LAG_MAX = 5000
 """The lag limit in Raft entries. A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
 QUOTA_FULL = 0.8
-DISK_RESERVE_BYTES = 512 << 20
-"""The free space required in addition to the space for a second copy of the store."""
+DISK_WARNING_BYTES = 512 << 20
+"""A disk is reported when less is left until its member refuses writes or lacks the space for a snapshot."""
 CLOCK_SECONDS_MAX = 1.0
 CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.2
 """A certificate is reported when its remaining validity is below both this many days and this share of its lifetime."""
@@ -181,9 +182,10 @@ def _quota(survey: Survey) -> Iterator[Problem]:
 
 def _disks(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
-        for directory, needed in (("data", status.dbSize + DISK_RESERVE_BYTES), ("wal", DISK_RESERVE_BYTES)):
+        headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)  # members before 0.3.0 do not report it
+        for directory, snapshot, writable in (("data", status.dbSize, headroom), ("wal", 0, math.inf)):
             free = disk_free(one, directory)
-            if free is not None and free < needed:
+            if free is not None and min(free - snapshot, writable) < DISK_WARNING_BYTES:
                 remedy = (
                     f"Free space on the disk of its --{directory}-dir. It refuses writes when the rest is needed to "
                     "rewrite the store: 64 MiB to about 2 GiB. A member that was down for long receives a snapshot of "
@@ -216,8 +218,8 @@ def _clocks(survey: Survey) -> Iterator[Problem]:
         if abs(ahead - middle) - error > CLOCK_SECONDS_MAX:
             what = f"Its clock is {abs(ahead - middle):.1f} s {'ahead of' if ahead > middle else 'behind'} the others'."
             remedy = (
-                "Let NTP set the clocks (`timedatectl`). kvorum does not depend on them, but certificates and the "
-                "times in the logs do."
+                "Let NTP set the clocks (`timedatectl`). Consistency and leases do not depend on them, but the times "
+                "of revisions (--to-time), certificates and the times in the logs do."
             )
             yield Problem(one.name, what, remedy)
 

@@ -147,6 +147,7 @@ groups:
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.1
           or kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} < 3e9
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.5
+            unless ignoring (directory) kvorum_disk_headroom_bytes{job=~".*kvorum.*"} > 1e9
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -210,6 +210,24 @@ tests:
               runbook_url: docs/monitoring.md#kvorumstoredamaged
       - {eval_time: 70m, alertname: KvorumStoreDamaged}
 
+  - name: a member that exports its headroom is reported only if little of it is left
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "2684354560x20"}
+      - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "10e9x20"}
+      - {series: 'kvorum_disk_headroom_bytes{job="kvorum-etcd", instance="a"}', values: "5e8x20"}
+      - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="b", directory="data"}', values: "2684354560x20"}
+      - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="b", directory="data"}', values: "10e9x20"}
+      - {series: 'kvorum_disk_headroom_bytes{job="kvorum-etcd", instance="b"}', values: "2e9x20"}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: KvorumDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a, directory: data}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd: 2.5GiB free on the disk of its data directory"
+              runbook_url: docs/monitoring.md#kvorumdisknearlyfull
+
   - name: a small disk is reported before the member refuses writes, unless it is mostly free or holds only the WAL
     interval: 1m
     input_series:

@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from storage.disk_space import GARBAGE_SHARE
+
 GARBAGE_BYTES = 256 << 20
 """The garbage that a small store may keep. Under ordinary overwrites, most files die before there is this much."""
 GARBAGE_BYTES_MIN = 16 << 20
@@ -42,7 +44,7 @@ class BlobBytes(NamedTuple):
 
 def allowance(live_bytes: int, free_bytes: int) -> int:
     """The garbage above which a collection begins. It is lower when disk space is short."""
-    return min(max(live_bytes, GARBAGE_BYTES), max(live_bytes // 8, free_bytes // 4, GARBAGE_BYTES_MIN))
+    return min(max(live_bytes, GARBAGE_BYTES), max(live_bytes // 8, free_bytes // GARBAGE_SHARE, GARBAGE_BYTES_MIN))
 
 
 def waste(files: int, size: int, garbage: int) -> int:

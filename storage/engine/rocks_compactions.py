@@ -27,17 +27,13 @@ from pathlib import Path
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
 from kvorum import _files
+from storage.disk_space import COMPACTION_BYTES, FLUSHES_BYTES
 from storage.engine import blob_files, blob_garbage
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import data_files
 from storage.engine.rocks_errors import translated
-from storage.engine.rocks_options import MEMTABLE_BYTES, MEMTABLES_MAX
 from storage.failpoint import hit
 
-COMPACTION_BYTES = 512 << 20
-"""The output of a compaction of level 0, with a margin."""
-FLUSHES_BYTES = 2 * MEMTABLES_MAX * MEMTABLE_BYTES
-"""The disk space that a compaction must leave for concurrent flushes."""
 DEFRAGMENTED_SHARE = 32
 """A defragmentation leaves garbage of at most one part in this many, rather than rewrite all older files for it."""
 TABLE_TRIES = 3

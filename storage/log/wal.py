@@ -40,6 +40,7 @@ from kvorum import _files
 from native import segments
 from native._wal import ffi, lib
 from native.segments import Damaged, dump, verify
+from storage.disk_space import SEGMENT_BYTES
 from storage.failpoint import hit
 from storage.log.entry import HEAD, Entry, HardState
 from storage.log.positions import Extent, Positions
@@ -47,7 +48,6 @@ from storage.log.wal_errors import NoSpace, Released, WalFailed
 
 __all__ = ["Damaged", "NoSpace", "Recovered", "Released", "WalFailed", "WalStats", "WriteAheadLog", "dump", "verify"]
 
-SEGMENT_BYTES = 64 << 20
 TEST_VARIABLE = "TEST_KVORUM_SEGMENT_BYTES"
 """Environment variable for tests: a smaller size for a node's segments and its reserve file.
 

@@ -36,6 +36,7 @@ from google.protobuf.message import DecodeError
 from kvorum._files import sync_dir
 from native import segments
 from storage import formats, row_keys, store_state
+from storage.disk_space import SEGMENT_BYTES
 from storage.engine.copies import DATA_SUFFIXES
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -85,7 +86,7 @@ class Outdated(NamedTuple):
 
 
 def migrate(
-    member: Member, begun: Callable[[Outdated], None], progress: Progress, segment_bytes: int = 64 << 20
+    member: Member, begun: Callable[[Outdated], None], progress: Progress, segment_bytes: int = SEGMENT_BYTES
 ) -> bool:
     """Migrate what is outdated, or finish an interrupted migration. Returns False if there was nothing to do.
 

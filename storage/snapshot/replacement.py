@@ -33,6 +33,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from kvorum._files import free_bytes, sync_dir
+from storage.disk_space import TRANSFER_FREE_BYTES
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
 from storage.snapshot import store_dir
@@ -47,8 +48,6 @@ _LABEL = re.compile(r".+\.(sst|blob)\.[0-9a-f]+")
 _HEX = frozenset("0123456789abcdef")
 SYNC_BYTES = 8 << 20
 """A file is synced after each SYNC_BYTES, so that a WAL sync does not wait behind a whole file."""
-ROOM_BYTES = 256 << 20
-"""A transfer leaves this much of the disk free."""
 
 
 class Rejected(Exception):
@@ -108,9 +107,9 @@ class Incoming:
     def _make_room(self, plan: list[File]) -> None:
         """Files that are not in the plan are kept while there is space, in case their source is asked again."""
         wanted = sum(file.size for file in plan if file.follows)
-        if free_bytes(self._next) < wanted + ROOM_BYTES:
+        if free_bytes(self._next) < wanted + TRANSFER_FREE_BYTES:
             self._remove_all_but({file.label for file in plan})
-        if free_bytes(self._next) < wanted + ROOM_BYTES:
+        if free_bytes(self._next) < wanted + TRANSFER_FREE_BYTES:
             raise OSError(errno.ENOSPC, f"the snapshot needs {wanted} more bytes, but the disk has too little space")
 
     def _remove_all_but(self, names: set[str]) -> None:

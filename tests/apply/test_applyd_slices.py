@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.reads.reader import HASHES_MAX
-from cluster.apply.space.flushes import FLUSH_FREE_BYTES
 from cluster.ipc.messages import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from storage.disk_space import FLUSH_FREE_BYTES
 from storage.engine.memory import LossyEngine
 from tests.apply.harness import ELECTION, ApplydHarness, attached, get, proposals, put
 

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.apply.space.flushes import FLUSH_FREE_BYTES, FLUSH_TICKS
-from cluster.apply.space.quota import DISK_MARGIN_BYTES, DISK_RESERVE_BYTES
+from cluster.apply.space.flushes import FLUSH_TICKS
 from cluster.ipc.messages import Propose, Rejected, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from storage.disk_space import DISK_MARGIN_BYTES, DISK_RESERVE_BYTES, FLUSH_FREE_BYTES
 from storage.proposal_format import pack_proposal
 from tests.apply.harness import TIMEOUT, ApplydHarness, attached, proposals, put
 

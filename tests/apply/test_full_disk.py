@@ -7,13 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.apply.space.defragmenter import RESERVE_FILE_BYTES
-from cluster.apply.space.quota import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX
 from cluster.apply.space.reserve_file import ReserveFile
 from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from storage.disk_space import DISK_RESERVE_BYTES, RESERVE_FILE_BYTES, REWRITE_BYTES_MAX
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.memory import MemoryEngine
 from storage.engine.rocks_errors import StoreDamaged

@@ -11,7 +11,7 @@ from cluster.config.node import REQUEST_BYTES_LIMIT, NodeConfig, resolve
 from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
 from cluster.ipc.sockets import PEER_BYTES_MAX
-from cluster.raftd import RESERVE_BYTES, VOTES_BYTES
+from storage.disk_space import SEGMENT_BYTES, VOTES_BYTES, WAL_RESERVE_BYTES
 from storage.log.wal import ENTRY_OVERHEAD_BYTES
 from storage.state.requests import Limits
 
@@ -163,7 +163,7 @@ def test_names_of_the_gateways() -> None:
 def test_the_largest_request_fits_into_a_segment_of_the_log() -> None:
     """With what else is in its batch, and beside the room that a leader leaves."""
     largest = Limits(max_request_bytes=REQUEST_BYTES_LIMIT).batch_bytes_max
-    assert largest + ENTRY_OVERHEAD_BYTES + RESERVE_BYTES + VOTES_BYTES < 64 << 20 <= PEER_BYTES_MAX
+    assert largest + ENTRY_OVERHEAD_BYTES + WAL_RESERVE_BYTES + VOTES_BYTES < SEGMENT_BYTES <= PEER_BYTES_MAX
 
 
 THREE = "a=http://h1:2380,b=http://h2:2380,c=http://h3:2380"

@@ -31,8 +31,8 @@ from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import DropReason, MessageType
 from cluster.raft.writes import WRITTEN_BYTES
-from cluster.raftd import DURABLE_INDEX_TICKS, REACH_TICKS, VOTES_BYTES
-from cluster.replica.handover import FREE_BYTES_MIN
+from cluster.raftd import DURABLE_INDEX_TICKS, REACH_TICKS
+from storage.disk_space import HANDOVER_BYTES, VOTES_BYTES
 from storage.log.entry import Entry, HardState
 from storage.log.wal import ENTRY_OVERHEAD_BYTES, WalFailed
 from storage.proposal_format import pack_proposal
@@ -163,7 +163,7 @@ def test_a_log_that_runs_out_of_room_is_released_without_waiting_for_a_tick(monk
     harness = RaftdHarness(terms=(1, 1, 1), hard_state=HardState(1, 0, 3))
     monkeypatch.setattr(harness.wal, "excess", lambda bytes_max: 0 if bytes_max else 3)
     harness.turn(Applied(harness.attach(3), 3, 3))
-    for index, room, released in (4, 2 * FREE_BYTES_MIN, 3 - CATCH_UP), (5, FREE_BYTES_MIN - 1, 3):
+    for index, room, released in (4, 2 * HANDOVER_BYTES, 3 - CATCH_UP), (5, HANDOVER_BYTES - 1, 3):
         harness.wal.free = room
         entries = (Entry(1, index, 0, b"x"),)
         harness.turn(peer.Message(MessageType.APPEND, 1, 2, 1, index=index - 1, log_term=1, entries=entries))
@@ -314,7 +314,7 @@ def leader_with_a_full_disk(*unable: int) -> RaftdHarness:
     last = harness.core.log.last_index
     harness.turn(*[acknowledged(1, last, sender) for sender in (2, 3)], *[DurableIndex(id, 0, False) for id in unable])
     assert harness.can_lead is not False
-    harness.wal.free = FREE_BYTES_MIN - 1
+    harness.wal.free = HANDOVER_BYTES - 1
     harness.turn(Tick(), Applied(session, last, 0))
     assert harness.can_lead is False, "the others are told at once"
     return harness

@@ -176,11 +176,11 @@ def test_a_crash_in_the_last_step_loses_no_blob_file(owner: BlobStore, receiver:
 
 
 def test_the_files_of_another_source_make_room(owner: BlobStore, tmp_path: Path) -> None:
-    with small_disk(tmp_path / "disk", 2 + (replacement.ROOM_BYTES >> 20)) as disk:
+    with small_disk(tmp_path / "disk", 2 + (replacement.TRANSFER_FREE_BYTES >> 20)) as disk:
         receiver = receiver_in(disk)
         Incoming(receiver)
         (disk / "store.next" / "000009.blob.0123456789abcdef").write_bytes(bytes(1 << 20))
-        fill(disk, but=replacement.ROOM_BYTES)
+        fill(disk, but=replacement.TRANSFER_FREE_BYTES)
         assert transfer(owner.path, receiver) == 3
 
 

@@ -42,16 +42,7 @@ def build_space(
     options: SpaceOptions, session: Session, calls: Calls, on_sweep_step: Callable[[float, float], None]
 ) -> Space:
     keyspace, raft, clock, replies = session.keyspace, session.raft, session.clock, calls.replies
-    quota = Quota(
-        keyspace,
-        session.node,
-        raft,
-        replies,
-        options.quota_bytes,
-        options.disk_free_bytes,
-        session.timeout_ticks,
-        options.rewriting_bytes,
-    )
+    quota = Quota(session, replies, options.quota_bytes, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
     sweeper = Sweeper(keyspace, replies, clock, on_sweep_step)
     return Space(

@@ -21,17 +21,17 @@ from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.session.callers import Caller
 from cluster.apply.space.flushes import Flushes
-from cluster.apply.space.quota import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX, Quota
+from cluster.apply.space.quota import Quota
 from cluster.runtime import log
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from storage.disk_space import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
 
 CALLERS_MAX = 1000
 """The limit for callers that wait for a defragmentation."""
-RESERVE_FILE_BYTES = 64 << 20
 GARBAGE_BYTES_MIN = 4 << 20
 """The minimum of deleted data for an automatic defragmentation."""
 

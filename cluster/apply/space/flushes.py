@@ -10,10 +10,9 @@ ends the process. So no flush begins while the disk has little free space. Pure.
 from __future__ import annotations
 
 from cluster.apply.space.quota import Quota
+from storage.disk_space import FLUSH_FREE_BYTES
 from storage.keyspace import Keyspace
 
-FLUSH_FREE_BYTES = 40 << 20
-"""The free space that a flush needs. All memtables fit into it."""
 FLUSH_ENTRIES = 20_000
 FLUSH_BYTES = 32 << 20
 """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly creates more files."""

@@ -11,14 +11,7 @@ refuses because the disk of the leader's log is full. The alarm is not in the lo
 that works without it. A member whose own log is full could not even respond: the others commit a write without it, and
 it can't apply what its log doesn't have.
 
-Deleted data leaves the disk only when RocksDB has rewritten its files, and the new files are written before the old
-ones are deleted. So writes must leave DISK_RESERVE_BYTES free, and half of the size of the store's files, up to
-REWRITE_BYTES_MAX: enough to rewrite the rest after half of the data is deleted. The space that a running rewrite uses
-counts towards that half.
-
-Long keys need more. Each is twice in the tables and once in a blob file, and deleting it writes it twice more: in the
-sweep and in the rewrite. So the room is at least the size of the tables, up to twice that of the blob files. A quarter
-is added, because each flush and each new file also repeats keys: in RocksDB's MANIFEST, and in the sweep's position.
+Writes must leave space to rewrite the store (storage/disk_space.py). What a running rewrite uses counts towards it.
 
 Disk space and quota are checked before a request is proposed, so a refused request had no effect. The disk concerns
 only this member, and it accepts writes again as soon as there is space. The quota works as in etcd: the member that
@@ -45,25 +38,18 @@ from collections.abc import Callable
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
+from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
 from cluster.apply.session.features import JOURNAL
-from cluster.apply.session.raft_client import RaftClient
-from cluster.config.identity import Node
 from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.keyspace import Keyspace
+from storage.disk_space import DISK_MARGIN_BYTES, DISK_RESERVE_BYTES, REWRITE_BYTES_MAX, rewrite_bytes
 from storage.state.alarms import NOSPACE
 from storage.state.commit import Commit
 from storage.state.costs import newest_size
 
-DISK_RESERVE_BYTES = 64 << 20
-"""Free disk space for the flushes of accepted writes, deletions and compactions."""
-REWRITE_BYTES_MAX = 2 << 30
-"""RocksDB rewrites a large store in parts: a compaction reads up to 25 tables of 64 MiB, or level 0 and the next."""
-DISK_MARGIN_BYTES = 16 << 20
-"""Hysteresis: the alarm for a full disk ends only when this much more is free."""
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
 
@@ -82,27 +68,24 @@ class Quota:
     Args:
       quota_bytes: 0 means no quota.
       free_bytes: returns the free space on the store's disk.
-      timeout_ticks: the timeout of a request.
       rewriting_bytes: returns the size of the files that RocksDB is writing or is about to delete.
     """
 
     def __init__(
         self,
-        keyspace: Keyspace,
-        node: Node,
-        raft: RaftClient,
+        session: Session,
         replies: Replies,
         quota_bytes: int,
         free_bytes: Callable[[], int],
-        timeout_ticks: int,
         rewriting_bytes: Callable[[], int],
     ) -> None:
-        self._keyspace, self._node, self._raft, self._replies = keyspace, node, raft, replies
-        self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, timeout_ticks
-        self._rewriting_bytes = rewriting_bytes
+        self._keyspace, self._node, self._raft, self._replies = session.keyspace, session.node, session.raft, replies
+        self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, session.timeout_ticks
+        self._rewriting_bytes, self._headroom_gauge = rewriting_bytes, session.metrics.disk_headroom_bytes
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk at the last tick."""
         self._disk_headroom = self.disk_free_bytes - self._reserved_bytes()
+        self._headroom_gauge.set(self._disk_headroom)
         self._disk_full = False
         self._leader_full: tuple[int, int] | None = None  # the leader that refused a proposal, and the tick
         self._raised_at: int | None = None  # the tick in which the alarm was proposed, while it can be in flight
@@ -111,9 +94,7 @@ class Quota:
     def _reserved_bytes(self) -> int:
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
-        size, blobs = self._keyspace.engine.size_bytes(), self._keyspace.engine.blob_bytes().total
-        long_keys = min(size - blobs, 2 * blobs) * 5 // 4
-        rewrite = min(max(size // 2, long_keys), REWRITE_BYTES_MAX)
+        rewrite = rewrite_bytes(self._keyspace.engine.size_bytes(), self._keyspace.engine.blob_bytes().total)
         if self.disk_free_bytes < 2 * DISK_RESERVE_BYTES + rewrite:  # only near the limit: it lists a directory
             rewrite = max(0, rewrite - self._rewriting_bytes())
         return DISK_RESERVE_BYTES + rewrite
@@ -168,7 +149,9 @@ class Quota:
 
     def tick(self) -> None:
         self.disk_free_bytes = self.free_bytes()
-        self._disk_headroom = -1 if self._raft.status.full else self.disk_free_bytes - self._reserved_bytes()
+        headroom = self.disk_free_bytes - self._reserved_bytes()
+        self._headroom_gauge.set(headroom)
+        self._disk_headroom = -1 if self._raft.status.full else headroom
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:
             self._leader_full = None

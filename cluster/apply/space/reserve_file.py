@@ -10,9 +10,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from cluster.apply.space.defragmenter import RESERVE_FILE_BYTES
 from cluster.runtime import log
-from storage.log.wal import SEGMENT_BYTES, node_segment_bytes
+from storage.disk_space import RESERVE_FILE_BYTES, SEGMENT_BYTES
+from storage.log.wal import node_segment_bytes
 
 
 class ReserveFile:

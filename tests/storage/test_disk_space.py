@@ -1,0 +1,41 @@
+"""The thresholds of storage/disk_space.py agree with the code that cannot import them, or that they depend on."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from kvorum import etcd_pb2 as pb
+from kvorum.overview.diagnosis import DISK_WARNING_BYTES, problems
+from kvorum.overview.survey import Seen, Survey
+from storage import disk_space
+from storage.engine.rocks_options import MEMTABLE_BYTES, MEMTABLES_MAX
+from storage.state.requests import Limits
+
+ROOT = Path(__file__).parents[2]
+
+
+def test_the_wal_writer_leaves_the_same_reserve():
+    (mib,) = re.findall(r"DISK_RESERVE_BYTES = (\d+) << 20", (ROOT / "native/src/wal/wal_writer.c").read_text())
+    assert int(mib) << 20 == disk_space.DISK_RESERVE_BYTES
+
+
+def test_memtables_and_batches_fit_into_their_reserves():
+    assert min(disk_space.FLUSH_FREE_BYTES, disk_space.FLUSHES_BYTES // 2) >= MEMTABLES_MAX * MEMTABLE_BYTES
+    assert Limits().batch_bytes_max < disk_space.WAL_RESERVE_BYTES
+
+
+def test_warnings_come_before_refusals():
+    (alert,) = re.findall(r'directory="data"} < (\S+)', (ROOT / "ops/prometheus/rules.yml").read_text())
+    assert float(alert) > disk_space.DISK_RESERVE_BYTES + disk_space.REWRITE_BYTES_MAX
+    assert DISK_WARNING_BYTES > disk_space.TRANSFER_FREE_BYTES
+
+
+@pytest.mark.parametrize(("headroom", "reports"), [(None, 0), (DISK_WARNING_BYTES, 0), (DISK_WARNING_BYTES - 1, 1)])
+def test_the_diagnosis_uses_the_headroom_if_the_member_reports_it(headroom, reports):
+    values = {'kvorum_disk_free_bytes{directory="data"}': 2e9, "kvorum_disk_headroom_bytes": headroom}
+    member = Seen(pb.Member(ID=1, name="n1"), "tcp://n1:2381")
+    metrics = [pb.Metric(name=name, value=value) for name, value in values.items() if value is not None]
+    member.status = pb.StatusResponse(leader=1, metrics=metrics)
+    found = [problem.what for problem in problems(Survey(1, (member,)))]
+    assert found == ["Its disk is nearly full: 2.0 GB are free."] * reports
