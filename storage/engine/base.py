@@ -2,8 +2,7 @@
 
 A write is one atomic batch. A crash leaves an exact prefix of the written batches: never a part of one, and never a
 later one without an earlier one. An engine may lose only the newest batches that `flushed()` does not cover yet.
-`storage.engine.memory`, `storage.engine.rocks` and `storage.engine.write_buffer` implement this and pass the same
-tests.
+`storage.engine.rocks`, `storage.engine.write_buffer` and the tests' memory engine implement it and pass the same tests.
 """
 
 from __future__ import annotations

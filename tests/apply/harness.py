@@ -16,13 +16,13 @@ from cluster.runtime.metrics import ApplyMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.log.entry import Entry
 from storage.protobuf import varint
 from storage.state.membership import first
 from tests.apply.options import apply_options
 from tests.apply.test_snapshots import Export
+from tests.storage.memory_engine import MemoryEngine
 
 ELECTION, TIMEOUT = 10, 70
 MEMBERS = first(pb.Member(ID=id, peerURLs=[f"http://m{id}:2380"]) for id in (1, 2, 3))

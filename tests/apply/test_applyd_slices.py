@@ -12,8 +12,8 @@ from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from storage.disk_space import FLUSH_FREE_BYTES
-from storage.engine.memory import LossyEngine
 from tests.apply.harness import ELECTION, ApplydHarness, attached, get, proposals, put
+from tests.storage.memory_engine import LossyEngine
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from storage.disk_space import DISK_RESERVE_BYTES, RESERVE_FILE_BYTES, REWRITE_BYTES_MAX
 from storage.engine.blob_garbage import BlobBytes
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks_errors import StoreDamaged
 from tests.apply.harness import ApplydHarness, proposals, put
+from tests.storage.memory_engine import MemoryEngine
 
 MIB = 1 << 20
 DEFRAGMENT = wire.encode(Method.DEFRAGMENT, Kind.CALL, 0, 1, b"")

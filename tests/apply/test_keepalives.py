@@ -6,8 +6,8 @@ from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAli
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.session.callers import Caller
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.state.leases import Changes, Leases
+from tests.storage.memory_engine import MemoryEngine
 
 FIRST = 9 << 32
 

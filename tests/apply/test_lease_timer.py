@@ -9,8 +9,8 @@ import pytest
 from cluster.apply.leases import lease_timer as module
 from cluster.apply.leases.lease_timer import CHECKPOINT_SECONDS, EXPIRE_WORK, STALL_SECONDS, THROTTLE, LeaseTimer
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.state.leases import Changes, Leases, LessorId
+from tests.storage.memory_engine import MemoryEngine
 
 PATIENCE = 10.0
 STEP = 0.1

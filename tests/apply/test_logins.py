@@ -17,10 +17,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.state import auth
 from tests.apply.harness import ApplydHarness, proposals
 from tests.apply.test_passwords import Slow
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, range_op, txn_op
 
 HASH = b"$2a$04$YKSFP0iRTrJKpfRkqrB/8.grykW9y9eSG92Ks0Y40IN/a/K.uGngq"

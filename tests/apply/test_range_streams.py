@@ -12,10 +12,10 @@ from cluster.apply.session.callers import Caller
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import reads
 from storage.protobuf import field, varint
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store
 
 ALL = {"key": b"\0", "range_end": b"\0"}

@@ -11,11 +11,11 @@ from cluster.apply.session.callers import Caller
 from cluster.apply.space.sweeper import PAUSE, STEP_SECONDS, Sweeper
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Result
 from storage.mvcc.compaction import STEP_CHANGES
 from storage.proposal_format import pack_proposal
 from storage.state.commit import Commit
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch, put_op
 
 

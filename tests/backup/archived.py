@@ -15,11 +15,11 @@ from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
 from kvorum.wire import Method
 from storage import proposal_format
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import limits
 from storage.mvcc.reads import run_steps
 from storage.snapshot import export
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch, finished
 
 START = 1_800_000_000

@@ -17,13 +17,13 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.backup import past, point
 from kvorum.backup.point import ExactPoint, Reading, Target
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.mvcc.reads import run_steps
 from storage.snapshot import replay, restore
 from storage.snapshot.export import DELETIONS
 from tests.backup.archived import Archived, State, state_of
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import mixed
 from tests.storage.trial import scale_down, swept
 

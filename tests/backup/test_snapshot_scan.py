@@ -7,9 +7,9 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from kvorum.backup.snapshot_scan import SnapshotScan
 from storage import proposal_format
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import export
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch
 
 

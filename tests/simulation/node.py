@@ -32,7 +32,6 @@ from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.watch.broadcast import TOPIC_BYTES
 from cluster.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
-from storage.engine.memory import LossyEngine
 from storage.keyspace import Change, Commit, Keyspace, WriteTxn
 from storage.log.entry import Entry, EntryKind
 from storage.state.membership import Membership, unpack
@@ -46,6 +45,7 @@ from tests.simulation.pipes import Actor, Conversation, Killed
 from tests.simulation.pubsub import Publisher
 from tests.simulation.snapshots import Fetcher, applied
 from tests.simulation.world import MILLISECOND, SECOND, World
+from tests.storage.memory_engine import LossyEngine
 from tests.storage.support import singles
 
 ELECTION_TICKS = 10

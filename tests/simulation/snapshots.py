@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 from cluster.apply.snapshots.catch_up import Progress, Source
 from storage import row_keys, store_state
-from storage.engine.memory import LossyEngine
 from storage.state import membership
 from storage.state.membership import Contents
 from tests.simulation.world import MILLISECOND, SECOND
+from tests.storage.memory_engine import LossyEngine
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node

@@ -19,11 +19,11 @@ from itertools import chain, combinations
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.wire import Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Result, Scan, WriteTxn
 from storage.snapshot import export
 from storage.snapshot.restore import restore
 from tests.simulation.world import MILLISECOND, World
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import finished
 
 SAMPLE_INTERVAL, SAMPLE_ODDS = 200 * MILLISECOND, 0.03

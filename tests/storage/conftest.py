@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from storage.engine.base import Engine
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.engine.write_buffer import WriteBuffer
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.support import Store
 
 

@@ -18,13 +18,13 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage import row_keys
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Result
 from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import pack_proposal
 from storage.state import client_sessions, result_blocks
 from storage.state.results import RecordedError
 from storage.state.session_writes import NO_SESSION, in_session
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import METHOD_OF, Store, complete, contents, delete_op, exists, put_op, range_op
 
 STEPS = 150

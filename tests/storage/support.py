@@ -14,10 +14,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
 from storage import protobuf
 from storage.engine.base import Engine
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Change, Keyspace, Outcome, Result, Scan
 from storage.mvcc.history import revision_changes
 from storage.proposal_format import pack_proposal
+from tests.storage.memory_engine import MemoryEngine
 
 METHOD_OF = {
     pb.RangeRequest: Method.RANGE,

@@ -11,10 +11,10 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from storage.state.alarms import Alarms
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, batch, delete_op, exists, put_op, range_op, txn_op
 
 GET, ACTIVATE, DEACTIVATE = pb.AlarmRequest.GET, pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE

@@ -12,9 +12,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import row_keys, store_state
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Scan
 from storage.state.leases import key_of_lease
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, contents, finished
 from tests.storage.trial import cursor, restored, swept
 

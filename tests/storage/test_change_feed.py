@@ -14,12 +14,12 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import protobuf, row_keys
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.log.configuration import Configuration, encode
 from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import pack_proposal, time_record
 from storage.state import change_feed, journal
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch, contents, delete_op, finished, put_op
 
 START_MS = 1_700_000_000_000

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from storage.engine.memory import MemoryEngine
 from storage.mvcc.reads import run_steps
 from storage.state import client_sessions, permissions, session_writes, write_txn
 from storage.state.changes import Changes
@@ -17,6 +16,7 @@ from storage.state.client_sessions import ClientSession, ClientSessions
 from storage.state.result_blocks import NOT_KEPT, Block
 from storage.state.results import Result
 from storage.state.session_writes import SessionWrites
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.session_trial import RARE, Trial, record
 
 SEEDS = range(12)

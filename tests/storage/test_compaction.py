@@ -11,9 +11,9 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys
 from storage.engine.base import Batch, Engine
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.keyspace import Change, Keyspace
 from storage.mvcc import compaction
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.model import Model
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import Store, contents, delete_op, entry, finished, put_op

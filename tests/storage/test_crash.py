@@ -26,9 +26,9 @@ from kvorum import etcd_pb2 as pb
 from storage import row_keys, store_state
 from storage.engine import rocks_options
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import contents, entry
 
 KEYS = 300

@@ -8,9 +8,9 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from storage import proposal_format, row_keys
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import compaction, dense_sweep, range_tombstones
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch, contents
 from tests.storage.trial import Trial, swept
 

@@ -16,8 +16,8 @@ import storage.mvcc.history
 import storage.mvcc.range_tombstones
 import storage.state.cleaning
 from storage.engine.base import Engine
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.keyspace import Keyspace, Result
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.model import Model
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import complete, contents, entry

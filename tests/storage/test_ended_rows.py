@@ -7,10 +7,10 @@ from itertools import islice
 
 from kvorum import etcd_pb2 as pb
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.mvcc import ended_rows
 from storage.mvcc.ended_rows import EndedRows
 from storage.mvcc.range_tombstones import is_ended
+from tests.storage.memory_engine import MemoryEngine
 
 
 def test_scans_return_exactly_the_rows_that_are_not_ended(monkeypatch):

@@ -11,10 +11,10 @@ import pytest
 from rocksdict import Options, Rdict
 
 from storage.engine.base import Batch, Engine
-from storage.engine.memory import LossyEngine
 from storage.engine.rocks import NotOurStore, RocksEngine
 from storage.engine.rocks_errors import StoreInUse
 from storage.engine.rocks_options import MEMTABLE_BYTES
+from tests.storage.memory_engine import LossyEngine
 
 
 def written(engine: Engine, *pairs: tuple[bytes, bytes | None]) -> None:

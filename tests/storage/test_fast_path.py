@@ -9,10 +9,10 @@ import pytest
 from kvorum import wire
 from kvorum.wire import Kind
 from native.fast_path import FastPath, FastPathResult
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from tests.native.batches import request
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import contents
 

@@ -12,11 +12,11 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Scan
 from storage.mvcc.reads import SLICE_BYTES
 from storage.protobuf import DELETE, parse_event
 from storage.state import hashes
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, contents, finished
 from tests.storage.test_determinism import a_log, replayed
 

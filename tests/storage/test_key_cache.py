@@ -10,8 +10,8 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, contents, delete_op, entry, exists, put_op, range_op
 from tests.storage.test_determinism import a_log
 

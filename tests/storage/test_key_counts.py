@@ -9,9 +9,9 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.engine.memory import LossyEngine
 from storage.keyspace import Keyspace
 from storage.mvcc.key_counts import KeyCounts
+from tests.storage.memory_engine import LossyEngine
 from tests.storage.support import entry
 
 

@@ -6,10 +6,10 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.keyspace import Keyspace, Result, Scan
 from storage.state import leases as module
 from storage.state.leases import LessorId
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.support import Store, contents, delete_op, exists, finished, put_op
 
 GONE = pb.Event.DELETE

@@ -13,12 +13,12 @@ import storage.state.changes
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from storage import protobuf
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import pack_proposal
 from storage.state import methods
 from tests.native.batches import request as random_record
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import (
     Store,

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from storage.engine.base import Engine
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.engine.write_buffer import WriteBuffer
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.trial import RARE, Trial
 
 ENGINES: list[Callable[[Path], Engine]] = [

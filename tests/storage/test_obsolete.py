@@ -8,10 +8,10 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import range_tombstones
 from storage.mvcc.obsolete import obsolete
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import mixed
 from tests.storage.support import entry, singles
 

@@ -7,9 +7,9 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.engine.memory import MemoryEngine, MemoryValues
 from storage.keyspace import Keyspace, Result, Scan
 from storage.mvcc.reads import Page
+from tests.storage.memory_engine import MemoryEngine, MemoryValues
 from tests.storage.support import Store, answer, exists, finished, put_op, range_op
 
 KEYS = 7000

@@ -14,7 +14,6 @@ from kvorum.wire import Method
 from storage import formats, proposal_format, row_keys
 from storage.engine import references
 from storage.engine.base import Batch
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.engine.value_cache import ValueCache
@@ -22,6 +21,7 @@ from storage.engine.write_buffer import WriteBuffer
 from storage.keyspace import Keyspace, Scan
 from storage.mvcc import dense_sweep, limits
 from storage.snapshot import export, restore
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import batch, contents, finished
 from tests.storage.trial import TURNS, Trial, everything, swept
 

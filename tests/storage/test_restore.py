@@ -12,11 +12,11 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database, Entry
 from storage import row_keys
 from storage.engine.base import Engine
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.log.entry import RESTORED
 from storage.snapshot import bolt, export, restore
 from storage.state.leases import Leases
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, entry
 from tests.storage.test_bolt import written
 

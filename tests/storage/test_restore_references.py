@@ -7,10 +7,10 @@ from contextlib import closing
 
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import export, restore
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.test_references import VALUE, apply, stored_references
 
 

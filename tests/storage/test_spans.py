@@ -9,10 +9,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from storage import row_keys
 from storage.engine.base import Batch, Engine
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import restore
 from storage.snapshot.export import snapshot
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, delete_op, entry, put_op
 from tests.storage.test_bolt import written
 

@@ -8,9 +8,9 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import compaction, range_tombstones
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import Store, contents, delete_op, entry, put_op
 

@@ -11,9 +11,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import row_keys, store_state
 from storage.engine.base import Batch, Engine
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace, Outcome, Result
 from storage.proposal_format import pack_proposal
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import Store, answer, batch, contents, delete_op, entry, exists, put_op, range_op
 

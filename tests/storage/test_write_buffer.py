@@ -8,8 +8,8 @@ import random
 import pytest
 
 from storage.engine.base import Batch
-from storage.engine.memory import LossyEngine
 from storage.engine.write_buffer import BYTES_MAX, WriteBuffer
+from tests.storage.memory_engine import LossyEngine
 
 KEYS = [bytes([n]) for n in range(20)]
 

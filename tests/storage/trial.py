@@ -32,11 +32,11 @@ from kvorum._bbolt import Database
 from kvorum.wire import Method
 from storage import proposal_format, row_keys, store_state
 from storage.engine.base import Engine
-from storage.engine.memory import LossyEngine, MemoryEngine
 from storage.keyspace import Change, Keyspace, Result, Scan
 from storage.mvcc.reads import run_steps
 from storage.snapshot import export, restore
 from storage.state import methods
+from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.model import Model
 from tests.storage.requests_at_random import mixed
 from tests.storage.support import METHOD_OF, answer, batch, complete, contents, finished, singles

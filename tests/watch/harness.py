@@ -25,10 +25,10 @@ from cluster.watchd import Watchd
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from storage.protobuf import varint
+from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import singles
 
 

@@ -16,9 +16,9 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Watch
 from kvorum.wire import Kind, Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.state import auth
+from tests.storage.memory_engine import MemoryEngine
 from tests.watch.harness import World
 from tests.watch.test_broadcast import BroadcastWorld, Subscriber
 

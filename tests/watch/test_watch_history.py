@@ -13,9 +13,9 @@ from cluster.ipc.messages import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.engine.memory import MemoryEngine
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
+from tests.storage.memory_engine import MemoryEngine
 from tests.watch.harness import World
 
 PROGRESS = wire.encode(

@@ -29,9 +29,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import segments
 from storage import row_keys
-from storage.engine.memory import MemoryEngine
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
+from tests.storage.memory_engine import MemoryEngine
 from tests.system.faults.test_failpoints import FailpointCluster
 from tests.system.faults.test_kill import kill_cluster
 from tests.system.harness.cluster import PROCESSES, ROOT, Cluster, alive, clean_environment, eventually
