@@ -28,6 +28,7 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import chain
 
+from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Entry
 from storage import protobuf, row_keys, tags
 from storage.engine.base import Engine
@@ -45,8 +46,6 @@ _REVISION = struct.Struct(">QcQ")
 _U64 = struct.Struct(">Q")
 _MASK = (1 << 64) - 1
 _EMPTY = (b"cluster", b"members_removed")
-_LEASE_ID, _LEASE_TTL, _LEASE_REMAINING_TTL = b"\x08", b"\x10", b"\x18"
-"""The protobuf tags of etcd's leasepb.Lease, which kvorum/etcd.proto does not have."""
 _PUT = protobuf.put_event(b"")[0]
 
 
@@ -115,12 +114,8 @@ def _auth(engine: Engine, start: bytes, end: bytes) -> Iterator[Entry]:
 def _leases(keyspace: Keyspace) -> Iterator[Entry]:
     leases = keyspace.leases
     for id in sorted(leases.granted, key=lambda id: id & _MASK):
-        fields = (
-            (_LEASE_ID, id),
-            (_LEASE_TTL, leases.granted[id]),
-            (_LEASE_REMAINING_TTL, leases.remaining.get(id, 0)),
-        )
-        yield _U64.pack(id & _MASK), b"".join([protobuf.int_field(tag, number) for tag, number in fields])
+        lease = pb.LeaseState(ID=id, TTL=leases.granted[id], remaining_TTL=leases.remaining.get(id, 0))
+        yield _U64.pack(id & _MASK), lease.SerializeToString()
 
 
 def _members(keyspace: Keyspace) -> Iterator[Entry]:

@@ -43,7 +43,6 @@ from storage.state.leases import Leases
 
 _REVISION = struct.Struct(">QcQ")
 _ID = struct.Struct(">q")
-_LEASE_ID, _LEASE_TTL, _LEASE_REMAINING_TTL = 1, 2, 3  # field numbers of etcd's leasepb.Lease
 _REVISION_MAX = (1 << 63) - 1
 
 
@@ -180,11 +179,11 @@ def _leases(snapshot: Database, engine: Engine) -> set[int]:
     """Write the leases without their keys. Returns their ids."""
     batch = Batch()
     changes, granted = LeaseChanges(Leases(engine), batch), set[int]()
-    for key, lease in snapshot.entries(b"lease"):
+    for key, value in snapshot.entries(b"lease"):
         (id,) = _ID.unpack(key)
-        numbers = _varints(lease)
-        ttl, remaining = numbers.get(_LEASE_TTL, 0), numbers.get(_LEASE_REMAINING_TTL, 0)
-        if not id or numbers.get(_LEASE_ID, 0) != id & (1 << 64) - 1 or not 0 < ttl <= _REVISION_MAX or remaining > ttl:
+        lease = pb.LeaseState.FromString(value)
+        ttl, remaining = lease.TTL, lease.remaining_TTL
+        if not id or id != lease.ID or ttl <= 0 or not 0 <= remaining <= ttl:
             raise Damaged(f"lease {id:x} is not one that etcd writes")
         changes.grant(id, ttl, 0)
         if remaining:
@@ -192,26 +191,6 @@ def _leases(snapshot: Database, engine: Engine) -> set[int]:
         granted.add(id)
     engine.write(batch)
     return granted
-
-
-def _varints(message: bytes) -> dict[int, int]:
-    """The fields of a message that has only integers."""
-    found: dict[int, int] = {}
-    numbers: list[int] = []
-    number = shift = 0
-    for byte in message:
-        number |= (byte & 127) << shift
-        shift += 7
-        if byte < 128:
-            numbers.append(number)
-            number = shift = 0
-    if shift or len(numbers) % 2:
-        raise Damaged("a lease is truncated")
-    for tag, value in zip(numbers[::2], numbers[1::2], strict=True):
-        if tag & 7:
-            raise Damaged("a lease holds more than numbers")
-        found[tag >> 3] = value
-    return found
 
 
 def _alarms(snapshot: Database, engine: Engine) -> None:

@@ -132,6 +132,8 @@ PLACE = struct.pack(">QcQ", 2, b"_", 0)
         {b"key": [(PLACE, b"\xff")]},
         {b"key": [(struct.pack(">QcQ", 2, b"_", 1 << 40), kv(2))]},
         {b"key": [], b"lease": [(bytes(8), b"")]},
+        {b"key": [], b"lease": [(struct.pack(">q", 7), pb.LeaseState(ID=7, TTL=-1).SerializeToString())]},
+        {b"key": [], b"lease": [(struct.pack(">q", 7), b"\x08\x07\x10\x05\x18" + b"\xff" * 9 + b"\x01")]},
         {b"key": [], b"lease": [(struct.pack(">q", 7), b"\x08\x07")]},
         {b"key": [], b"lease": [(struct.pack(">q", 7), b"\x08\x07\x10\x80")]},
         {b"key": [], b"meta": [(b"finishedCompactRev", b"short")]},
