@@ -1,21 +1,12 @@
-"""Reads the validity period of a certificate.
-
-Python's ssl module exposes it only for a peer's certificate, and importing it costs 5 MB. So the two dates are looked
-up in the DER encoding (RFC 5280, 4.1): Certificate { TBSCertificate { [0] version, serial, algorithm, issuer, Validity
-...
-"""
+"""Reads the validity period of certificates with OpenSSL. Importing `cryptography` would cost each process memory."""
 
 from __future__ import annotations
 
-import binascii
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from functools import lru_cache
 
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
-
-_BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
-_VERSION, _UTC_TIME = 0xA0, 0x17
 
 
 def certificate_dates(config: NodeConfig) -> Iterator[tuple[str, float, float]]:
@@ -33,31 +24,12 @@ def certificate_dates(config: NodeConfig) -> Iterator[tuple[str, float, float]]:
             log.debug(f"{path}: {error}")
 
 
+@lru_cache(maxsize=8)  # every scrape asks, and OpenSSL also decodes the public key
 def validity(pem: bytes) -> tuple[float, float]:
     """The dates of the first certificate in a PEM file, in seconds since 1970. Raises ValueError."""
-    text = pem.partition(_BEGIN)[2].partition(_END)[0]
-    try:
-        _, certificate = next(_elements(binascii.a2b_base64(text)))
-        _, signed = next(_elements(certificate))
-        fields = [content for tag, content in _elements(signed) if tag != _VERSION]
-        begins, ends = (_time(tag, content) for tag, content in _elements(fields[3]))
-    except (IndexError, StopIteration) as error:
-        raise ValueError("not a certificate") from error
-    return begins, ends
+    from native._edge import ffi, lib  # a supervisor without certificates need not load it
 
-
-def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """Tag and content of each element."""
-    at = 0
-    while at < len(der):
-        tag, length, at = der[at], der[at + 1], at + 2
-        if length & 0x80:  # the length of the length
-            size = length & 0x7F
-            length, at = int.from_bytes(der[at : at + size], "big"), at + size
-        yield tag, der[at : at + length]
-        at += length
-
-
-def _time(tag: int, content: bytes) -> float:
-    format = "%y%m%d%H%M%SZ" if tag == _UTC_TIME else "%Y%m%d%H%M%SZ"
-    return datetime.strptime(content.decode("ascii"), format).replace(tzinfo=UTC).timestamp()
+    dates = ffi.new("int64_t[2]")
+    if not lib.tls_validity(pem, len(pem), dates):
+        raise ValueError("not a certificate")
+    return float(dates[0]), float(dates[1])

@@ -24,14 +24,12 @@ def test_the_dates_are_those_that_the_certificate_has(year: int) -> None:
     "text", [b"", b"-----BEGIN CERTIFICATE-----\nMAA=\n", b"-----BEGIN CERTIFICATE-----\n!\n", b"0\x83"]
 )
 def test_another_file_is_refused(text: bytes) -> None:
-    with pytest.raises(ValueError, match=r"certificate|padding|base64"):
+    with pytest.raises(ValueError, match="not a certificate"):
         validity(text)
 
 
 def test_a_certificate_that_is_cut_off_is_refused() -> None:
     pem = trustme.CA().cert_pem.bytes()
     for end in range(30, len(pem) - 30, 40):
-        try:
-            assert len(validity(pem[:end])) == 2
-        except ValueError:
-            continue
+        with pytest.raises(ValueError, match="not a certificate"):
+            validity(pem[:end])

@@ -254,3 +254,15 @@ void tls_files_free(struct tls_files *f) {
     SSL_CTX_free(f->context);
     f->context = NULL;
 }
+
+bool tls_validity(const char *pem, int length, int64_t dates[2]) {
+    BIO *text = BIO_new_mem_buf(pem, length);
+    X509 *x = text ? PEM_read_bio_X509(text, NULL, NULL, (void *)"") : NULL; /* "": never prompt for a password */
+    struct tm tm[2];
+    bool found = x && ASN1_TIME_to_tm(X509_get0_notBefore(x), &tm[0]) && ASN1_TIME_to_tm(X509_get0_notAfter(x), &tm[1]);
+    for (int i = 0; found && i < 2; i++) dates[i] = timegm(&tm[i]);
+    X509_free(x);
+    BIO_free(text);
+    ERR_clear_error();
+    return found;
+}

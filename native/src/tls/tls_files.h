@@ -42,6 +42,9 @@ struct tls_config {
                                          certificate is its user (edge.h) */
 };
 
+/* The start and the end of validity of the first certificate in PEM text, in Unix seconds. False: there is none. */
+bool tls_validity(const char *pem, int length, int64_t dates[2]);
+
 /* cdef: end */
 
 enum {
