@@ -51,7 +51,7 @@ from cluster.apply.shutdown import Shutdown
 from cluster.apply.snapshots.builder import SnapshotOptions, build_snapshots
 from cluster.apply.space.builder import SpaceOptions, build_space
 from cluster.config.identity import Node
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     Attached,
     AuditLines,
     ChangeRefused,

@@ -42,7 +42,7 @@ from cluster.gateway.methods import methods, unknown
 from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.responses import INTERNAL_MASK, INTERNAL_OFFSET, KIND_OFFSET
 from cluster.http.access import ALL, Access
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts, log
 from cluster.runtime.exits import Exit

@@ -32,7 +32,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Protocol
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
     Attach,

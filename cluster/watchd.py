@@ -57,7 +57,7 @@ from collections.abc import Callable, Container, Iterable
 from typing import TYPE_CHECKING, Protocol
 
 from cluster.config.identity import Node
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     Changes,
     History,
     Identified,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from cluster.apply.admission import DEFER_SECONDS
 from cluster.apply.auth.logins import Logins
 from cluster.apply.session.raft_client import RaftClient
-from cluster.ipc.messages import Identified, Identify, Message
+from cluster.ipc.message_types import Identified, Identify, Message
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.keyspace import Keyspace

@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     Changes,
     History,
     HistoryRequest,

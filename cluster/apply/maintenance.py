@@ -19,7 +19,7 @@ from cluster.apply.session.callers import Caller
 from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
 from cluster.apply.space.defragmenter import sizes
-from cluster.ipc.messages import MoveLeader
+from cluster.ipc.message_types import MoveLeader
 from cluster.runtime import log
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from cluster.apply.calls.outbox import Outbox
 from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.session.raft_client import RaftClient
-from cluster.ipc.messages import MoveLeader
+from cluster.ipc.message_types import MoveLeader
 from kvorum import wire
 from kvorum.wire import Kind
 from storage.keyspace import Keyspace

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.ipc.messages import Applied, Attach, Fenced
+from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raftd import MembersFound, Raftd

@@ -10,7 +10,7 @@ import zmq
 
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
-from cluster.ipc.messages import AuditLines
+from cluster.ipc.message_types import AuditLines
 from cluster.ipc.transport import WatchLink
 from cluster.runtime import log
 from cluster.runtime.exits import Exit

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import Sockets, Ticker
 from native.edge import Edge
 from native.relay import Relay

@@ -12,7 +12,7 @@ client side opens it with an attach message, and the serving side (raft for appl
 message of another session dates from before a restart. The client side drops it. The serving side responds with Fenced
 or WatchLost, and the sender attaches again.
 
-Import the types from cluster.ipc.messages, which also encodes them. Pure.
+cluster/ipc/messages.py encodes the messages. Pure.
 """
 
 from __future__ import annotations
@@ -529,3 +529,12 @@ class RevisionPart(NamedTuple):
     more: int
     compacted: int
     changes: list[Change]
+
+
+Message = (
+    Attach | Propose | ReadIndex | Applied | MoveLeader | ForwardRequest | ForwardResponse | MembershipApplied
+    | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
+    | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
+    | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
+    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines
+)  # fmt: skip

@@ -1,4 +1,4 @@
-"""Encodes the messages between the processes of a node, and re-exports their types (cluster/ipc/message_types.py).
+"""Encodes the messages between the processes of a node (cluster/ipc/message_types.py).
 
     head | u8 type | fields, little-endian ...      body | long data: the data of entries, changes, texts
 
@@ -11,117 +11,39 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from cluster.ipc.message_types import (
-    NEVER_IN_TOUCH,
-    REPORT_TICKS,
-    Applied,
-    Attach,
-    Attached,
-    AuditLines,
-    ChangeMembership,
-    ChangeRefused,
-    Changes,
-    Committed,
-    Discard,
-    DurableIndex,
-    Fenced,
-    Fetch,
-    ForwardedRequest,
-    ForwardedResponse,
-    ForwardRequest,
-    ForwardResponse,
-    FromOutsider,
-    FromRemoved,
-    History,
-    HistoryRequest,
-    Identified,
-    Identify,
-    Install,
-    Introduced,
-    Introduction,
-    JoinRequest,
-    Members,
-    MembershipApplied,
-    MoveLeader,
-    PeerChange,
-    PeerRefusal,
-    PeerRequest,
-    PeerResponse,
-    Progress,
-    Propose,
-    QuorumSilence,
-    ReadFailed,
-    ReadIndex,
-    ReadReady,
-    Rejected,
-    Removed,
-    Replay,
-    RevisionPart,
-    RevisionRequest,
-    Rules,
-    SnapshotNeeded,
-    SnapshotOffer,
-    SnapshotReady,
-    SnapshotWanted,
-    Status,
-    Tick,
-    WatchAck,
-    WatchAttach,
-    WatchAttached,
-    WatchDetach,
-    WatchLost,
-)
+from cluster.ipc import message_types as types
+from cluster.ipc.message_types import Changes, Committed, History, Message, Propose, Rejected, RevisionPart
 from storage.keyspace import Change
 from storage.log import entry
 from storage.log.entry import MalformedEntries
-
-__all__ = [
-    "NEVER_IN_TOUCH", "REPORT_TICKS", "Applied", "Attach", "Attached", "AuditLines", "ChangeMembership",
-    "ChangeRefused", "Changes", "Committed", "Discard", "DurableIndex", "Fenced", "Fetch", "ForwardRequest",
-    "ForwardResponse", "ForwardedRequest", "ForwardedResponse", "FromOutsider", "FromRemoved", "History",
-    "HistoryRequest", "Identified", "Identify", "Install", "Introduced", "Introduction", "JoinRequest",
-    "MalformedFrame", "Members", "MembershipApplied", "Message", "MoveLeader", "PeerChange", "PeerRefusal",
-    "PeerRequest", "PeerResponse", "Progress", "Propose", "QuorumSilence", "ReadFailed", "ReadIndex", "ReadReady",
-    "Rejected", "Removed", "Replay", "RevisionPart", "RevisionRequest", "Rules", "SnapshotNeeded", "SnapshotOffer",
-    "SnapshotReady", "SnapshotWanted", "Status", "Tick", "WatchAck", "WatchAttach", "WatchAttached", "WatchDetach",
-    "WatchLost", "decode", "encode",
-]  # fmt: skip
 
 
 class MalformedFrame(ValueError):
     """The frames are not a valid message. Between processes of one node this means a bug or a mix of versions."""
 
 
-Message = (
-    Attach | Propose | ReadIndex | Applied | MoveLeader | ForwardRequest | ForwardResponse | MembershipApplied
-    | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
-    | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
-    | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
-    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines
-)  # fmt: skip
-
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
-    3: (ReadIndex, struct.Struct("<QQ")),
-    4: (Applied, struct.Struct("<QQQBB")),
-    5: (MoveLeader, struct.Struct("<QQB")),
-    27: (Replay, struct.Struct("<QQQ")),
-    10: (Attached, struct.Struct("<Q")),
-    11: (Fenced, struct.Struct("<Q")),
-    13: (Status, struct.Struct("<QQQQBBQ")),
-    14: (ReadReady, struct.Struct("<QQQ")),
-    15: (ReadFailed, struct.Struct("<QQ")),
-    19: (ChangeRefused, struct.Struct("<QQQ")),
-    40: (SnapshotWanted, struct.Struct("<QQQQ")),
-    42: (Install, struct.Struct("<QQ")),
-    43: (Discard, struct.Struct("<QQ")),
-    20: (WatchAttach, struct.Struct("<QB")),
-    21: (WatchAck, struct.Struct("<QQ")),
-    23: (WatchDetach, struct.Struct("<Q")),
-    22: (HistoryRequest, struct.Struct("<QQqQ")),
-    24: (RevisionRequest, struct.Struct("<QQq")),
-    30: (WatchAttached, struct.Struct("<QqqQBB")),
-    31: (WatchLost, struct.Struct("<Q")),
-    33: (Progress, struct.Struct("<QQqqQQ")),
+    3: (types.ReadIndex, struct.Struct("<QQ")),
+    4: (types.Applied, struct.Struct("<QQQBB")),
+    5: (types.MoveLeader, struct.Struct("<QQB")),
+    27: (types.Replay, struct.Struct("<QQQ")),
+    10: (types.Attached, struct.Struct("<Q")),
+    11: (types.Fenced, struct.Struct("<Q")),
+    13: (types.Status, struct.Struct("<QQQQBBQ")),
+    14: (types.ReadReady, struct.Struct("<QQQ")),
+    15: (types.ReadFailed, struct.Struct("<QQ")),
+    19: (types.ChangeRefused, struct.Struct("<QQQ")),
+    40: (types.SnapshotWanted, struct.Struct("<QQQQ")),
+    42: (types.Install, struct.Struct("<QQ")),
+    43: (types.Discard, struct.Struct("<QQ")),
+    20: (types.WatchAttach, struct.Struct("<QB")),
+    21: (types.WatchAck, struct.Struct("<QQ")),
+    23: (types.WatchDetach, struct.Struct("<Q")),
+    22: (types.HistoryRequest, struct.Struct("<QQqQ")),
+    24: (types.RevisionRequest, struct.Struct("<QQq")),
+    30: (types.WatchAttached, struct.Struct("<QqqQBB")),
+    31: (types.WatchLost, struct.Struct("<Q")),
+    33: (types.Progress, struct.Struct("<QQqqQQ")),
 }
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2
@@ -130,20 +52,20 @@ _CHANGES: Final = 32
 _REJECTED, _HISTORY, _REVISION = 16, 34, 35
 _TWO = struct.Struct("<QQ")
 _WITH_BODY: dict[int, tuple[type, struct.Struct]] = {
-    1: (Attach, struct.Struct("<QQQQ")),
-    6: (ForwardRequest, _TWO),
-    7: (ForwardResponse, struct.Struct("<QQQ")),
-    8: (MembershipApplied, _TWO),
-    9: (ChangeMembership, _TWO),
-    41: (Fetch, _TWO),
-    44: (SnapshotOffer, struct.Struct("<QQQ")),
-    45: (SnapshotReady, struct.Struct("<QQQ")),
-    17: (ForwardedRequest, struct.Struct("<QQQ")),
-    18: (ForwardedResponse, _TWO),
-    25: (Identify, _TWO),
-    26: (AuditLines, struct.Struct("<Q")),
-    36: (Rules, _TWO),
-    37: (Identified, _TWO),
+    1: (types.Attach, struct.Struct("<QQQQ")),
+    6: (types.ForwardRequest, _TWO),
+    7: (types.ForwardResponse, struct.Struct("<QQQ")),
+    8: (types.MembershipApplied, _TWO),
+    9: (types.ChangeMembership, _TWO),
+    41: (types.Fetch, _TWO),
+    44: (types.SnapshotOffer, struct.Struct("<QQQ")),
+    45: (types.SnapshotReady, struct.Struct("<QQQ")),
+    17: (types.ForwardedRequest, struct.Struct("<QQQ")),
+    18: (types.ForwardedResponse, _TWO),
+    25: (types.Identify, _TWO),
+    26: (types.AuditLines, struct.Struct("<Q")),
+    36: (types.Rules, _TWO),
+    37: (types.Identified, _TWO),
 }
 """Messages whose last field is sent as the body."""
 _WITH_BODY_BY_TYPE = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _WITH_BODY.items()}

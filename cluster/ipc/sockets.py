@@ -13,7 +13,7 @@
                                           (cluster/watch/broadcast.py)
     the gateway        DEALER ipc         a client of apply and watch; reports when their connection breaks
     ZAP                REP inproc         libzmq asks it whether a subscriber's key is allowed
-    own processes      ROUTER/DEALER ipc  no limit here: the protocols have windows (cluster/ipc/messages.py)
+    own processes      ROUTER/DEALER ipc  no limit here: the protocols have windows (cluster/ipc/message_types.py)
 
 The peers' sockets use TLS where the address begins with tls:// (native/src/zmtp/zmtp_tls.h). Those for clients and
 subscribers use CURVE if the node has a key for it (cluster/ipc/client_keys.py).

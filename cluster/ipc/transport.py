@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from cluster.config.node import NodeConfig
 from cluster.ipc import messages, sockets
 from cluster.ipc.client_keys import ClientKeys, GuardedPort, SubscriberKeys
-from cluster.ipc.messages import Message, Progress, Status, Tick
+from cluster.ipc.message_types import Message, Progress, Status, Tick
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.ipc.visible_revision import VisibleRevision

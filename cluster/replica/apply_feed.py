@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from cluster.ipc.messages import Committed
+from cluster.ipc.message_types import Committed
 from cluster.raft.core import Raft
 from cluster.replica.links import Link
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.ipc.messages import NEVER_IN_TOUCH
+from cluster.ipc.message_types import NEVER_IN_TOUCH
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 

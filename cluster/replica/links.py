@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     DurableIndex,
     FromOutsider,
     FromRemoved,

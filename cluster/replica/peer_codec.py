@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     DurableIndex,
     Introduced,
     Introduction,

@@ -11,16 +11,7 @@ from cluster.config.node import NodeConfig
 from cluster.config.urls import for_clients
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
-from cluster.ipc.messages import (
-    Attached,
-    FromOutsider,
-    FromRemoved,
-    JoinRequest,
-    Members,
-    Message,
-    Removed,
-    Tick,
-)
+from cluster.ipc.message_types import Attached, FromOutsider, FromRemoved, JoinRequest, Members, Message, Removed, Tick
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer

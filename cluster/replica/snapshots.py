@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from cluster.ipc.messages import Discard, Fetch, Install, Message, SnapshotNeeded, SnapshotReady, SnapshotWanted
+from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotNeeded, SnapshotReady, SnapshotWanted
 from cluster.raft.core import Append, Raft, Role, SnapshotMetadata
 
 REPEAT_TICKS = 10

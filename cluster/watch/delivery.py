@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from cluster.config.identity import Node
-from cluster.ipc.messages import History, RevisionPart
+from cluster.ipc.message_types import History, RevisionPart
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.broadcast import Groups, ParsedChange, WatchSpec, event_field
 from cluster.watch.clients import WatchClients

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     Changes,
     History,
     HistoryRequest,

@@ -11,7 +11,7 @@ from typing import Any
 from cluster.apply.snapshots.sender import ExportOptions
 from cluster.applyd import Applyd
 from cluster.config import identity
-from cluster.ipc.messages import Attached, Committed, Message, Propose, ReadIndex, ReadReady, Status, Tick
+from cluster.ipc.message_types import Attached, Committed, Message, Propose, ReadIndex, ReadReady, Status, Tick
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

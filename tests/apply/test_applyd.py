@@ -9,7 +9,7 @@ import pytest
 
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
 from cluster.applyd import Superseded
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
     Attach,

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from cluster.apply.space.flushes import FLUSH_TICKS
-from cluster.ipc.messages import Propose, Rejected, Status, Tick
+from cluster.ipc.message_types import Propose, Rejected, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.message import Message
 
-from cluster.ipc.messages import AuditLines
+from cluster.ipc.message_types import AuditLines
 from cluster.ipc.origins import JSON_CALL, Origin
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

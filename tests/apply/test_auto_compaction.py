@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.space.auto_compaction import REVISION_SECONDS, ByRevision, Periodic
-from cluster.ipc.messages import Status
+from cluster.ipc.message_types import Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

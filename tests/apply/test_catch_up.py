@@ -13,7 +13,7 @@ from cluster.apply.snapshots.catch_up import (
     decode_sources,
     encode_sources,
 )
-from cluster.ipc.messages import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted, Status
+from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted, Status
 from kvorum import etcd_pb2 as pb
 from storage.state.membership import Contents, first, pack
 from tests.apply.harness import MEMBERS, ApplydHarness

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from cluster.apply.change_feed import HOLD_SECONDS, REVISIONS_MAX
 from cluster.apply.session.features import JOURNAL
 from cluster.apply.session.wall_clock import WallClock
-from cluster.ipc.messages import ReadIndex, Status
+from cluster.ipc.message_types import ReadIndex, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.apply import admission, client_sessions
 from cluster.apply.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
-from cluster.ipc.messages import Applied, Propose, Status, Tick
+from cluster.ipc.message_types import Applied, Propose, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -8,7 +8,7 @@ import pytest
 
 import storage.mvcc.range_tombstones
 from cluster.apply.corruption import SWEEP_SECONDS, Hash, corrupt, corrupt_state
-from cluster.ipc.messages import Propose
+from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.apply.shutdown import LEAVING, QUIET_TICKS
-from cluster.ipc.messages import MoveLeader, Status
+from cluster.ipc.message_types import MoveLeader, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from tests.apply.harness import ELECTION, ApplydHarness, attached, proposals, put

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.reads import long_responses
-from cluster.ipc.messages import Propose
+from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.apply import membership as rules
 from cluster.apply.membership import Plan
-from cluster.ipc.messages import ChangeMembership, ChangeRefused, Committed, MembershipApplied, Tick
+from cluster.ipc.message_types import ChangeMembership, ChangeRefused, Committed, MembershipApplied, Tick
 from cluster.ipc.transport import ClientFrame
 from cluster.raft.membership import ChangeKind
 from cluster.replica.change_request import Refusal, unpack

@@ -7,7 +7,7 @@ import random
 import pytest
 from google.protobuf.message import Message
 
-from cluster.ipc.messages import Committed
+from cluster.ipc.message_types import Committed
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

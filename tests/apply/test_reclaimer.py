@@ -9,7 +9,7 @@ import pytest
 
 from cluster.apply.space import quota as quota_module
 from cluster.apply.space import reclaimer
-from cluster.ipc.messages import Propose, Tick
+from cluster.ipc.message_types import Propose, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

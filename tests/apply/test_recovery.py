@@ -7,7 +7,7 @@ import pytest
 from cluster.apply.reads import recovery
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
 from cluster.apply.session.high_water import HighWater
-from cluster.ipc.messages import Attached, Committed, ForwardRequest, Replay, Status
+from cluster.ipc.message_types import Attached, Committed, ForwardRequest, Replay, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -11,7 +11,7 @@ from cluster.gateway.local_calls import LOCAL
 from cluster.gateway.responses import INTERNAL
 from cluster.gatewayd import Gateway
 from cluster.http.access import ALL, Access
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.runtime import call_counts
 from cluster.runtime.call_counts import LASTED_MS
 from cluster.runtime.metrics import GatewayMetrics

@@ -12,7 +12,7 @@ from cluster.gateway.methods import methods
 from cluster.gateway.responses import INTERNAL
 from cluster.gateway.tokens import TOKEN_BYTES_MAX
 from cluster.gatewayd import HANG_SECONDS, STATUS_SECONDS
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from native import edge

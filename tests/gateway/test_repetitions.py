@@ -14,7 +14,7 @@ import pytest
 
 from cluster.gateway.gateway_link import Disconnected
 from cluster.gateway.local_calls import LOCAL
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

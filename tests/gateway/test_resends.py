@@ -28,7 +28,7 @@ from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.local_calls import LOCAL
 from cluster.gateway.methods import NATIVE_ONLY
 from cluster.gateway.outgoing import UNSENT_TICKS
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.watch.streams import ACCEPTS_SHARED, Stream, StreamKey, Watcher, shared_record
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

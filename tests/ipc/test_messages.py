@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.ipc import messages
-from cluster.ipc.messages import (
+from cluster.ipc import message_types, messages
+from cluster.ipc.message_types import (
     Applied,
     Attach,
     Attached,
@@ -25,7 +25,6 @@ from cluster.ipc.messages import (
     HistoryRequest,
     Identified,
     Identify,
-    MalformedFrame,
     MembershipApplied,
     MoveLeader,
     Progress,
@@ -45,6 +44,7 @@ from cluster.ipc.messages import (
     WatchDetach,
     WatchLost,
 )
+from cluster.ipc.messages import MalformedFrame
 from storage.keyspace import Change
 from storage.log.entry import Entry
 
@@ -94,13 +94,13 @@ any_message = st.one_of(
 
 
 @given(any_message)
-def test_decoding_gives_the_encoded_message(message: messages.Message) -> None:
+def test_decoding_gives_the_encoded_message(message: message_types.Message) -> None:
     assert messages.decode(*messages.encode(message)) == message
 
 
 @given(any_message, st.data())
 def test_a_truncated_message_is_refused_or_decodes_to_another_message(
-    message: messages.Message, data: st.DataObject
+    message: message_types.Message, data: st.DataObject
 ) -> None:
     """Messages that end with bytes or a list are valid if they are cut between elements. All other cuts must be
     refused."""

@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 from cluster.config.node import NodeConfig, resolve
-from cluster.ipc.messages import FromOutsider, JoinRequest, Members, Tick
+from cluster.ipc.message_types import FromOutsider, JoinRequest, Members, Tick
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics

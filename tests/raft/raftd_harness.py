@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from cluster.ipc.messages import Attach, Attached, Introduced, Message, Tick
+from cluster.ipc.message_types import Attach, Attached, Introduced, Message, Tick
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft

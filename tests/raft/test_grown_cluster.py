@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster.ipc.messages import FromOutsider, Members, MembershipApplied
+from cluster.ipc.message_types import FromOutsider, Members, MembershipApplied
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Role
 from cluster.raft.membership import Change, ChangeKind

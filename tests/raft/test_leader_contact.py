@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc import peer_protocol
-from cluster.ipc.messages import NEVER_IN_TOUCH, Applied, QuorumSilence, SnapshotNeeded, Status, Tick
+from cluster.ipc.message_types import NEVER_IN_TOUCH, Applied, QuorumSilence, SnapshotNeeded, Status, Tick
 from cluster.raft.message import Message, MessageType
 from cluster.replica import peer_codec
 from cluster.replica.leader_contact import SILENCE_TICKS

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
     Committed,

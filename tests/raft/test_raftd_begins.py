@@ -4,14 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.messages import (
-    Attached,
-    DurableIndex,
-    Install,
-    Introduced,
-    Introduction,
-    SnapshotReady,
-)
+from cluster.ipc.message_types import Attached, DurableIndex, Install, Introduced, Introduction, SnapshotReady
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.messages import Committed, Replay
+from cluster.ipc.message_types import Committed, Replay
 from storage.log.entry import HardState
 from tests.raft.raftd_harness import RaftdHarness
 

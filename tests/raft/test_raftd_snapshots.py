@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     Committed,
     Discard,
     Fetch,

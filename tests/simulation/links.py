@@ -7,16 +7,7 @@ from typing import TYPE_CHECKING
 
 from cluster.ipc import messages
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc.messages import (
-    Attached,
-    Committed,
-    FromOutsider,
-    FromRemoved,
-    Members,
-    Message,
-    Removed,
-    Tick,
-)
+from cluster.ipc.message_types import Attached, Committed, FromOutsider, FromRemoved, Members, Message, Removed, Tick
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.transport import ClientFrame, frames_of
 from cluster.raft import message as peer

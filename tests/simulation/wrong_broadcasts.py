@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from cluster.ipc.messages import History
+from cluster.ipc.message_types import History
 from cluster.watch.broadcast import HEAD, Groups, ParsedChange
 from cluster.watch.session import ApplySession
 from kvorum.core.watch import Watch

@@ -14,7 +14,7 @@ from cluster.apply.session.proposals import Pending, Proposals
 from cluster.apply.session.raft_client import RaftClient
 from cluster.applyd import Applyd, Link, Options
 from cluster.config.identity import Node
-from cluster.ipc.messages import Committed, Install, SnapshotReady, Status
+from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.membership import NEVER
 from cluster.raft.ready import SnapshotMetadata

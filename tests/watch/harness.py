@@ -10,15 +10,7 @@ from collections import deque
 from collections.abc import Container
 
 from cluster.apply.feed import Feed
-from cluster.ipc.messages import (
-    HistoryRequest,
-    Message,
-    RevisionRequest,
-    Tick,
-    WatchAck,
-    WatchAttach,
-    WatchDetach,
-)
+from cluster.ipc.message_types import HistoryRequest, Message, RevisionRequest, Tick, WatchAck, WatchAttach, WatchDetach
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watchd import Watchd

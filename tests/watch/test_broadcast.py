@@ -15,7 +15,7 @@ import pytest
 import storage.mvcc.history
 import storage.mvcc.range_tombstones
 from cluster.apply.feed import Feed
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from cluster.ipc.subscribers import Subscription
 from cluster.ipc.transport import ClientFrame
 from cluster.watch.broadcast import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.messages import Identified, Identify
+from cluster.ipc.message_types import Identified, Identify
 from cluster.watch.guard import SLOTS_MAX, Guard
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.messages import NEVER_IN_TOUCH, Tick
+from cluster.ipc.message_types import NEVER_IN_TOUCH, Tick
 from cluster.watch import requests
 from cluster.watch.leader import CLOSES_PER_TURN
 from cluster.watch.streams import ACCEPTS_SHARED

@@ -9,7 +9,7 @@ import pytest
 import storage.mvcc.range_tombstones
 from cluster.apply import feed
 from cluster.apply.feed import Feed
-from cluster.ipc.messages import Progress, Rules, Tick, WatchAttach, WatchLost
+from cluster.ipc.message_types import Progress, Rules, Tick, WatchAttach, WatchLost
 from cluster.ipc.subscribers import Subscription
 from cluster.watch import broadcast, clients, large_revisions, requests, session
 from kvorum import errors, wire

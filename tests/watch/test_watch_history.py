@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.feed import Feed
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from cluster.apply.feed import Feed
-from cluster.ipc.messages import Changes, Tick, WatchAck
+from cluster.ipc.message_types import Changes, Tick, WatchAck
 from cluster.watch.requests import WAITING_REQUESTS_MAX
 from cluster.watch.session import ACKNOWLEDGE_BYTES
 from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD

@@ -8,9 +8,7 @@ import pytest
 
 import storage.mvcc.history
 import storage.mvcc.range_tombstones
-from cluster.ipc.messages import (
-    Changes,
-)
+from cluster.ipc.message_types import Changes
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.watch.harness import World

@@ -25,7 +25,7 @@ from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.reads.reader import Reader
 from cluster.apply.session.callers import Caller, Confirmation
 from cluster.apply.session.raft_client import RaftClient
-from cluster.ipc.messages import ForwardRequest, ForwardResponse
+from cluster.ipc.message_types import ForwardRequest, ForwardResponse
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

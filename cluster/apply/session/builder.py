@@ -10,7 +10,7 @@ from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.raft_client import RaftClient
 from cluster.apply.session.wall_clock import WallClock
 from cluster.config.identity import Node
-from cluster.ipc.messages import Message
+from cluster.ipc.message_types import Message
 from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace
 

@@ -1,4 +1,4 @@
-"""The apply process's session with this node's raft process (cluster/ipc/messages.py).
+"""The apply process's session with this node's raft process (cluster/ipc/message_types.py).
 
 It holds raft's last status, the pending proposals, and the number of ticks since this process began.
 """
@@ -14,7 +14,7 @@ from cluster.apply.session.features import JOURNAL, SESSIONS, Features
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Proposals
 from cluster.apply.session.wall_clock import WallClock
-from cluster.ipc.messages import (
+from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
     Attach,

@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol
 from cluster.apply.session.raft_client import RaftClient
 from cluster.config.identity import Node
 from cluster.config.urls import peer_address
-from cluster.ipc.messages import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted
+from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents, unpack
 

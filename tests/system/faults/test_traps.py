@@ -23,7 +23,7 @@ import zmq
 
 import kvorum
 from cluster.cli import local
-from cluster.ipc import messages
+from cluster.ipc import message_types, messages
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -300,14 +300,14 @@ def test_raft_refuses_messages_of_an_old_session(trio: FailpointCluster) -> None
         ghost.connect(f"ipc://{run_dir}/raft")
         output = wire.encode(Method.PUT, Kind.CALL, 0, 1, pb.PutRequest(key=b"ghost", value=b"1").SerializeToString())
         for message in (
-            messages.Attach(0, 0, 0, 0, b""),
-            messages.Propose(1, 1, output),
-            messages.ReadIndex(1, 1),
-            messages.Applied(1, 1 << 40, 1 << 40),
+            message_types.Attach(0, 0, 0, 0, b""),
+            message_types.Propose(1, 1, output),
+            message_types.ReadIndex(1, 1),
+            message_types.Applied(1, 1 << 40, 1 << 40),
         ):
             ghost.send_multipart(messages.encode(message))
             assert ghost.poll(5000)
-            assert isinstance(messages.decode(*ghost.recv_multipart()), messages.Fenced)
+            assert isinstance(messages.decode(*ghost.recv_multipart()), message_types.Fenced)
         ghost.close()
         assert client.get_response("ghost").header.revision == revision
 
