@@ -51,13 +51,12 @@ TOO_MUCH, TOO_LATE = lib.EDGE_TOO_MUCH, lib.EDGE_TOO_LATE
 
 REPLY, SEND, END, HEADERS = lib.EDGE_REPLY, lib.EDGE_SEND, lib.EDGE_END, lib.EDGE_HEADERS
 PART = lib.EDGE_PART
-RESET, GRANT, WRITE, CLOSE = lib.EDGE_RESET, lib.EDGE_GRANT, lib.EDGE_WRITE, lib.EDGE_CLOSE
+GRANT, WRITE, CLOSE = lib.EDGE_GRANT, lib.EDGE_WRITE, lib.EDGE_CLOSE
 PAUSE, RESUME, IDLE = lib.EDGE_PAUSE, lib.EDGE_RESUME, lib.EDGE_IDLE
 RESPONSE, RESPONSE_BEGUN = lib.EDGE_RESPONSE, lib.EDGE_RESPONSE_BEGUN
 IDENTIFY = lib.EDGE_IDENTIFY
 PROVES, MUTATES, RETRIED = lib.EDGE_PROVES, lib.EDGE_MUTATES, lib.EDGE_RETRIED
 
-SUFFIX_MAX: int = lib.EDGE_SUFFIX_MAX
 USER_BYTES_MAX: int = lib.EDGE_USER_BYTES_MAX
 
 BOUNDS_MS: list[int] = list(lib.edge_bounds_ms)
@@ -272,7 +271,7 @@ class Edge:
         """Send one message to each stream of `calls` (array "Q"): the payload, then its suffix,
         suffixes[ends[i-1]:ends[i]].
 
-        ends is an array "I"; a suffix is of at most SUFFIX_MAX bytes. Returns how many streams were found.
+        ends is an array "I"; a suffix is of at most EDGE_SUFFIX_MAX bytes. Returns how many streams were found.
         Raises ValueError if the ends decrease, are too far apart, or exceed the suffixes.
         """
         if len(calls) != len(ends):

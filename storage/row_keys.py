@@ -84,7 +84,6 @@ _MAIN, _SUB, _LEASE = struct.Struct(">Q"), struct.Struct(">I"), struct.Struct("<
 POSITION_SIZE: Final = _POSITION.size
 
 pack_position = _POSITION.pack
-unpack_position = _POSITION.unpack
 
 
 def revision_key(main: int, sub: int) -> bytes:

@@ -16,7 +16,7 @@ ONE = pb.RangeRequest(key=b"a").SerializeToString()
 MANY = pb.RangeRequest(key=b"a", range_end=b"z").SerializeToString()
 
 
-class ApplydHarness:
+class OutboxHarness:
     """An outbox; `room` is how many records each client's queue takes, None for a client that is gone."""
 
     def __init__(self) -> None:
@@ -46,11 +46,11 @@ def caller(identity: bytes = b"c", id: int = 1) -> Caller:
 
 
 @pytest.fixture
-def harness() -> ApplydHarness:
-    return ApplydHarness()
+def harness() -> OutboxHarness:
+    return OutboxHarness()
 
 
-def test_answers_leave_with_the_turn_in_their_order(harness: ApplydHarness) -> None:
+def test_answers_leave_with_the_turn_in_their_order(harness: OutboxHarness) -> None:
     for record in (b"1", b"2"):
         harness.outbox.put(b"c", record)
     harness.outbox.put(b"d", b"3")
@@ -59,7 +59,7 @@ def test_answers_leave_with_the_turn_in_their_order(harness: ApplydHarness) -> N
     assert not harness.outbox.blocked
 
 
-def test_what_a_queue_has_no_room_for_is_kept_and_leaves_before_what_is_newer(harness: ApplydHarness) -> None:
+def test_what_a_queue_has_no_room_for_is_kept_and_leaves_before_what_is_newer(harness: OutboxHarness) -> None:
     harness.room[b"c"] = 1
     for record in (b"1", b"2", b"3"):
         harness.outbox.put(b"c", record)
@@ -73,7 +73,7 @@ def test_what_a_queue_has_no_room_for_is_kept_and_leaves_before_what_is_newer(ha
     assert not harness.outbox.blocked
 
 
-def test_beyond_the_bound_the_newest_answers_are_dropped_and_counted(harness: ApplydHarness) -> None:
+def test_beyond_the_bound_the_newest_answers_are_dropped_and_counted(harness: OutboxHarness) -> None:
     harness.room[b"c"] = 0
     quarter = bytes(UNSENT_BYTES_MAX // 4)
     for number in range(7):
@@ -85,7 +85,7 @@ def test_beyond_the_bound_the_newest_answers_are_dropped_and_counted(harness: Ap
     assert [record[:1] for record in harness.sent[b"c"]] == [b"0", b"1", b"2", b"3"]
 
 
-def test_one_answer_is_kept_however_large_and_costs_the_others_nothing(harness: ApplydHarness) -> None:
+def test_one_answer_is_kept_however_large_and_costs_the_others_nothing(harness: OutboxHarness) -> None:
     harness.room[b"c"] = 0
     for size in (10, 3 * UNSENT_BYTES_MAX, TURN_BYTES):
         harness.outbox.put(b"c", bytes(size))
@@ -93,7 +93,7 @@ def test_one_answer_is_kept_however_large_and_costs_the_others_nothing(harness: 
     assert harness.dropped == 0
 
 
-def test_a_client_that_takes_nothing_gets_no_further_read_done(harness: ApplydHarness) -> None:
+def test_a_client_that_takes_nothing_gets_no_further_read_done(harness: OutboxHarness) -> None:
     harness.room[b"c"] = 0
     harness.outbox.put(b"c", b"answer")
     harness.outbox.flush()
@@ -109,7 +109,7 @@ def test_a_client_that_takes_nothing_gets_no_further_read_done(harness: ApplydHa
     assert harness.due() == [1]
 
 
-def test_a_client_has_one_long_read_at_a_time_and_reads_of_one_key_beside_it(harness: ApplydHarness) -> None:
+def test_a_client_has_one_long_read_at_a_time_and_reads_of_one_key_beside_it(harness: OutboxHarness) -> None:
     harness.outbox.begin_scan(b"c")
     assert not harness.outbox.may_read(caller(), MANY)
     assert harness.outbox.may_read(caller(), ONE)
@@ -119,7 +119,7 @@ def test_a_client_has_one_long_read_at_a_time_and_reads_of_one_key_beside_it(har
     assert harness.due() == [1]
 
 
-def test_a_turn_that_has_produced_enough_begins_no_more_reads(harness: ApplydHarness) -> None:
+def test_a_turn_that_has_produced_enough_begins_no_more_reads(harness: OutboxHarness) -> None:
     harness.outbox.put(b"d", bytes(TURN_BYTES))
     assert not harness.outbox.may_read(caller(), ONE)
     harness.outbox.wait(caller(), ONE)
@@ -132,14 +132,14 @@ def test_a_turn_that_has_produced_enough_begins_no_more_reads(harness: ApplydHar
     assert harness.outbox.may_read(caller(), MANY)
 
 
-def test_clients_that_wait_take_turns(harness: ApplydHarness) -> None:
+def test_clients_that_wait_take_turns(harness: OutboxHarness) -> None:
     for id in range(4):
         harness.outbox.wait(caller(b"c", id), MANY)
     harness.outbox.wait(caller(b"d", 10), MANY)
     assert harness.due() == [0, 10, 1, 2, 3]
 
 
-def test_a_client_whose_last_read_had_no_answer_yet_takes_the_parts_of_it(harness: ApplydHarness) -> None:
+def test_a_client_whose_last_read_had_no_answer_yet_takes_the_parts_of_it(harness: OutboxHarness) -> None:
     """It would never be asked for one: nothing leaves for it that could settle it."""
     harness.room[b"c"] = 0
     harness.outbox.put(b"c", b"1")
@@ -154,7 +154,7 @@ def test_a_client_whose_last_read_had_no_answer_yet_takes_the_parts_of_it(harnes
     assert harness.outbox.unlimited
 
 
-def test_too_many_reads_that_wait_are_refused(harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_reads_that_wait_are_refused(harness: OutboxHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outbox, "WAITING_MAX", 2)
     assert harness.outbox.wait(caller(), MANY)
     assert harness.outbox.wait(caller(), MANY)
@@ -167,7 +167,7 @@ def test_too_many_reads_that_wait_are_refused(harness: ApplydHarness, monkeypatc
 
 
 def test_the_reads_of_a_client_that_is_gone_are_forgotten(
-    harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
+    harness: OutboxHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outbox, "WAITING_MAX", 1)
     harness.room[b"c"] = 0
@@ -181,7 +181,7 @@ def test_the_reads_of_a_client_that_is_gone_are_forgotten(
     assert harness.outbox.wait(caller(b"d"), MANY), "its place is free"
 
 
-def test_of_many_clients_that_take_nothing_some_are_tried_each_turn(harness: ApplydHarness) -> None:
+def test_of_many_clients_that_take_nothing_some_are_tried_each_turn(harness: OutboxHarness) -> None:
     for number in range(40):
         harness.room[b"%d" % number] = 0
         harness.outbox.put(b"%d" % number, b"answer")

@@ -63,7 +63,7 @@ class Export:
         self.data += size.to_bytes(8, "little") + database
 
 
-class ApplydHarness:
+class SenderHarness:
     def __init__(self) -> None:
         self.exports: list[Export] = []
         self.answers: dict[int, tuple[int, bytes]] = {}
@@ -135,7 +135,7 @@ class ApplydHarness:
 
 @pytest.mark.parametrize("part", [1 << 30, 70_001])
 def test_pieces_come_one_by_one_as_they_are_asked_for_and_the_checksum_last(part: int) -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     id = harness.begin()
     (export,) = harness.exports
     export.part = part
@@ -157,7 +157,7 @@ def test_pieces_come_one_by_one_as_they_are_asked_for_and_the_checksum_last(part
 
 
 def test_an_export_begins_when_what_was_applied_is_on_disk() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     harness.durable, harness.applied = 4, 5
     harness.begin()
     assert harness.exports == []
@@ -168,7 +168,7 @@ def test_an_export_begins_when_what_was_applied_is_on_disk() -> None:
 
 
 def test_whoever_waits_is_answered_when_there_is_something_or_after_a_while() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     harness.durable = -1
     id = harness.begin()
     harness.ask(1, id)
@@ -188,7 +188,7 @@ def test_whoever_waits_is_answered_when_there_is_something_or_after_a_while() ->
 
 
 def test_who_is_silent_is_given_up_and_who_holds_is_not() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     silent, holding = harness.begin(), harness.begin()
     for _ in range(3):
         harness.tick(SILENCE_ELECTIONS * ELECTION // 2)
@@ -201,7 +201,7 @@ def test_who_is_silent_is_given_up_and_who_holds_is_not() -> None:
 
 
 def test_a_client_cancels_its_own_and_no_other() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     id = harness.begin()
     for wrong in ({"identity": b"other"}, {"cancel": True, "identity": b"other"}):
         with pytest.raises(errors.Unavailable, match=UNKNOWN.text):
@@ -213,7 +213,7 @@ def test_a_client_cancels_its_own_and_no_other() -> None:
 
 
 def test_too_many_at_once_are_refused() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     ids = {harness.begin() for _ in range(SNAPSHOTS_MAX)}
     assert len(ids) == SNAPSHOTS_MAX
     with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
@@ -225,7 +225,7 @@ def test_too_many_at_once_are_refused() -> None:
 
 @pytest.mark.parametrize("member", [0, 5])
 def test_a_disconnected_client_frees_its_slot_at_once(member: int) -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     for number in range(2 * SNAPSHOTS_MAX):
         harness.begin(b"%d" % number, member=member)
         harness.gone.add(b"%d" % number)
@@ -237,23 +237,23 @@ def test_a_disconnected_client_frees_its_slot_at_once(member: int) -> None:
     assert harness.exports[-1].closed
 
 
-def break_off(harness: ApplydHarness) -> str:
+def break_off(harness: SenderHarness) -> str:
     harness.exports[0].give(WHOLE[: PIECE_BYTES // 2])
     harness.exports[0].ended = True
     return "broken off"
 
 
-def say_nothing(harness: ApplydHarness) -> str:
+def say_nothing(harness: SenderHarness) -> str:
     harness.exports[0].ended = True
     return "broken off"
 
 
-def say_why(harness: ApplydHarness) -> str:
+def say_why(harness: SenderHarness) -> str:
     harness.exports[0].give(b"could not be started: for a reason", NO_SIZE)
     return "for a reason"
 
 
-def full(harness: ApplydHarness) -> str:
+def full(harness: SenderHarness) -> str:
     harness.snapshots.abort_all(NO_SPACE)
     return "no space left"
 
@@ -261,9 +261,9 @@ def full(harness: ApplydHarness) -> str:
 @pytest.mark.parametrize("fail", [break_off, say_nothing, say_why, full])
 @pytest.mark.parametrize("early", [False, True])
 def test_an_export_that_fails_is_told_to_its_client_now_or_when_it_asks(
-    fail: Callable[[ApplydHarness], str], early: bool
+    fail: Callable[[SenderHarness], str], early: bool
 ) -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     id, other = harness.begin(), harness.begin(identity=b"other")
     if early:
         harness.ask(1, id)
@@ -281,7 +281,7 @@ def test_an_export_that_fails_is_told_to_its_client_now_or_when_it_asks(
 
 
 def test_an_export_that_cannot_be_started_is_told() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     harness.refuse = OSError(24, "too many open files")
     id = harness.begin()
     harness.ask(1, id)
@@ -290,7 +290,7 @@ def test_an_export_that_cannot_be_started_is_told() -> None:
 
 
 def test_a_member_gets_files_of_a_store_that_has_the_entry_it_needs() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     harness.applied = 5
     with pytest.raises(errors.Unavailable, match="not applied"):
         harness.begin(member=3, applied=6)
@@ -429,7 +429,7 @@ def test_a_gateway_that_stops_says_so() -> None:
 
 
 def test_a_snapshot_whose_flush_never_ends_is_refused_in_the_end() -> None:
-    harness = ApplydHarness()
+    harness = SenderHarness()
     caller = Caller(b"c", 1, Method.SNAPSHOT)
     harness.applied = 5
     harness.snapshots.begin(caller, pb.SnapshotRequest())
