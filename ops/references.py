@@ -24,7 +24,7 @@ from cluster.config.node import resolve
 from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
 from cluster.runtime import call_counts, native_calls
-from cluster.runtime.metrics import metric_sets, metrics_directory
+from cluster.runtime.metrics import metrics_directory
 from kvorum.backup import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
 
@@ -242,7 +242,7 @@ def metric_families() -> dict[str, Family]:
         name, _, help = help_line.partition(" ")
         labels = set(re.findall(r'[{,](\w+)="', "".join(samples))) - {"le"}
         families[name] = Family(type_line.split()[-1], help, labels)
-    for metric_set in metric_sets().values():
+    for metric_set in metrics_text.served_sets(["gateway"]).values():
         for series in metric_set.series:
             family = families.setdefault(series.name, Family(series.kind, series.help))
             family.labels |= {label for label, _ in series.labels}

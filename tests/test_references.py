@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from ops import references
@@ -25,3 +27,12 @@ def test_the_metric_reference_has_the_series_that_an_idle_node_omits() -> None:
     assert families["etcd_network_peer_sent_bytes_total"].labels == {"To"}
     assert families["kvorum_certificate_ends_seconds"].labels == {"file"}
     assert families["grpc_server_handling_seconds"].kind == "histogram"
+
+
+def test_the_metric_reference_has_every_metric_that_the_server_declares() -> None:
+    """Reads the sources, so it does not depend on how the reference finds the metrics."""
+    sources = "".join(path.read_text(encoding="utf-8") for path in (references.DOCS.parent / "cluster").rglob("*.py"))
+    declared = set(re.findall(r'(?:\.gauge|\.counter|\.histogram|MetricFamily)\(\s*"(\w+)"', sources))
+    assert {"etcd_server_healthcheck", "kvorum_process_up"} <= declared
+    listed = references.metric_families()
+    assert {name for name in declared if name not in listed and f"{name}_total" not in listed} == set()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -20,7 +20,7 @@ from cluster.config.validity import certificate_dates
 from cluster.monitoring import call_metrics
 from cluster.monitoring.etcd_features import IdleMetrics, feature_gates
 from cluster.runtime import call_counts, crash_loops, health_checks, native_calls
-from cluster.runtime.metric_set import OWN
+from cluster.runtime.metric_set import OWN, MetricSet
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
 
@@ -28,6 +28,11 @@ from cluster.runtime.usage import usage_of
 class _Families(list[Metric], Collector):
     def collect(self) -> Iterable[Metric]:
         return self
+
+
+def served_sets(gateways: Sequence[str]) -> dict[str, MetricSet]:
+    """All metric sets that /metrics serves, by the name of their file."""
+    return metric_sets(gateways) | {health_checks.FILE: health_checks.HealthMetrics(), "idle": IdleMetrics()}
 
 
 class NodeMetrics:
@@ -45,10 +50,7 @@ class NodeMetrics:
     ) -> None:
         self._config, self._pids, self._restarts = config, pids, restarts
         self._directory = metrics_directory(config.run_dir)
-        self._metric_sets = metric_sets(config.gateways) | {
-            health_checks.FILE: health_checks.HealthMetrics(),
-            "idle": IdleMetrics(),
-        }
+        self._metric_sets = served_sets(config.gateways)
         self._own_id = f"{config.member_id:x}"
 
     def text(self) -> bytes:
