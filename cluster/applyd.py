@@ -17,7 +17,7 @@ Why a crash loses nothing. All state outside the store concerns requests in flig
 Raft log: after a restart, raft sends every entry after the store's applied index, and the store checks that none is
 missing. Clients of the dead process see their connection break.
 
-Each folder of cluster/apply/ has a builder.py that constructs its components:
+The folders of cluster/apply/. In those with several components, a builder.py constructs and bundles them:
 
     session/    the session with raft, proposals     calls/      responses, slow clients
     auth/       tokens, passwords, permissions       reads/      read indexes, long reads, recovery after a restart
@@ -39,7 +39,7 @@ from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.feed import Feed
-from cluster.apply.leases.builder import build_lessor
+from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
 from cluster.apply.methods import method_table
@@ -155,16 +155,10 @@ class Applyd:
         reads = build_reads(session, calls, auth.guard.check_read)
         space = build_space(options.space, session, calls, self._on_sweep_step)
         snapshots, catch_up = build_snapshots(options.snapshots, session, calls, space.flushes, options.calls.address)
-        lessor = build_lessor(member.lease_seconds_min, session, calls, reads)
+        lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
 
         self.raft = raft = session.raft
-        self._outbox, self._replies, self._origins = calls.outbox, calls.replies, calls.origins
-        self._request_metrics, self._logins, self._passwords = calls.request_metrics, auth.logins, auth.passwords
-        self._reads, self._recovery = reads.pending, reads.recovery
-        self._reader, self._ranges = reads.reader, reads.ranges
-        self._quota, self._flushes, self._sweeper = space.quota, space.flushes, space.sweeper
-        self._auto_compaction, self.defragmenter = space.auto_compaction, space.defragmenter
-        self._reclaimer = space.reclaimer
+        self._calls, self._auth, self._reads, self.space = calls, auth, reads, space
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
         self.feed = Feed(keyspace, link.to_watch, first_session=raft.epoch << 32)
@@ -192,11 +186,11 @@ class Applyd:
     # ---- callbacks from components to those that are built after them
 
     def _on_disconnect(self, identity: bytes) -> None:
-        self._ranges.on_disconnect(identity)
-        self._reader.on_disconnect(identity)
+        self._reads.ranges.on_disconnect(identity)
+        self._reads.reader.on_disconnect(identity)
 
     def _on_stream_failure(self, caller: Caller) -> None:
-        self._ranges.drop(caller)
+        self._reads.ranges.drop(caller)
 
     def _on_sweep_step(self, began: float, ended: float) -> None:
         self._reporter.swept(began, ended)
@@ -205,7 +199,7 @@ class Applyd:
         self._admission.propose(caller, payload, method)
 
     def _open_reads(self) -> int:
-        return self._reader.scans + len(self._ranges) + len(self._snapshots)
+        return self._reads.reader.scans + len(self._reads.ranges) + len(self._snapshots)
 
     # ---- the turn
 
@@ -224,10 +218,10 @@ class Applyd:
         if applies:
             changes = self._apply(committed)
             if not frames:
-                self._outbox.flush()  # no other responses will join these
+                self._calls.outbox.flush()  # no other responses will join these
             self.feed.changed(changes)
-        if self._recovery.active:
-            frames = self._recovery.admit(frames)
+        if self._reads.recovery.active:
+            frames = self._reads.recovery.admit(frames)
         if frames:
             self._admission.now = self._clock()
         for client in frames:
@@ -238,35 +232,37 @@ class Applyd:
                 self.shutdown.notify(client.identity for client in frames)
         self._admission.turn(self.keyspace.applied[0])
         self._auth_sharing.turn()
-        self._passwords.turn()
+        self._auth.passwords.turn()
         if self._admission.writes:
             self._propose()  # before the lessor's proposals, for which no client waits
         self._lessor.turn()
         self._request_read_index()
         self._serve_reads()
-        self._reader.turn()
+        self._reads.reader.turn()
         self._snapshots.turn()
-        self._ranges.turn()
+        self._reads.ranges.turn()
         self._corruption.turn()
-        self._outbox.flush()
-        if self._sweeper.turn(served=applies or bool(frames)):
-            self._outbox.flush()
-        if self._reclaimer.enabled:
-            self._reclaimer.turn(recovering=self._reads.recovering)
-        self._request_metrics.flush()
+        self._calls.outbox.flush()
+        if self.space.sweeper.turn(served=applies or bool(frames)):
+            self._calls.outbox.flush()
+        if self.space.reclaimer.enabled:
+            self.space.reclaimer.turn(recovering=self._reads.pending.recovering)
+        self._calls.request_metrics.flush()
 
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
-        serves = self._logins.exhausted or self._reader.busy or self._outbox.busy or self._ranges.busy
-        works = self._lessor.busy or self._corruption.busy or self._sweeper.busy or self._recovery.busy
-        return not (serves or works or self._backlog or self._reclaimer.busy)
+        serves = (
+            self._auth.logins.exhausted or self._reads.reader.busy or self._calls.outbox.busy or self._reads.ranges.busy
+        )
+        works = self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
+        return not (serves or works or self._backlog or self.space.reclaimer.busy)
 
     @property
     def retry(self) -> bool:
         """Whether the next turn must run soon although no event will trigger it: a client's queue is full, or the lease
         timer or the sweep is throttled."""
-        return self._outbox.blocked or self._lessor.throttled or self._sweeper.paused
+        return self._calls.outbox.blocked or self._lessor.throttled or self.space.sweeper.paused
 
     def _handle(self, item: Tick | Message) -> None:
         session = self.raft.session
@@ -278,10 +274,10 @@ class Applyd:
                 self.feed.term_changed(self.raft.high_water.term)
             case ReadReady():
                 if item.session == session:
-                    self._reads.confirmed(item.context, item.upto)
+                    self._reads.pending.confirmed(item.context, item.upto)
             case ReadFailed():
                 if item.session == session:
-                    self._reads.failed(item.context)
+                    self._reads.pending.failed(item.context)
             case Rejected():
                 if item.session == session:
                     self._rejected(item.number, item.reason)
@@ -318,16 +314,16 @@ class Applyd:
         if self.raft.session:
             return  # a duplicate: its session starts at an older applied index, and raft will fence this process
         self.raft.attached(session)
-        self._reads.retry_request()
+        self._reads.pending.retry_request()
         self._lessor.calls.tick(None)
 
     def _rejected(self, number: int, reason: str) -> None:
         refusal = {"no space": errors.NoSpace, "too many requests": errors.TooManyRequests}.get(reason)
         callers = self.raft.proposals.rejected(number, self.raft.ticks, final=refusal is not None)
         for caller in callers:
-            self._replies.fail(caller, (refusal or errors.NoLeader)())
+            self._calls.replies.fail(caller, (refusal or errors.NoLeader)())
         if refusal is errors.NoSpace:
-            self._quota.refused_by_leader()
+            self.space.quota.refused_by_leader()
         if callers:
             self.metrics.proposals_failed.add(len(callers))
             self._lessor.batch_refused(number)
@@ -353,7 +349,7 @@ class Applyd:
             changes += commit.changes
         self._backlog = [Committed(raft.session, entries[done:])] if done < len(entries) else []
         size = sum(len(entry.data) for entry in entries[:done])
-        self._flushes.applied(size)
+        self.space.flushes.applied(size)
         self._unreported += size
         if self._unreported > REPORT_BYTES and raft.session:
             self._report()
@@ -386,18 +382,18 @@ class Applyd:
     def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:
         """Pass a commit to the components that follow the store, before any response reveals it. `last_own` is the
         number of this process's last batch in it, or 0."""
-        state, mark, recovering = commit.state, self.raft.high_water, self._reads.recovering
+        state, mark, recovering = commit.state, self.raft.high_water, self._reads.pending.recovering
         mark.advance(state.applied, state.term, state.revision)
         self.link.set_visible_revision(state.revision)
         seconds = self._clock() - began
         self._lessor.on_commit(commit, last_own, seconds)
         self._reporter.on_commit(commit, messages, seconds)
-        self._quota.on_commit(commit, recovering=recovering)
+        self.space.quota.on_commit(commit, recovering=recovering)
         self._corruption.on_commit(commit, recovering=recovering)
         hit("applyAfterCommit")
-        self._logins.on_commit(commit)
+        self._auth.logins.on_commit(commit)
         self._membership.on_commit(commit)
-        self._sweeper.on_commit(commit)
+        self.space.sweeper.on_commit(commit)
         self.feed.on_commit(commit, mark.term)
 
     def _respond_to_writes(self, number: int, outcome: Outcome) -> None:
@@ -406,21 +402,21 @@ class Applyd:
         callers = self.raft.proposals.complete(number, self.raft.ticks, outcome.rest, len(results))
         if callers and len(callers) != len(results):  # not our batch: another process has used the number
             for caller in callers:
-                self._replies.fail(caller, errors.TimedOut())
+                self._calls.replies.fail(caller, errors.TimedOut())
             return
         for at, caller in enumerate(callers):
             result = results[at]
             if result.status == 0 and isinstance(caller, AfterSweep):
-                self._sweeper.respond_when_swept(caller, result.revision)
+                self.space.sweeper.respond_when_swept(caller, result.revision)
             elif result.steps is not None:
-                self._reader.finish(caller, self.keyspace.finish(result))
+                self._reads.reader.finish(caller, self.keyspace.finish(result))
             else:
-                self._replies.reply(caller, result)
+                self._calls.replies.reply(caller, result)
 
     def _report(self) -> None:
         """Report progress to raft, which can then send more entries. This wakes raft, so not every batch does it."""
         self._unreported = 0
-        self.raft.report(self._flushes.durable)
+        self.raft.report(self.space.flushes.durable)
 
     # ---- reads
 
@@ -428,19 +424,19 @@ class Applyd:
         """Request one read index for all linearizable reads that have arrived. Without a leader they wait."""
         raft = self.raft
         if raft.session and raft.status.leader:
-            context = self._reads.start_request(raft.ticks)
+            context = self._reads.pending.start_request(raft.ticks)
             if context is not None:
                 raft.send(ReadIndex(raft.session, context))
 
     def _serve_reads(self) -> None:
         """Serve the reads for which the store is now recent enough."""
-        ready = self._reads.pop_ready(self.keyspace.applied[0])
+        ready = self._reads.pending.pop_ready(self.keyspace.applied[0])
         for caller, payload, _ in ready:
             if isinstance(caller, Confirmation):
                 self._lessor.confirmed(caller)
             else:
-                self._reader.read(caller, payload)
-        if not self._reads.recovering:
+                self._reads.reader.read(caller, payload)
+        if not self._reads.pending.recovering:
             self.feed.recovered(self.raft.high_water.term)
 
     # ---- time
@@ -452,10 +448,10 @@ class Applyd:
             self._report()
         else:
             raft.attach(self._catch_up.ready)
-        self._logins.tick()
-        self._origins.tick()
+        self._auth.logins.tick()
+        self._calls.origins.tick()
         self._auth_sharing.tick()
-        self._quota.tick()
+        self.space.quota.tick()
         self._expire()
         self._client_sessions.tick()
         self._change_feed.tick()
@@ -464,14 +460,14 @@ class Applyd:
         self._maintenance.tick()
         self._reporter.tick()
         self._membership.tick(raft.ticks - self._timeout_ticks)
-        self._auto_compaction.tick()
-        self._reclaimer.tick()
-        self._corruption.tick(recovering=self._reads.recovering)
-        self.defragmenter.tick()
-        self._flushes.tick(raft.ticks)
+        self.space.auto_compaction.tick()
+        self.space.reclaimer.tick()
+        self._corruption.tick(recovering=self._reads.pending.recovering)
+        self.space.defragmenter.tick()
+        self.space.flushes.tick(raft.ticks)
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
-        self._ranges.tick()
+        self._reads.ranges.tick()
         self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)
 
@@ -483,11 +479,11 @@ class Applyd:
             error = errors.TimedOut if pending.attempts else errors.NoLeader  # never sent, so never applied
             self.metrics.proposals_failed.add(len(pending.callers))
             for caller in pending.callers:
-                self._replies.fail(caller, error())
-        self._reads.retry_request(raft.ticks - raft.election_ticks)
-        for read in self._reads.expire(limit):
+                self._calls.replies.fail(caller, error())
+        self._reads.pending.retry_request(raft.ticks - raft.election_ticks)
+        for read in self._reads.pending.expire(limit):
             self.metrics.slow_read_indexes.add()
             if isinstance(read.caller, Confirmation):
                 self._lessor.unconfirmed(read.caller)
             else:
-                self._replies.fail(read.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())
+                self._calls.replies.fail(read.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())

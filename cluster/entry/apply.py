@@ -193,7 +193,7 @@ def _serve(
     opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
     try:
         while not applyd.shutdown.finished:
-            if (process.stopping or applyd.defragmenter.needs_reopen) and not applyd.shutdown.begun:
+            if (process.stopping or applyd.space.defragmenter.needs_reopen) and not applyd.shutdown.begun:
                 if not process.stopping:
                     log.info("restarting apply: after a full disk, RocksDB compacts again only when it is reopened")
                 applyd.shutdown.begin()

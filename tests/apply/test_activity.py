@@ -123,7 +123,10 @@ def test_a_busy_address_is_found_among_many_short_connections(member: Member) ->
     total, _, addresses = member.callers()
     assert (total, len(addresses), next(iter(addresses))) == (9000, REPORTED_MAX, b"10.0.0.1")
     assert 90 - 9000 / 1025 <= addresses[b"10.0.0.1"] <= 90
-    assert len(member.apply._origins._closed) + len(member.apply._origins._closed_earlier) <= 2 * origins.CLOSED_MAX
+    assert (
+        len(member.apply._calls.origins._closed) + len(member.apply._calls.origins._closed_earlier)
+        <= 2 * origins.CLOSED_MAX
+    )
 
 
 def slow_line(member: Member, lines: list[str], method: Method, request: Message, error: str = "") -> str:

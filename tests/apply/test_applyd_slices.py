@@ -147,7 +147,7 @@ def test_a_snapshot_needs_no_flush_if_everything_is_on_disk(harness: ApplydHarne
 def test_a_full_disk_refuses_snapshots_and_gives_up_those_under_way(harness: ApplydHarness) -> None:
     harness.catch_up()
     free = [FLUSH_FREE_BYTES]
-    harness.apply._quota.free_bytes = lambda: free[0]
+    harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.turn(ClientFrame(b"c", snapshot(1)))
     begun = pb.SnapshotResponse.FromString(harness.answers()[1][1]).snapshot
     harness.turn(ClientFrame(b"c", snapshot(2, snapshot=begun)))

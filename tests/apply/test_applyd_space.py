@@ -102,7 +102,7 @@ def test_a_member_past_its_quota_by_what_others_admitted_raises_the_alarm(full: 
 
 def test_data_that_is_still_being_swept_raises_no_alarm(harness: ApplydHarness) -> None:
     """A member may sweep later than the one where an operator has seen that there is room again."""
-    harness.apply._quota.quota_bytes = 1000
+    harness.apply.space.quota.quota_bytes = 1000
     harness.turn(ClientFrame(b"c", put(1, b"a") + put(2, b"a")))
     harness.commit(*proposals(harness))
     filled(harness, 1000)
@@ -151,7 +151,7 @@ def test_a_defragmentation_that_fails_says_why(harness: ApplydHarness, monkeypat
     harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(2)
     assert harness.answers() == {1: (Code.INTERNAL, b"kvorum: cannot defragment: broken")}
-    harness.apply._quota.free_bytes = lambda: FLUSH_FREE_BYTES - 1
+    harness.apply.space.quota.free_bytes = lambda: FLUSH_FREE_BYTES - 1
     harness.tick(1)
     harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(1)
@@ -171,7 +171,7 @@ def test_with_little_room_on_the_disk_puts_are_refused_until_there_is_more(harne
     """They are refused before they enter the log, where a refusal has no effect. Requests that free space are
     accepted."""
     free = [DISK_RESERVE_BYTES + 10_000]
-    harness.apply._quota.free_bytes = lambda: free[0]
+    harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.tick(1)
     delete = pb.DeleteRangeRequest(key=b"a").SerializeToString()
     calls = put(1, b"a", bytes(20_000)) + wire.encode(Method.DELETE_RANGE, Kind.CALL, 0, 2, delete) + put(3, b"a")
@@ -191,7 +191,7 @@ def test_a_flush_that_may_not_fit_on_the_disk_is_put_off(
     flushed: list[int] = []
     monkeypatch.setattr(harness.keyspace.engine, "begin_flush", flushed.append)
     free = [FLUSH_FREE_BYTES - 1]
-    harness.apply._quota.free_bytes = lambda: free[0]
+    harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     harness.commit(*proposals(harness))
     harness.tick(FLUSH_TICKS + 10)
@@ -205,7 +205,7 @@ def test_a_full_disk_shows_as_an_alarm_of_this_member_alone(harness: ApplydHarne
     """In Status and in the list of alarms, so /health and `endpoint health` say it. It refuses nothing that others
     propose, cannot be disarmed, and ends when there is room."""
     free = [DISK_RESERVE_BYTES + 100]
-    harness.apply._quota.free_bytes = lambda: free[0]
+    harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.tick(1)
     harness.turn(ClientFrame(b"c", alarm(1, pb.AlarmRequest.GET)))
     harness.catch_up()

@@ -132,9 +132,9 @@ def test_the_wait_is_bounded(backup: str) -> None:
     bench = Bench()
     request = bench.behind_a_compaction()
     if backup == "space is short":
-        bench.apply._sweeper.urgent = True
+        bench.apply.space.sweeper.urgent = True
         for _ in range(5):
-            bench.apply._sweeper.turn(served=False)
+            bench.apply.space.sweeper.turn(served=False)
     else:
         bench.wait(HOLD_SECONDS - 2)
         if backup == "stuck":

@@ -143,7 +143,7 @@ def test_deferred_records_stay_in_their_session(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(admission, "DEFERRED_RECORDS", 2)
     member = Member(2, 2, 2)
     session = member.open()
-    monkeypatch.setattr(member.apply._logins, "pending_index", lambda token: member.index)
+    monkeypatch.setattr(member.apply._auth.logins, "pending_index", lambda token: member.index)
     token = wire.encode(0, Kind.TOKEN, 0, 1, b"token")
     assert len(member.send(within(session), token, *[put(5)] * 4, within(b""), *[put(5)] * 3)) == 7
     assert member.keyspace.revision == 1 + 1 + 3

@@ -148,7 +148,7 @@ def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_firs
     if asked:
         harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(10)
-    assert (disk.defragmentations, harness.apply.defragmenter.needs_reopen) == (1, asked)
+    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, asked)
     assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL] * asked
 
 

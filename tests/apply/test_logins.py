@@ -248,7 +248,7 @@ def test_a_slot_is_of_one_connection_and_can_be_freed(member: Member) -> None:
 def test_a_slot_that_no_call_can_name_takes_no_memory(member: Member) -> None:
     token = member.login("ada")
     member.send(put_in(logins.SLOT_MAX, token), *(put_in(logins.SLOT_MAX + more, token) for more in range(1, 100)))
-    assert member.apply._logins._slots[b"c"].keys() == {1, logins.SLOT_MAX}
+    assert member.apply._auth.logins._slots[b"c"].keys() == {1, logins.SLOT_MAX}
 
 
 def test_a_frame_may_have_calls_of_several_users(member: Member) -> None:
@@ -304,7 +304,7 @@ def test_a_password_from_before_auth_needs_a_user(member: Member) -> None:
     """It is hashed when auth is enabled, and would travel in the log behind the writes of another user."""
     member.login("root")
     assert member.ask(pb.AuthDisableRequest())[0] == 0
-    worker = member.apply._passwords._worker = Slow()
+    worker = member.apply._auth.passwords._worker = Slow()
     add = pb.AuthUserAddRequest(name="eve", password="secret").SerializeToString()
     member.send(wire.encode(Method.USER_ADD, Kind.CALL, 0, 1, add), client=b"early")
     assert member.ask(pb.AuthEnableRequest())[0] == 0
@@ -355,7 +355,7 @@ def test_only_this_nodes_processes_can_name_a_user(member: Member, secret: bytes
     """Not a client, nor a process of another member."""
     member.send(certificate("root", secret))
     assert member.ask(get(b"a")) == INVALID
-    assert member.apply._logins.user_of(secret + b"\0root") == ""
+    assert member.apply._auth.logins.user_of(secret + b"\0root") == ""
 
 
 def test_without_a_secret_nobody_can_name_a_user() -> None:
@@ -395,7 +395,7 @@ def test_a_certificate_of_somebody_who_is_no_user(member: Member, name: str, err
     for request in (pb.MemberListRequest(), pb.AlarmRequest(), pb.StatusRequest(), pb.LeaseGrantRequest(TTL=60)):
         assert member.ask(request)[0] == 0
     assert member.ask(pb.AuthUserListRequest()) == (error.code, error.text)
-    watcher = member.apply._logins.user_of(SECRET + b"\0" + name.encode())
+    watcher = member.apply._auth.logins.user_of(SECRET + b"\0" + name.encode())
     assert watcher == (auth.NOBODY if name in ("", auth.NODE) else name), "he is neither invalid nor the node"
 
 

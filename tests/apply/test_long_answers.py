@@ -87,13 +87,15 @@ def test_a_client_without_room_gets_the_next_part_later(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     took, reply = [], harness.reply
-    monkeypatch.setattr(harness.apply._outbox, "_reply", lambda identity, records: took.append(len(records)) or records)
+    monkeypatch.setattr(
+        harness.apply._calls.outbox, "_reply", lambda identity, records: took.append(len(records)) or records
+    )
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     for _ in range(20):
         harness.turn()
     assert max(took) == 1, "nothing is produced for a client that doesn't read"
     assert harness.apply.retry
-    monkeypatch.setattr(harness.apply._outbox, "_reply", reply)
+    monkeypatch.setattr(harness.apply._calls.outbox, "_reply", reply)
     for _ in range(40):
         harness.turn()
     assert len(whole(harness.inbox[b"gateway"]).kvs) == 40
@@ -102,8 +104,8 @@ def test_a_client_without_room_gets_the_next_part_later(
 def test_the_answer_of_a_client_that_is_gone_is_forgotten(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(harness.apply._outbox, "_reply", lambda identity, records: None)
+    monkeypatch.setattr(harness.apply._calls.outbox, "_reply", lambda identity, records: None)
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     harness.turn()
-    assert not harness.apply._reader._long._responses
+    assert not harness.apply._reads.reader._long._responses
     assert harness.apply.idle

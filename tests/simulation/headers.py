@@ -79,12 +79,12 @@ class Headers:
             if 0 < here.revision < floor.revision or here.term < floor.term:
                 self._check(False, f"member {node.id} answers {Method(record.method).name} at {here} after {floor}")
             member.sent = Position(max(member.sent.revision, here.revision), max(member.sent.term, here.term))
-            self._seen["response during recovery"] += node.applyd is not None and node.applyd._reads.recovering
+            self._seen["response during recovery"] += node.applyd is not None and node.applyd._reads.pending.recovering
 
     def apply_turned(self, node: Node) -> None:
         assert node.applyd is not None
         member, revision = self._member(node), node.applyd.keyspace.revision
-        if not node.applyd._reads.recovering:
+        if not node.applyd._reads.pending.recovering:
             if revision < member.readable:
                 self._check(False, f"member {node.id} serves revision {revision} after {member.readable}")
             member.readable, member.rebooted = revision, False

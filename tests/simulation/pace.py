@@ -43,7 +43,7 @@ class Pace:
         """Call it after each turn. Returns whether the turn did a step."""
         stepped, self._stepped = self._stepped, False
         if stepped and self.pause_max:
-            rng, sweeper = self._rng, shell._sweeper
+            rng, sweeper = self._rng, shell.space.sweeper
             share = STALL_FACTOR if rng.random() < STALL_ODDS else rng.random() ** 3
             pause = int(self.pause_max * share)
             sweeper._next = sweeper._clock() + pause / SECOND * self._apply.rate

@@ -51,7 +51,7 @@ class AnswersBeforeTheCommit(Applyd):
         for _, callers in self._admission.writes:
             for caller in callers:
                 if caller.method == wire.Method.PUT:
-                    self._replies.reply(caller, Result(0, self.keyspace.revision + 1, b""))
+                    self._calls.replies.reply(caller, Result(0, self.keyspace.revision + 1, b""))
         super()._propose()
 
 
@@ -80,7 +80,7 @@ class ReadsWithoutAsking(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._reads.__class__ = _NeverAsks
+        self._reads.pending.__class__ = _NeverAsks
 
 
 class _StaysAlone(RaftClient):
@@ -106,7 +106,7 @@ class AnswersReadsTooEarly(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._reads.__class__ = _DoesNotWait
+        self._reads.pending.__class__ = _DoesNotWait
 
 
 class JoinsARunningRound(Applyd):
@@ -114,7 +114,7 @@ class JoinsARunningRound(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._reads.__class__ = _Joins
+        self._reads.pending.__class__ = _Joins
 
 
 class ShowsWhatItOpens(Applyd):
@@ -122,7 +122,7 @@ class ShowsWhatItOpens(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._reads.end_recovery()
+        self._reads.pending.end_recovery()
 
 
 class HasNoHighWaterMark(Applyd):
@@ -239,7 +239,7 @@ class TellsTheRevisionOfNow(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._replies.__class__ = _TellsTheRevisionOfNow
+        self._calls.replies.__class__ = _TellsTheRevisionOfNow
 
 
 class GivesUpTheLogTooEarly(Raftd):

@@ -12,26 +12,23 @@ correct. This module connects them to the clock, the raft process and the client
 
 from __future__ import annotations
 
-import random
 import struct
-from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives, LeaseTime, RemoteRequest
 from cluster.apply.leases.lease_timer import LeaseTimer
-from cluster.apply.reads.read_index import PendingReads, Read
-from cluster.apply.reads.reader import Reader
+from cluster.apply.reads.builder import Reads
+from cluster.apply.reads.read_index import Read
+from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller, Confirmation
-from cluster.apply.session.raft_client import RaftClient
 from cluster.ipc.message_types import ForwardRequest, ForwardResponse
-from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import protobuf, tags
-from storage.keyspace import Keyspace, Result, Scan
+from storage.keyspace import Result, Scan
 from storage.state.commit import Commit
 
 PATIENCE_SECONDS = 10.0
@@ -54,26 +51,14 @@ class Lessor:
       rng: generates the id of a lease if the client has not chosen one.
     """
 
-    def __init__(
-        self,
-        keyspace: Keyspace,
-        metrics: ApplyMetrics,
-        raft: RaftClient,
-        pending: PendingReads,
-        reader: Reader,
-        replies: Replies,
-        *,
-        seconds_min: int,
-        clock: Callable[[], float],
-        rng: random.Random,
-    ) -> None:
-        self._keyspace, self._metrics, self._raft = keyspace, metrics, raft
-        self._pending, self._reader, self._replies = pending, reader, replies
-        self._seconds_min, self._clock, self._rng = seconds_min, clock, rng
-        self._leases = keyspace.leases
+    def __init__(self, session: Session, reads: Reads, replies: Replies, seconds_min: int) -> None:
+        self._keyspace, self._metrics, self._raft = session.keyspace, session.metrics, session.raft
+        self._pending, self._reader, self._replies = reads.pending, reads.reader, replies
+        self._seconds_min, self._clock, self._rng = seconds_min, session.clock, session.rng
+        self._leases = session.keyspace.leases
         self._timer = LeaseTimer(self._leases, retry_seconds=PATIENCE_SECONDS)
         self.calls = KeepAlives(
-            self._timer, self._send_request, self._send_response, self._reset, first=raft.epoch << 32
+            self._timer, self._send_request, self._send_response, self._reset, first=session.raft.epoch << 32
         )
         self._confirming: dict[int, _Confirming] = {}
         self._confirmations = 0

@@ -26,7 +26,5 @@ def build_reads(session: Session, calls: Calls, guard: CallHandler) -> Reads:
     """`guard` raises an error if the caller may not perform a read."""
     keyspace, raft, pending = session.keyspace, session.raft, PendingReads()
     recovery = Recovery(keyspace, raft, pending, RECOVERY_ELECTIONS * raft.election_ticks)
-    reader = Reader(
-        keyspace, raft, pending, calls.outbox, calls.replies, calls.request_metrics, calls.origins, calls.routes, guard
-    )
+    reader = Reader(session, calls, pending, guard)
     return Reads(pending, recovery, reader, RangeStreams(keyspace, reader, calls.replies, calls.outbox), keyspace)

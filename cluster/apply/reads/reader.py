@@ -14,20 +14,17 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from cluster.apply.calls.outbox import Outbox
-from cluster.apply.calls.replies import Replies
-from cluster.apply.calls.request_metrics import RequestMetrics
+from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
-from cluster.apply.calls.routes import CallHandler, Routes
+from cluster.apply.calls.routes import CallHandler
 from cluster.apply.reads.long_responses import LongResponses
 from cluster.apply.reads.read_index import PendingReads, Read
+from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
-from cluster.apply.session.raft_client import RaftClient
-from cluster.ipc.origins import Origins
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.keyspace import Keyspace, Result, Scan
+from storage.keyspace import Result, Scan
 from storage.state.alarms import CORRUPT
 
 READS_MAX: Final = 100_000
@@ -41,22 +38,11 @@ _HASHES = (Method.HASH, Method.HASH_KV)
 class Reader:
     """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
 
-    def __init__(
-        self,
-        keyspace: Keyspace,
-        raft: RaftClient,
-        pending: PendingReads,
-        outbox: Outbox,
-        replies: Replies,
-        metrics: RequestMetrics,
-        origins: Origins,
-        routes: Routes,
-        guard: CallHandler,
-    ) -> None:
-        self._keyspace, self._raft, self._pending = keyspace, raft, pending
-        self._outbox, self._replies, self._metrics = outbox, replies, metrics
-        self._origins, self._routes, self.guard = origins, routes, guard
-        self._long = LongResponses(replies, outbox)
+    def __init__(self, session: Session, calls: Calls, pending: PendingReads, guard: CallHandler) -> None:
+        self._keyspace, self._raft, self._pending = session.keyspace, session.raft, pending
+        self._outbox, self._replies, self._metrics = calls.outbox, calls.replies, calls.request_metrics
+        self._origins, self._routes, self.guard = calls.origins, calls.routes, guard
+        self._long = LongResponses(calls.replies, calls.outbox)
         self._scans: deque[tuple[Caller, Scan, float]] = deque()  # with their start times
         self._hashing = False
         self._hashes: deque[tuple[Caller, bytes]] = deque()

@@ -49,7 +49,7 @@ def build_space(
         quota,
         flushes,
         AutoCompaction(keyspace, raft, *options.auto_compaction, clock),
-        Defragmenter(keyspace, quota, flushes, replies, options.reserve, session.metrics, clock),
+        Defragmenter(session, quota, flushes, replies, options.reserve),
         sweeper,
         Reclaimer(session, quota, sweeper, options.reclaim_min_age),
     )

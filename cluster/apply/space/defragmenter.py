@@ -14,16 +14,15 @@ deleted and compacted, and the rest fits into the free space. Writes leave space
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
 from typing import Protocol
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
+from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
 from cluster.runtime import log
-from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.disk_space import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX
@@ -58,18 +57,12 @@ class Defragmenter:
     already have passed the data that they want reclaimed."""
 
     def __init__(
-        self,
-        keyspace: Keyspace,
-        quota: Quota,
-        flushes: Flushes,
-        replies: Replies,
-        reserve: Reserve | None,
-        metrics: ApplyMetrics,
-        clock: Callable[[], float],
+        self, session: Session, quota: Quota, flushes: Flushes, replies: Replies, reserve: Reserve | None
     ) -> None:
+        keyspace = session.keyspace
         self._keyspace, self._quota, self._flushes = keyspace, quota, flushes
         self._replies, self._reserve = replies, reserve
-        self._metrics, self._clock, self._began = metrics, clock, 0.0
+        self._metrics, self._clock, self._began = session.metrics, session.clock, 0.0
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
         # The most data that the files can hold.
