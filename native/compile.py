@@ -56,6 +56,8 @@ KEPT = ROOT / "build" / "mypyc"
 SETUP = HERE / "mypyc_setup.py"
 INTERPRETED = "INTERPRET_KVORUM"
 """Environment variable. If it is not empty, the interpreter runs everything."""
+why_interpreted = "prefer() was not called"
+"""Why this process and its forks import the sources; "" if they import the compiled modules."""
 
 MODULES = {
     "store": [
@@ -240,8 +242,11 @@ def checksum() -> str:
 def prefer() -> bool:
     """Import compiled modules from now on, if there is a build of exactly these sources. Call it before any of them is
     imported. Returns whether there is one."""
+    global why_interpreted
     build = BUILDS / checksum()
-    if os.environ.get(INTERPRETED) or not build.is_dir():
+    missing = "" if build.is_dir() else "these sources have not been compiled"
+    why_interpreted = f"{INTERPRETED} is set" if os.environ.get(INTERPRETED) else missing
+    if why_interpreted:
         return False
     sys.path.append(str(build))  # where the libraries of the groups are
     for package in sorted({module.rpartition(".")[0] for modules in MODULES.values() for module in modules}):

@@ -39,6 +39,7 @@ from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
 from kvorum._files import free_bytes
+from native import compile
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.engine.write_buffer import WriteBuffer
@@ -81,6 +82,7 @@ def main(argv: Sequence[str]) -> int:
     log.inherit(f"{config.name}/apply")
     metrics = ApplyMetrics()
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
+    metrics.compiled.set(not compile.why_interpreted)
     store = Path(config.store_dir)
     repair, reserve = StoreRepair(config, process, metrics), ReserveFile(config.data_dir)
     engine: RocksEngine | None = None

@@ -1,7 +1,7 @@
 """`python -m cluster.runtime.fork_server FD MODULE...`: starts the processes of a node as forks of itself.
 
     supervisor ──[title, MODULE, arguments...], a lock──▶ this process ──fork──▶ MODULE.main(arguments)
-                  ◀──{"pid"}, {"pid", "code"}, {"error"}, {"broken"}──
+                  ◀──{"pid"}, {"pid", "code"}, {"error"}, {"broken"}, {"why_interpreted"}──
 
 The fork server imports the modules once. A process therefore starts, or restarts after a crash, in milliseconds, and
 all processes share the memory of the modules.
@@ -118,6 +118,7 @@ def main(argv: Sequence[str]) -> int:
     gc.freeze()  # the collector would write to the pages that the forks share
     os.environ[PARENT] = str(os.getpid())
     try:
+        _send(control, why_interpreted=compile.why_interpreted)
         title, module, *arguments = serve(control)
     except ConnectionError:  # seen before the kernel's signal: the forks end with this process
         return 0

@@ -141,6 +141,10 @@ class Forks:
     def _receive(self) -> dict[str, Any]:
         report: dict[str, Any] = json.loads(self._control.recv(REQUEST_BYTES_MAX))
         self._broken = report.get("broken", self._broken)
+        if why := report.get("why_interpreted"):
+            log.info(f"running interpreted, because {why}; full speed needs the modules that `make compile` builds")
+        elif why is not None:
+            log.info("running compiled")
         if "code" in report and report["pid"] in self._running:
             self._running.pop(report["pid"]).returncode = report["code"]
         return report

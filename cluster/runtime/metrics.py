@@ -348,6 +348,7 @@ class ApplyMetrics(MemberMetricSet):
             "etcd_mvcc_range_total", "Range operations, including transaction comparisons and reads of previous values."
         )
         self.txns = self.counter("etcd_mvcc_txn_total", "Store transactions with more than one operation.")
+        self.compiled = self.gauge("kvorum_compiled", "1 if the node runs compiled modules, 0 if it runs interpreted.")
         self.disk_headroom_bytes = self.gauge(
             "kvorum_disk_headroom_bytes",
             "Free bytes on the store's disk, less those kept for recovery. Below 0, this member refuses writes.",
