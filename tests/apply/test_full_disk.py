@@ -73,6 +73,7 @@ def resize(harness: ApplydHarness, data: int) -> None:
 @pytest.mark.parametrize("spare", [0, MIB])
 def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int, spare: int) -> None:
     harness = member(Disk(files, DISK_RESERVE_BYTES + rewrite + spare), files // 2)
+    assert harness.apply.metrics.disk_headroom_bytes.value == spare
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     assert len(proposals(harness)) == bool(spare)
     assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])

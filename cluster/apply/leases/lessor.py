@@ -47,8 +47,6 @@ class Lessor:
 
     Args:
       seconds_min: the smallest TTL. Shorter ones are raised to it (etcd: one and a half election timeouts).
-      clock: monotonic seconds.
-      rng: generates the id of a lease if the client has not chosen one.
     """
 
     def __init__(self, session: Session, reads: Reads, replies: Replies, seconds_min: int) -> None:
