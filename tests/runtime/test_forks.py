@@ -61,6 +61,7 @@ def test_the_server_ends_without_a_word_when_its_supervisor_has_ended(
 ) -> None:
     """It may notice before the kernel's signal arrives."""
     fork, server = start(forks, lock, "sleep"), forks._server
+    capfd.readouterr()  # the supervisor's line about the mode
     assert server is not None
     forks._control.close()
     forks._theirs.close()
