@@ -6,14 +6,13 @@
     busy         finds out whether other processes use the machine
     page         renders the figures and writes them to the page
 
-    systems      starts a cluster on an empty directory, finds its processes, stops them and removes the data
+    systems      starts, calls and stops the members of either system, and finds their processes
     workloads    the description of a workload
     loads        runs a load generator against a cluster and adds CPU times from /proc
     etcdload/    the load generator for gRPC: Go, etcd's official client
     nativeload   the load generator for the native protocol; `watchers` has its watchers
     programs     builds etcd/, the newest release, and etcdload/
     rounds       lets the systems take turns at a workload
-    members      starts members one by one, for `slow` and `large`
     delay/       simulates a slow disk or a distant member
     bursts       compares the put rates of two Python clients
 

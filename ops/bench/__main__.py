@@ -13,6 +13,7 @@ import json
 import os
 import platform
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -22,13 +23,15 @@ from pathlib import Path
 
 from ops.bench import busy, page, section
 from ops.bench.figures import Options, Table
-from ops.bench.systems import REPORTS, ROOT, Etcd, Kvorum
+from ops.bench.programs import program
+from ops.bench.systems import ROOT
 
 SECTIONS = (
     "values", "transactions", "sustained", "keyspace", "throughput", "slow", "large", "kubernetes", "clients",
     "maintenance",
 )  # fmt: skip
 PAGE = ROOT / "docs" / "performance.md"
+REPORTS = ROOT / "build" / "bench"
 SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40
 """How long to wait for a quiet machine. At the start somebody watches; later, waiting saves the rest of the run."""
 
@@ -67,7 +70,7 @@ def run(names: Sequence[str], options: Options) -> int:
                 )
                 break
         print(f"\n== {name} ({position + 1} of {len(names)})", flush=True)
-        began, commit = time.monotonic(), Kvorum().version()
+        began, commit = time.monotonic(), describe_commit()
         setup = "" if options.quick else describe_setup(commit, options.directory)
         monitor = busy.Monitor()
         monitor.start()
@@ -100,14 +103,21 @@ def record(name: str, tables: Sequence[Table], commit: str, setup: str, stolen: 
     page.write(PAGE, {"setup": page.paragraph(setup), name: "\n\n".join([*map(page.render, tables), stamp])})
 
 
+def describe_commit() -> str:
+    commit = subprocess.check_output(["git", "rev-parse", "--short=12", "HEAD"], cwd=ROOT, text=True).strip()
+    changed = subprocess.check_output(["git", "status", "--porcelain", "--", ".", ":!*.md"], cwd=ROOT)
+    return commit + (" with uncommitted changes" if changed else "")
+
+
 def describe_setup(commit: str, directory: Path) -> str:
     cpu = next((line.partition(":")[2].strip() for line in _lines("/proc/cpuinfo") if "model name" in line), "unknown")
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9
     mounts = [line.split() for line in _lines("/proc/mounts")]
     mount = max((each for each in reversed(mounts) if directory.is_relative_to(each[1])), key=lambda each: len(each[1]))
+    etcd = subprocess.check_output([program("etcd"), "--version"], text=True).splitlines()[0].split()[-1]
     return (
         f"**Setup.** The latest run measured commit {commit} of kvorum on Python {platform.python_version()}, and etcd "
-        f"{Etcd().version()}. One machine with {os.cpu_count()} CPUs ({cpu}), {memory:.0f} GB of memory and {mount[2]} "
+        f"{etcd}. One machine with {os.cpu_count()} CPUs ({cpu}), {memory:.0f} GB of memory and {mount[2]} "
         f"(fdatasync: {sync_us(directory):.0f} µs) ran all members and the load generator."
     )
 

@@ -20,7 +20,7 @@ from kvorum.backup.archive import Archive
 from kvorum.backup.store import open_store
 from ops.bench.bursts import BURST_PUTS, burst, put_requests
 from ops.bench.figures import Options, Row
-from ops.bench.systems import ROOT, Kvorum, running
+from ops.bench.systems import ROOT, running
 
 PAIRS, PHASE_SECONDS = 6, 2.0
 CATCH_UP_SECONDS_MAX = 120.0
@@ -77,7 +77,7 @@ def measure(endpoints: list[str], directory: str, pairs: int, phase_seconds: flo
 def rows(options: Options) -> list[Row]:
     print("backup agent")
     with (
-        running(Kvorum(), 3, options.directory) as cluster,
+        running("kvorum", 3, options.directory) as cluster,
         tempfile.TemporaryDirectory(dir=options.directory) as directory,
     ):
-        return measure(cluster.endpoints, directory, *((1, 0.1) if options.quick else (PAIRS, PHASE_SECONDS)))
+        return measure(cluster.native, directory, *((1, 0.1) if options.quick else (PAIRS, PHASE_SECONDS)))

@@ -16,7 +16,6 @@ import os
 import subprocess
 from typing import NamedTuple
 
-from cluster.cli.local import STEP_GATEWAY, STEP_NATIVE
 from ops.bench.figures import Row, Table
 from ops.bench.systems import ROOT, Cluster
 from ops.bench.workloads import IN_FLIGHT
@@ -46,8 +45,7 @@ def check_built() -> None:
 
 
 def endpoints(cluster: Cluster, client: str, first: int) -> str:
-    shift = STEP_GATEWAY - STEP_NATIVE if client == "etcd" else 0
-    found = [f"127.0.0.1:{int(endpoint.rpartition(':')[2]) + shift}" for endpoint in cluster.endpoints]
+    found = [member.address["client" if client == "etcd" else "native"] for member in cluster.members]
     return ",".join(found[first:] + found[:first])
 
 

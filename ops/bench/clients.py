@@ -5,15 +5,15 @@ from __future__ import annotations
 import kvorum
 from ops.bench import bindings, bursts
 from ops.bench.figures import Options, Row, Table
-from ops.bench.systems import Kvorum, running
+from ops.bench.systems import running
 
 PAIRS_PER_MEMBER = 12
 
 
 def run(options: Options) -> list[Table]:
     bindings.check_built()
-    with running(Kvorum(), 3, options.directory) as cluster:
-        sessions = exactly_once(cluster.endpoints, 1 if options.quick else PAIRS_PER_MEMBER)
+    with running("kvorum", 3, options.directory) as cluster:
+        sessions = exactly_once(cluster.native, 1 if options.quick else PAIRS_PER_MEMBER)
         method = "The cost of exactly-once writes is per batch, so it is higher for a client with one write in flight."
         return [bindings.table(cluster, options.quick), Table("Python client", method, [sessions], bursts.COLUMNS)]
 

@@ -21,7 +21,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
 from kvorum.wire import Method
 from ops.bench.figures import Options, Row, Table
-from ops.bench.systems import ROOT, Cluster, Kvorum, running
+from ops.bench.systems import ROOT, Cluster, running
 
 PREFIX = b"many/"
 OPS, IN_FLIGHT = 100, 20
@@ -143,7 +143,7 @@ OPERATIONS: dict[str, Callable[[Client, int], None]] = {
 
 def longest_wait(cluster: Cluster, operation: Callable[[], None], after_seconds: float) -> float:
     cluster.wait_quiet()
-    others = [Other(endpoint) for endpoint in cluster.endpoints]
+    others = [Other(endpoint) for endpoint in cluster.native]
     for other in others:
         other.start()
     try:
@@ -164,11 +164,11 @@ def table(options: Options) -> Table:
     keys, after_seconds = (2000, 0.2) if options.quick else (KEYS, AFTER_SECONDS)
     rows = []
     with (
-        running(Kvorum(), 3, options.directory) as cluster,
-        Client(cluster.endpoints[0], discover=False, timeout=120) as client,
+        running("kvorum", 3, options.directory) as cluster,
+        Client(cluster.native[0], discover=False, timeout=120) as client,
     ):
         client.lease_grant(3600, LEASE)
-        fill(cluster.endpoints[0], keys)
+        fill(cluster.native[0], keys)
         term = client.status().raft_term
         for title, operation in OPERATIONS.items():
             print(title)

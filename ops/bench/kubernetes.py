@@ -19,7 +19,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from ops.bench.figures import Options, Row, Table
-from ops.bench.systems import Etcd, Gateway, System, running
+from ops.bench.systems import BOTH, running
 from tests.system.realclients.kubernetes import SOURCE, ApiServer, Json, program, send
 
 STARTS, TURNS = 2, 20
@@ -79,17 +79,17 @@ def turn(connection: HTTPConnection, objects: int) -> Took:
     return took
 
 
-def measure(systems: list[System], nodes: int, options: Options) -> list[Row]:
+def measure(nodes: int, options: Options) -> list[Row]:
     count = 1 if options.quick else STARTS
-    starts = [_start(systems[:: -1 if number % 2 else 1], nodes, options) for number in range(count)]
-    etcd, kvorum = ([took for start in starts for took in start[system.name]] for system in systems)
+    starts = [_start(BOTH[:: -1 if number % 2 else 1], nodes, options) for number in range(count)]
+    etcd, kvorum = ([took for start in starts for took in start[system]] for system in BOTH)
     return [
         Row(title, "/s", [took[title] for took in etcd], [took[title] for took in kvorum], more_is_better=True)
         for title in etcd[0]
     ]
 
 
-def _start(systems: list[System], nodes: int, options: Options) -> dict[str, list[Took]]:
+def _start(systems: tuple[str, ...], nodes: int, options: Options) -> dict[str, list[Took]]:
     print(f"members: {nodes}")
     under = options.directory
     turns, objects, warmup_objects = (1, 5, 1) if options.quick else (TURNS, OBJECTS, WARMUP_OBJECTS)
@@ -99,10 +99,10 @@ def _start(systems: list[System], nodes: int, options: Options) -> dict[str, lis
             cluster = stack.enter_context(running(system, nodes, under))
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=under)))
             server = stack.enter_context(ApiServer(home, [f"http://{endpoint}" for endpoint in cluster.endpoints]))
-            connections[system.name] = server.connect(60.0)
+            connections[system] = server.connect(60.0)
         for connection in connections.values():
             turn(connection, warmup_objects)
-        found: dict[str, list[Took]] = {system.name: [] for system in systems}
+        found: dict[str, list[Took]] = {system: [] for system in systems}
         for number in range(turns):
             for name in list(found)[:: 1 if number % 2 else -1]:
                 found[name].append(turn(connections[name], objects))
@@ -118,9 +118,8 @@ def version() -> str:
 
 def run(options: Options) -> list[Table]:
     program()  # a build must not run beside the clusters
-    systems: list[System] = [Etcd(), Gateway()]
     method = f"One sequential client of the API server ({version()}), with ConfigMaps of {VALUE_BYTES} bytes."
     return [
-        Table("three members", method, measure(systems, 3, options)),
-        Table("one member", "", measure(systems, 1, options)),
+        Table("three members", method, measure(3, options)),
+        Table("one member", "", measure(1, options)),
     ]

@@ -28,7 +28,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
 from kvorum.wire import Method
 
-PUTS_PER_FILL = 100
 SAMPLE_EVERY = 64
 READ_BACK_MAX = 500
 ERRORS_KEPT = 5
@@ -262,7 +261,7 @@ class Load:
         for thread in threads:
             thread.join()
         delivered = watchers.finish(self.lanes) if watchers is not None else None
-        self._report(*self._read_back(), delivered)
+        self._report(self._read_back(), delivered)
 
     def _go_around(self, end: float) -> None:
         while True:
@@ -271,9 +270,9 @@ class Load:
                     return
                 lane.once()
 
-    def _read_back(self) -> tuple[int, int]:
-        """Read sampled keys from the nodes in turn. Returns how many were read and how many have lost their newest
-        acknowledged write. If calls failed, a key may hold a newer write, which is no loss."""
+    def _read_back(self) -> int:
+        """Read sampled keys from the nodes in turn. Returns how many have lost their newest acknowledged write.
+        If calls failed, a key may hold a newer write, which is no loss."""
         newest: dict[int, tuple[int, bytes]] = {}
         for lane in self.lanes:
             for number, written in lane.samples.items():
@@ -290,9 +289,9 @@ class Load:
             found = kvs[0].mod_revision if kvs else 0
             same = found == revision and kvs[0].value == value
             lost += not (same or (found > revision and failures > 0))
-        return read, lost
+        return lost
 
-    def _report(self, read: int, lost: int, delivered: dict[str, Any] | None) -> None:
+    def _report(self, lost: int, delivered: dict[str, Any] | None) -> None:
         latencies = sorted(latency for lane in self.lanes for latency in lane.latencies)
         operations = len(latencies)
         if delivered is not None:
@@ -306,33 +305,12 @@ class Load:
                 "operations": operations,
                 "seconds": self.spec["window_seconds"],
                 "p50_ms": rank(latencies, 0.5),
-                "p90_ms": rank(latencies, 0.9),
                 "p99_ms": rank(latencies, 0.99),
-                "max_ms": rank(latencies, 1.0),
-                "per_endpoint": [len(lane.latencies) for lane in self.lanes],
                 "errors": sum(lane.errors for lane in self.lanes),
                 "first_errors": [text for lane in self.lanes for text in lane.first_errors][:ERRORS_KEPT],
-                "read_back": read,
                 "lost": lost,
             }
         )
-
-    def fill(self) -> None:
-        """Write every key once, with `clients` transactions under way, at the nodes in turn. Raises the first error."""
-        started, keys, under_way = clock(), self.spec["keys"], list[tuple[Lane, Call]]()
-        for i, first in enumerate(range(0, keys, PUTS_PER_FILL)):
-            lane, request = self.lanes[i % len(self.lanes)], pb.TxnRequest()
-            for number in range(first, min(first + PUTS_PER_FILL, keys)):
-                put = pb.PutRequest(key=key(number), value=lane.value(key(number)))
-                request.success.add(request_put=put)
-            call = lane.client.submit(Method.TXN, request.SerializeToString(), lambda _: None)
-            lane.client.drive()
-            under_way.append((lane, call))
-            if len(under_way) == self.spec["clients"]:
-                _await(under_way.pop(0))
-        for each in under_way:
-            _await(each)
-        emit({"event": "result", "operations": keys, "seconds": clock() - started})
 
 
 class Watchers:
@@ -364,14 +342,6 @@ class Watchers:
         return answer
 
 
-def _await(waiting: tuple[Lane, Call]) -> None:
-    lane, call = waiting
-    while not call.finished:
-        lane.client.drive(1.0)
-    if call.error is not None:
-        raise call.error
-
-
 def rank(ordered: list[float], share: float) -> float:
     """The nearest-rank percentile, in milliseconds."""
     if not ordered:
@@ -384,11 +354,7 @@ def emit(event: dict[str, Any]) -> None:
 
 
 def main() -> None:
-    load = Load(json.loads(sys.argv[1]))
-    if load.spec["workload"] == "fill":
-        load.fill()
-    else:
-        load.run()
+    Load(json.loads(sys.argv[1])).run()
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ Each experiment runs once on a new node. Every watcher must receive exactly the 
 from __future__ import annotations
 
 import os
-import statistics
 import threading
 import time
 from collections.abc import Callable
@@ -21,7 +20,7 @@ from kvorum.wire import Method
 from ops.bench import loads
 from ops.bench.figures import Options, Row, Table
 from ops.bench.nativeload import key, rank
-from ops.bench.systems import Cluster, Etcd, Gateway, Kvorum, System, memory_mb, running
+from ops.bench.systems import BOTH, running
 from ops.bench.watchers import WatchClients
 from ops.bench.workloads import Plan, Workload
 
@@ -53,16 +52,16 @@ class ExactWatchClients(WatchClients):
 def watchers(under: Path, count: int, puts: int) -> float:
     """Open `count` watchers of one key each over CONNECTIONS connections, and check the events of `puts` puts. Returns
     the KB of memory for each watcher."""
-    with running(Kvorum(), 1, under) as cluster:
-        empty = _memory(cluster)
+    with running("kvorum", 1, under) as cluster:
+        empty = cluster.member_memory_mb()
         clients = ExactWatchClients()
         for i in range(CONNECTIONS):
-            clients.add(cluster.endpoints[0], [Watch(key(n), None) for n in range(i, count, CONNECTIONS)])
+            clients.add(cluster.native[0], [Watch(key(n), None) for n in range(i, count, CONNECTIONS)])
         clients.wait_created(count)
         _pump_for(clients, 1.0)
-        connected = _memory(cluster)
+        connected = cluster.member_memory_mb()
         written: list[tuple[bytes, int]] = []
-        thread = threading.Thread(target=_put_some, args=(cluster.endpoints[0], count, puts, written))
+        thread = threading.Thread(target=_put_some, args=(cluster.native[0], count, puts, written))
         thread.start()
         while thread.is_alive():
             clients.pump()
@@ -87,35 +86,29 @@ def _pump_for(clients: WatchClients, seconds: float) -> None:
         clients.pump()
 
 
-def _memory(cluster: Cluster) -> float:
-    return statistics.mean(memory_mb(node)["pss"] for node in cluster.processes())
-
-
-def idle(system: System, under: Path, count: int) -> float:
+def idle(system: str, under: Path, count: int) -> float:
     """Open `count` connections of etcd's Go client with one watch each, and write nothing. Returns the KB of memory for
     each."""
     with running(system, 1, under) as cluster:
-        found = [_memory(cluster)]
+        found = [cluster.member_memory_mb()]
         plan = Plan(warmup_seconds=2.0, window_seconds=1.0)
         workload = Workload("put", 0, "", watchers=count)
-        measured = loads.measure(plan, workload, system, cluster, 1, at_begin=lambda _: found.append(_memory(cluster)))
-        if measured.errors:
-            raise RuntimeError(f"{system.name}, idle connections: {measured.first_errors}")
+        loads.measure(plan, workload, cluster, at_begin=lambda: found.append(cluster.member_memory_mb()))
         return (found[1] - found[0]) / count * 1000
 
 
 # ---- leases
 
 
-def leases(system: System, under: Path, count: int) -> tuple[float, float]:
+def leases(system: str, under: Path, count: int) -> tuple[float, float]:
     """Grant `count` leases with etcd's Go client. Returns the seconds that it took, and the KB of memory for each."""
     with running(system, 1, under) as cluster:
-        empty = _memory(cluster)
+        empty = cluster.member_memory_mb()
         began = clock()
-        loads.fill(Plan(keys=count), system, cluster, Workload("grant", IN_FLIGHT, ""))
+        loads.fill(Plan(keys=count), cluster, Workload("grant", IN_FLIGHT, ""))
         took = clock() - began
         cluster.wait_quiet()
-        return took, (_memory(cluster) - empty) / count * 1000
+        return took, (cluster.member_memory_mb() - empty) / count * 1000
 
 
 def _grant(endpoint: str, count: int, ttl: Callable[[], int]) -> list[int]:
@@ -150,9 +143,9 @@ def _grant(endpoint: str, count: int, ttl: Callable[[], int]) -> list[int]:
 
 def expiry(under: Path, count: int, seconds: float) -> float:
     """Let all leases end within a second, `seconds` from now. Returns the p99 of one client's puts meanwhile, in ms."""
-    with running(Kvorum(), 1, under) as cluster, Client(cluster.endpoints[0], discover=False, timeout=60) as client:
+    with running("kvorum", 1, under) as cluster, Client(cluster.native[0], discover=False, timeout=60) as client:
         end = clock() + seconds
-        granted = _grant(cluster.endpoints[0], count, lambda: max(2, round(end - clock())))
+        granted = _grant(cluster.native[0], count, lambda: max(2, round(end - clock())))
         if end - clock() < 2:
             raise RuntimeError(
                 f"granting {count} leases took too long for all to end {seconds} s after the first grant"
@@ -182,9 +175,9 @@ def table(options: Options) -> Table:
     print("connections, watchers and leases")
     under, divisor = options.directory, 100 if options.quick else 1
     connections, watches, count = IDLE_CONNECTIONS // divisor, WATCHERS // divisor, LEASES // divisor
-    idle_kb = [[idle(system, under, connections)] for system in (Etcd(), Gateway())]
+    idle_kb = [[idle(system, under, connections)] for system in BOTH]
     watcher_kb = watchers(under, watches, puts=200)
-    etcd, kvorum = leases(Etcd(), under, count), leases(Gateway(), under, count)
+    etcd, kvorum = leases("etcd", under, count), leases("kvorum", under, count)
     p99 = expiry(under, count, seconds=4 + 2 * kvorum[0])
     rows = [
         Row(f"memory per idle connection with one watch, of {connections:,}", "KB", *idle_kb),

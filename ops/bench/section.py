@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ops.bench.figures import Options, Table
-from ops.bench.systems import descendants
+from ops.bench.systems import descendants, kill
 
 _PR_SET_CHILD_SUBREAPER = 36
 SECONDS_MAX, QUICK_SECONDS_MAX = 3600, 600
@@ -71,9 +71,7 @@ def _wait(child: int) -> int:
 def _kill_descendants() -> None:
     with contextlib.suppress(ChildProcessError):  # None is left.
         while True:
-            for pid in descendants(os.getpid()):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            kill(descendants(os.getpid()))
             os.wait()
 
 

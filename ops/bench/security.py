@@ -11,15 +11,14 @@ A new cluster of three nodes of each kind takes turns with a new plain one:
 
 from __future__ import annotations
 
-import sys
 import tempfile
 from pathlib import Path
 
-from cluster.cli import keygen, local
+from cluster.cli import keygen
 from kvorum import Client
 from ops.bench.bursts import END, PREFIX, compare
 from ops.bench.figures import Options, Row
-from ops.bench.systems import Cluster, free_block, running, spawn
+from ops.bench.systems import Member, created, running
 
 USER, PASSWORD = "writer", "secret"
 PAIRS = 20
@@ -31,40 +30,14 @@ KINDS = {
 }
 
 
-class Nodes:
-    """A cluster of kvorum of this kind, whose members find their keys in `keys`."""
-
-    name = "kvorum"
-
-    def __init__(self, kind: str, keys: Path) -> None:
-        self._kind, self._keys = kind, keys
-
-    def version(self) -> str:
-        return ""
-
-    def start(self, nodes: int, data: Path) -> Cluster:
-        places = local.layout(nodes, str(data), free_block(20 * nodes))
-        urls = {place.name: place.url(local.STEP_PEER, "https") for place in places}
-        roots = []
-        for place in places:
-            settings = {
-                "audited": {"audit-log": str(data / f"{place.name}.audit")},
-                "tls": {
-                    "listen-peer-urls": urls[place.name],
-                    "initial-advertise-peer-urls": urls[place.name],
-                    "initial-cluster": ",".join(f"{name}={url}" for name, url in urls.items()),
-                    "peer-auto-tls": "true",
-                },
-                "curve": {
-                    "native-curve-secret-key": str(self._keys / "server.key_secret"),
-                    "native-curve-allowed-keys": str(self._keys),
-                },
-            }
-            words = local.arguments(places, place, settings.get(self._kind, {}))
-            roots.append(spawn([sys.executable, "-m", "cluster.cli.main", *words], data / "log"))
-        endpoints = [place.url(local.STEP_NATIVE) for place in places]
-        health = [place.url(local.STEP_METRICS, "http") + "/health" for place in places]
-        return Cluster(endpoints, health, roots, data / "log", per_node=True)
+def configure(member: Member, kind: str, keys: Path) -> None:
+    if kind == "audited":
+        member.settings["audit-log"] = member.data.with_suffix(".audit")
+    elif kind == "tls":
+        member.peer_url = f"https://{member.address['peer']}"
+        member.settings |= {"listen-peer-urls": member.peer_url, "peer-auto-tls": "true"}
+    elif kind == "curve":
+        member.settings |= {"native-curve-secret-key": keys / "server.key_secret", "native-curve-allowed-keys": keys}
 
 
 def enable_users(endpoint: str) -> None:
@@ -79,30 +52,24 @@ def enable_users(endpoint: str) -> None:
         client.enable_auth()
 
 
-def leader(cluster: Cluster, who: dict[str, str]) -> str:
-    """Both sides write at the leader, because forwarding costs more than some of the features."""
-    for endpoint in cluster.endpoints:
-        with Client(endpoint, discover=False, timeout=30, **who) as client:
-            status = client.status()
-            if status.leader == status.header.member_id:
-                return endpoint
-    raise RuntimeError("the cluster has no leader")
-
-
 def measure(kind: str, pairs: int, under: Path) -> Row:
+    """Both sides write at the leader, because forwarding costs more than some of the features."""
     print(KINDS[kind])
     with (
-        running(Nodes("plain", under), 3, under) as baseline,
-        Client(leader(baseline, {}), discover=False, timeout=30) as plain,
-        running(Nodes(kind, under), 3, under) as cluster,
+        running("kvorum", 3, under) as baseline,
+        Client(baseline.leader().native, discover=False, timeout=30) as plain,
+        created("kvorum", 3, under) as cluster,
     ):
-        who = {}
+        for member in cluster.members:
+            configure(member, kind, under)
+        cluster.start()
+        leader, who = cluster.leader().native, {}
         if kind in ("users", "audited"):
-            enable_users(cluster.endpoints[0])
+            enable_users(leader)
             who = {"user": USER, "password": PASSWORD}
         elif kind == "curve":
             who = {"curve_server_key": f"{under}/server.key", "curve_client_key": f"{under}/server.key_secret"}
-        with Client(leader(cluster, who), discover=False, timeout=30, **who) as client:
+        with Client(leader, discover=False, timeout=30, **who) as client:
             client.get(PREFIX)  # logs in
             return compare(f"puts/s, {KINDS[kind]}", plain, client, pairs)
 

@@ -6,26 +6,23 @@ not for the CPUs, so all four clusters run at the same time.
 
 from __future__ import annotations
 
-import json
 import os
-import shutil
-import tempfile
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from kvorum import etcd_pb2 as pb
+from ops.bench import loads
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.members import PORTS, Member, run_load
 from ops.bench.programs import program
-from ops.bench.systems import Cluster, free_block, machine_cpu_seconds, spawn
+from ops.bench.systems import BOTH, Cluster, created, machine_cpu_seconds, spawn
+from ops.bench.workloads import Plan, Workload
 
 MEMBERS, KEYS, VALUE_BYTES = 3, 10_000, 256
 SECONDS, QUICK_SECONDS, WARMUP_SECONDS = 600, 15, 2
-SYSTEMS = ("etcd", "kvorum")
 
 
 class Condition(NamedTuple):
@@ -50,18 +47,10 @@ class Found(NamedTuple):
 
 def run(options: Options) -> list[Table]:
     seconds = QUICK_SECONDS if options.quick else SECONDS
-    cases = [(condition, system) for condition in CONDITIONS for system in SYSTEMS]
+    cases = [(condition, system) for condition in CONDITIONS for system in BOTH]
     program("etcdload")
     with ExitStack() as stack:
-        data = Path(tempfile.mkdtemp(prefix="bench-slow-", dir=options.directory))
-        stack.callback(shutil.rmtree, data)
-        base = free_block(len(cases) * MEMBERS * PORTS)
-        clusters = [
-            _start(stack, condition, system, data / str(i), base + i * MEMBERS * PORTS)
-            for i, (condition, system) in enumerate(cases)
-        ]
-        for (condition, system), cluster in zip(cases, clusters, strict=True):
-            _check_delay(condition, system, cluster)
+        clusters = [_start(stack, condition, system, options.directory) for condition, system in cases]
         print(f"  puts for {seconds} s", flush=True)
         began, cpu = time.monotonic(), machine_cpu_seconds()
         conditions = [condition for condition, _ in cases]
@@ -78,33 +67,27 @@ def run(options: Options) -> list[Table]:
     return [Table("slow disks and distant members", method, rows)]
 
 
-def _start(stack: ExitStack, condition: Condition, system: str, data: Path, base: int) -> Cluster:
-    data.mkdir()
-    relayed = condition.round_trip_ms > 0
-    members = [Member(system, f"n{i}", data / f"n{i}", base + i * PORTS, relayed) for i in range(MEMBERS)]
-    cluster = Cluster([one.endpoint for one in members], [one.health for one in members], [], data / "log", True)
-    stack.callback(cluster.stop)
+def _start(stack: ExitStack, condition: Condition, system: str, under: Path) -> Cluster:
     delay = str(program("delay"))
-    commands = [member.command(members) for member in members]
-    if relayed:
-        commands.append([delay, "relay", f"{condition.round_trip_ms / 2}ms", *(member.route for member in members)])
-    else:
-        commands = [[delay, "syncs", f"{condition.sync_ms}ms", *command] for command in commands]
-    for command in commands:
-        cluster.roots.append(spawn(command, cluster.log))
+    after_members = stack.enter_context(ExitStack())
+    cluster = stack.enter_context(created(system, MEMBERS, under))
+    if condition.round_trip_ms:
+        for member in cluster.members:
+            member.peer_url = f"http://{member.address['relay']}"
+        routes = [f"{member.address['relay']}={member.address['peer']}" for member in cluster.members]
+        relay = spawn([delay, "relay", f"{condition.round_trip_ms / 2}ms", *routes], cluster.members[0].log)
+        after_members.callback(after_members.enter_context(relay).kill)
+    cluster.start([delay, "syncs", f"{condition.sync_ms}ms"] if condition.sync_ms else [])
+    _check_delay(condition, system, cluster)
     return cluster
 
 
 def _check_delay(condition: Condition, system: str, cluster: Cluster) -> None:
-    """Wait for the cluster. Raises RuntimeError if any member completes a put in less than the delay."""
-    try:
-        cluster.wait_ready()
-    except RuntimeError as error:
-        raise RuntimeError(f"{system}, {condition.title}: {error}\n{cluster.log_end()}") from error
+    """Raises RuntimeError if any member completes a put in less than the delay."""
     took = []
-    for endpoint in cluster.endpoints * 2:
+    for member in cluster.members * 2:
         began = time.monotonic()
-        _call(endpoint, "kv/put", {"key": "cHJvYmU="})
+        member.call("KV/Put", pb.PutRequest(key=b"probe"))
         took.append(1000 * (time.monotonic() - began))
     print(f"  {system}, {condition.title}: single puts take {' '.join(f'{ms:.0f}' for ms in took)} ms", flush=True)
     if min(took) < condition.sync_ms + condition.round_trip_ms:
@@ -113,29 +96,14 @@ def _check_delay(condition: Condition, system: str, cluster: Cluster) -> None:
 
 def _measure(seconds: float, condition: Condition, cluster: Cluster) -> Found:
     before = _term(cluster)
-    result = run_load(
-        cluster.endpoints,
-        "put",
-        seconds,
-        clients=condition.in_flight,
-        keys=KEYS,
-        value_bytes=VALUE_BYTES,
-        warmup_seconds=WARMUP_SECONDS,
-    )
-    if result["errors"]:
-        raise RuntimeError(f"{condition.title}: {result['errors']} puts failed: {result['first_errors']}")
-    rate = result["operations"] / result["seconds"]
-    return Found(_term(cluster) - before, rate, result["p50_ms"], result["p99_ms"])
+    plan = Plan(1, WARMUP_SECONDS, seconds, KEYS, VALUE_BYTES, timeout_seconds=30)
+    puts = loads.measure(plan, Workload("put", condition.in_flight, condition.title), cluster)
+    return Found(_term(cluster) - before, puts.operations_per_second, puts.p50_ms, puts.p99_ms)
 
 
 def _term(cluster: Cluster) -> int:
     """Every leader change raises the term."""
-    return max(int(_call(endpoint, "maintenance/status", {})["raftTerm"]) for endpoint in cluster.endpoints)
-
-
-def _call(endpoint: str, path: str, request: dict[str, str]) -> Any:
-    with urllib.request.urlopen(f"http://{endpoint}/v3/{path}", json.dumps(request).encode(), timeout=30) as response:
-        return json.load(response)
+    return max(member.status().raftTerm for member in cluster.members)
 
 
 def _rows(condition: Condition, etcd: Found, kvorum: Found) -> list[Row]:

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import signal
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,8 +11,7 @@ import grpc
 from kvorum import etcd_pb2 as pb
 from ops.bench import rounds
 from ops.bench.figures import Options, Row, Table
-from ops.bench.keyspace import connected
-from ops.bench.systems import Cluster
+from ops.bench.systems import BOTH, Cluster, Member, kill
 from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
 METHOD = (
@@ -34,7 +28,7 @@ def run(options: Options) -> list[Table]:
     with rounds.filled(Plan(keys=keys), options.directory) as clusters:
         puts = _lasting(clusters, keys, interval)
         equal = _at_half_rate(clusters, Plan(rounds=turns, keys=keys, warmup_seconds=0.5, window_seconds=seconds))
-    deaths = [[failover(options.directory, name) for name in rounds.BOTH] for _ in range(turns)]
+    deaths = [[failover(options.directory, name) for name in BOTH] for _ in range(turns)]
     etcd, kvorum = map(list, zip(*deaths, strict=True))
     rows = [
         puts.row("puts/s for minutes, a compaction every 60 s", "/s", lambda turn: turn.per_second, RATE_GOAL),
@@ -46,73 +40,37 @@ def run(options: Options) -> list[Table]:
     return [Table("sustained load and failover", METHOD, rows)]
 
 
-def lasting(
-    under: Path, interval: float = COMPACTION_SECONDS, *, systems: Sequence[str] = rounds.BOTH, keys: int = KEYS
-) -> rounds.Rounds:
-    """Only the sustained puts, on new clusters."""
-    with rounds.filled(Plan(keys=keys), under, systems) as clusters:
-        return _lasting(clusters, keys, interval)
-
-
-def _lasting(clusters: rounds.Clusters, keys: int, interval: float) -> rounds.Rounds:
+def _lasting(clusters: dict[str, Cluster], keys: int, interval: float) -> rounds.Rounds:
     """Put without a pause, with a compaction every `interval` seconds. The window is two intervals long, and ends a
     quarter of an interval after the second compaction, so it pays for discarding as much history as it writes."""
     plan = Plan(rounds=1, keys=keys, warmup_seconds=interval / 4, window_seconds=2 * interval)
     return rounds.alternate(plan, replace(PUT, compaction_seconds=interval), clusters)
 
 
-def _at_half_rate(clusters: rounds.Clusters, plan: Plan) -> rounds.Rounds:
+def _at_half_rate(clusters: dict[str, Cluster], plan: Plan) -> rounds.Rounds:
     """Give both systems half as many puts a second as etcd can answer."""
-    most = rounds.turn(plan, PUT, *clusters["etcd"], seed=plan.seed).per_second
+    most = rounds.turn(plan, PUT, clusters["etcd"]).per_second
     return rounds.alternate(plan, replace(PUT, title="put at half rate", rate=most / 2), clusters)
 
 
 def failover(under: Path, system: str) -> float:
     """Kill the leader of a new cluster. Returns the seconds until another member answers a put."""
-    with rounds.filled(Plan(keys=1000), under, [system]) as clusters:
-        _, cluster = clusters[system]
-        leader = [_leads(endpoint) for endpoint in cluster.endpoints].index(True)
-        with connected(cluster.endpoints[leader - 1]) as channel, _killed(cluster, leader):
-            seconds = _first_answer(channel)
-        if cluster.per_node:  # a stopping etcd would spend 7 s trying to make the dead member the leader
-            for root in cluster.roots:
-                root.kill()
+    with rounds.filled(Plan(keys=1000), under, (system,)) as clusters:
+        cluster = clusters[system]
+        leader = cluster.leader()
+        kill(leader.pids())
+        seconds = _first_answer(next(member for member in cluster.members if member is not leader))
+        if system == "etcd":  # a stopping etcd would spend 7 s trying to make the dead member the leader
+            kill(cluster.pids())
     print(f"  {system:<6} failover in {seconds:.2f} s", flush=True)
     return seconds
 
 
-def _leads(endpoint: str) -> bool:
-    with connected(endpoint) as channel:
-        ask = channel.unary_unary(
-            "/etcdserverpb.Maintenance/Status", pb.StatusRequest.SerializeToString, pb.StatusResponse.FromString
-        )
-        status = ask(pb.StatusRequest(), timeout=10)
-    return bool(status.leader == status.header.member_id)
-
-
-@contextmanager
-def _killed(cluster: Cluster, node: int) -> Iterator[None]:
-    """Kill all processes of a node, as if its machine had lost its power. `kvorum local` must not start it again."""
-    root = None if cluster.per_node else cluster.roots[0].pid
-    pids = cluster.processes()[node]
-    if root:
-        os.kill(root, signal.SIGSTOP)
-    try:
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):  # a process may end with the one before it
-                os.kill(pid, signal.SIGKILL)
-        yield
-    finally:
-        if root:
-            os.kill(root, signal.SIGCONT)
-
-
-def _first_answer(channel: grpc.Channel) -> float:
-    put = channel.unary_unary("/etcdserverpb.KV/Put", pb.PutRequest.SerializeToString, bytes)
+def _first_answer(member: Member) -> float:
     began = time.perf_counter()
     while time.perf_counter() < began + ANSWER_SECONDS_MAX:
         try:
-            put(pb.PutRequest(key=b"after"), timeout=ANSWER_SECONDS_MAX)
+            member.call("KV/Put", pb.PutRequest(key=b"after"), ANSWER_SECONDS_MAX)
             return time.perf_counter() - began
         except grpc.RpcError:  # it names no leader, or a time-out
             time.sleep(RETRY_SECONDS)

@@ -1,85 +1,202 @@
-"""Starts a cluster on an empty directory, finds its processes in /proc, stops them and removes the data.
+"""Runs members of etcd or kvorum in the same way, calls them through gRPC, and finds their processes in /proc.
 
-    with running(Etcd(), nodes=3, under=Path("/var/tmp")) as cluster:
-        cluster.endpoints, cluster.processes()
+    with running("etcd", 3, Path("/var/tmp")) as cluster:
+        cluster.endpoints, cluster.leader().pids()
 
-The processes started here are leaders of their own sessions and may have children. To stop a cluster, the leaders get
-SIGTERM. Any process of their trees that is left after that is killed by its process id.
+A section that changes its members' settings or starts them one by one uses `created` instead. Each member leads its own
+session and may have children. It is stopped with SIGTERM, and any process of its tree that is left is then killed.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import random
-import shutil
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.error
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import Any
 
+import grpc
+
+from kvorum import etcd_pb2 as pb
 from ops.bench.programs import program
 
 ROOT = Path(__file__).resolve().parents[2]
-REPORTS = ROOT / "build" / "bench"
-READY_SECONDS_MAX = 60.0
+BOTH = ("etcd", "kvorum")
+KVORUM = (sys.executable, "-m", "cluster.cli.main")
+PORTS = ("client", "peer", "native", "watch", "broadcast", "metrics", "relay")
+"""The consecutive ports of a member."""
+READY_SECONDS_MAX, STOP_SECONDS_MAX, CALL_SECONDS_MAX, STEP_SECONDS_MAX = 60.0, 15.0, 120.0, 1200.0
 QUIET_CPUS, QUIET_SECONDS, QUIET_SECONDS_MAX = 0.15, 0.25, 120.0
 QUIET_BYTES = 1 << 19
-STOP_SECONDS_MAX = 15.0
-LARGE_QUOTA = {"quota-backend-bytes": str(8 << 30)}
+PUTS_IN_TXN = 100
 _TICK = os.sysconf("SC_CLK_TCK")
+_CHANNEL_OPTIONS = (
+    ("grpc.max_receive_message_length", -1),
+    ("grpc.use_local_subchannel_pool", 1),
+    # By default gRPC connects again after 1, 2.6, 5, 9, 16 and 26 s, and a restart would seem to take one of these.
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 100),
+)
 
 
-class System(Protocol):
-    name: str
+class Member:
+    """A member of one of BOTH. `settings` (flags without their dashes) and `peer_url` may change before it starts."""
 
-    def version(self) -> str: ...
+    def __init__(self, system: str, data: Path, base_port: int, settings: Mapping[str, object]) -> None:
+        self.system, self.name, self.data, self.log = system, data.name, data, data.with_suffix(".log")
+        self.address = {name: f"127.0.0.1:{base_port + i}" for i, name in enumerate(PORTS)}
+        self.endpoint, self.native = self.address["client"], f"tcp://{self.address['native']}"
+        self.peer_url = f"http://{self.address['peer']}"
+        self.settings: dict[str, object] = {
+            "listen-client-urls": f"http://{self.endpoint}",
+            "advertise-client-urls": f"http://{self.endpoint}",
+            "listen-peer-urls": self.peer_url,
+            **settings,
+        }
+        if system == "kvorum":
+            self.settings["listen-metrics-urls"] = f"http://{self.address['metrics']}"
+            for name in "native", "watch", "broadcast":
+                self.settings[f"listen-{name}-url"] = f"tcp://{self.address[name]}"
+        self.process: subprocess.Popen[bytes] | None = None
+        self._channel: grpc.Channel | None = None
 
-    def start(self, nodes: int, data: Path) -> Cluster: ...
+    def identity(self, members: Sequence[Member]) -> list[str]:
+        """The flags that a start and a restore have in common."""
+        return [
+            f"--name={self.name}",
+            f"--data-dir={self.data}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+            "--initial-cluster=" + ",".join(f"{member.name}={member.peer_url}" for member in members),
+        ]
+
+    def start(self, members: Sequence[Member], wrapper: Sequence[str] = ()) -> None:
+        """Start as one of `members`. `wrapper` is a command that runs the member's command."""
+        command = [*KVORUM, "node"] if self.system == "kvorum" else [str(program("etcd"))]
+        flags = [f"--{name}={value}" for name, value in self.settings.items()]
+        self.process = spawn([*wrapper, *command, *self.identity(members), *flags], self.log)
+
+    def restart(self) -> float:
+        """Restart the only member of a cluster. Returns the seconds from its start until it serves a get."""
+        revision = self.revision()
+        stop(self)
+        os.sync()
+        began = time.monotonic()
+        self.start([self])
+        self.wait_for_revision(revision)
+        return time.monotonic() - began
+
+    def pids(self) -> list[int]:
+        """The started process, then its descendants. Empty unless it runs."""
+        return [self.process.pid, *descendants(self.process.pid)] if self.process and self.alive else []
+
+    @property
+    def alive(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    @property
+    def channel(self) -> grpc.Channel:
+        if self._channel is None:
+            self._channel = grpc.insecure_channel(self.endpoint, _CHANNEL_OPTIONS)
+        return self._channel
+
+    def disconnect(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+        self._channel = None
+
+    def call(self, name: str, request: Any, seconds: float = CALL_SECONDS_MAX) -> bytes:
+        """Call the RPC "Service/Method". The response is not parsed."""
+        method = self.channel.unary_unary(f"/etcdserverpb.{name}")
+        response: bytes = method(request.SerializeToString(), timeout=seconds, wait_for_ready=True)
+        return response
+
+    def get(self, key: bytes, seconds: float = CALL_SECONDS_MAX, **fields: Any) -> pb.RangeResponse:
+        return pb.RangeResponse.FromString(self.call("KV/Range", pb.RangeRequest(key=key, **fields), seconds))
+
+    def status(self) -> pb.StatusResponse:
+        return pb.StatusResponse.FromString(self.call("Maintenance/Status", pb.StatusRequest()))
+
+    def revision(self, *, serializable: bool = False) -> int:
+        return self.get(b"any", serializable=serializable).header.revision
+
+    def wait_for_revision(self, revision: int, *, serializable: bool = False) -> None:
+        deadline, last = time.monotonic() + STEP_SECONDS_MAX, "it is behind"
+        while time.monotonic() < deadline and self.alive:
+            try:
+                if self.revision(serializable=serializable) >= revision:
+                    return
+            except grpc.RpcError as error:
+                last = str(error)
+            time.sleep(0.1)
+        raise RuntimeError(f"{self.name} has not reached revision {revision}: {last}")
+
+    def put_all(self, puts: Iterator[pb.PutRequest], in_flight: int) -> None:
+        """Send the puts in transactions of PUTS_IN_TXN."""
+        txn, pending = self.channel.unary_unary("/etcdserverpb.KV/Txn"), deque[Any]()
+        while some := [pb.RequestOp(request_put=put) for put in itertools.islice(puts, PUTS_IN_TXN)]:
+            if len(pending) == in_flight:
+                pending.popleft().result()
+            pending.append(txn.future(pb.TxnRequest(success=some).SerializeToString(), timeout=CALL_SECONDS_MAX))
+        for call in pending:
+            call.result()
 
 
 @dataclass
 class Cluster:
-    """A running cluster. `roots` are the processes started; `per_node` says whether each is one node."""
+    system: str
+    members: list[Member]
 
-    endpoints: list[str]
-    health: list[str]
-    roots: list[subprocess.Popen[bytes]]
-    log: Path
-    per_node: bool
+    @property
+    def endpoints(self) -> list[str]:
+        return [member.endpoint for member in self.members]
 
-    def processes(self) -> list[list[int]]:
-        """The process ids of each node. If one command started all nodes, its own process is left out."""
-        if self.per_node:
-            return [[root.pid, *descendants(root.pid)] for root in self.roots]
-        nodes = children(self.roots[0].pid)
-        return [[node, *descendants(node)] for node in nodes]
+    @property
+    def native(self) -> list[str]:
+        """The endpoints of kvorum's native protocol."""
+        return [member.native for member in self.members]
 
-    def wait_ready(self) -> None:
+    def pids(self) -> list[int]:
+        return [pid for member in self.members for pid in member.pids()]
+
+    def member_memory_mb(self) -> float:
+        if not all(member.alive for member in self.members):
+            raise RuntimeError(f"a member of {self.system} has ended, so its memory is unknown")
+        return memory_mb(self.pids()) / len(self.members)
+
+    def leader(self) -> Member:
+        for member in self.members:
+            if (status := member.status()).leader == status.header.member_id:
+                return member
+        raise RuntimeError("the cluster has no leader")
+
+    def start(self, wrapper: Sequence[str] = ()) -> None:
+        """Start all members, and wait until they are healthy."""
+        for member in self.members:
+            member.start(self.members, wrapper)
         deadline = time.monotonic() + READY_SECONDS_MAX
-        waiting = list(self.health)
-        while waiting:
-            for root in self.roots:
-                if root.poll() is not None:
-                    raise RuntimeError(f"process ended with {root.returncode} while starting")
+        while not all(map(_healthy, self.endpoints)):
+            if not all(member.alive for member in self.members):
+                raise RuntimeError(f"a member of {self.system} ended while starting")
             if time.monotonic() > deadline:
-                raise RuntimeError(f"not healthy after {READY_SECONDS_MAX} s: {waiting}")
-            waiting = [url for url in waiting if not _healthy(url)]
+                raise RuntimeError(f"{self.system} is not healthy after {READY_SECONDS_MAX:.0f} s")
             time.sleep(0.05)
 
     def wait_quiet(self) -> None:
         """Wait until the work that a load has left is done: the nodes take less than QUIET_CPUS together, and
         write less than QUIET_BYTES in QUIET_SECONDS. Raises RuntimeError if they never do."""
-        pids = [pid for node in self.processes() for pid in node]
+        pids = self.pids()
         deadline = time.monotonic() + QUIET_SECONDS_MAX
         while time.monotonic() < deadline:
             cpu, written = cpu_seconds(pids), written_bytes(pids)
@@ -88,141 +205,68 @@ class Cluster:
                 return
         raise RuntimeError(f"still busy {QUIET_SECONDS_MAX:.0f} s after the load")
 
-    def log_end(self) -> str:
-        return self.log.read_text(errors="replace")[-3000:] if self.log.exists() else ""
-
-    def stop(self) -> None:
-        tree = [pid for root in self.roots for pid in descendants(root.pid)]
-        for root in self.roots:
-            if root.poll() is None:
-                root.send_signal(signal.SIGTERM)
-        deadline = time.monotonic() + STOP_SECONDS_MAX
-        for root in self.roots:
-            try:
-                root.wait(max(0.1, deadline - time.monotonic()))
-            except subprocess.TimeoutExpired:
-                print(f"  (process {root.pid} did not stop in {STOP_SECONDS_MAX} s and was killed)", flush=True)
-                root.kill()
-                root.wait()
-        for pid in tree:
-            if parent(pid) is not None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+    def print_logs(self) -> None:
+        for member in self.members:
+            if member.log.exists():
+                print(f"  the log of {member.name} ends with:\n{member.log.read_text(errors='replace')[-2000:]}")
 
 
 @contextlib.contextmanager
-def running(system: System, nodes: int, under: Path) -> Iterator[Cluster]:
-    """Run a healthy cluster on an empty directory below `under`. Afterwards stop its processes and remove the data."""
-    data = Path(tempfile.mkdtemp(prefix=f"bench-{system.name}-", dir=under))
-    cluster = None
-    try:
-        cluster = system.start(nodes, data)
-        cluster.wait_ready()
+def created(system: str, count: int, under: Path, quota_gib: int = 0) -> Iterator[Cluster]:
+    """Members that are not started yet, in an empty directory below `under`. Afterwards stop them and remove it."""
+    base, settings = free_block(count * len(PORTS)), {"quota-backend-bytes": quota_gib << 30} if quota_gib else {}
+    with tempfile.TemporaryDirectory(prefix=f"bench-{system}-", dir=under) as data:
+        members = [Member(system, Path(data, f"{system}{i}"), base + i * len(PORTS), settings) for i in range(count)]
+        cluster = Cluster(system, members)
+        try:
+            yield cluster
+        except (RuntimeError, grpc.RpcError):
+            cluster.print_logs()
+            raise
+        finally:
+            stop(*members)
+    os.sync()  # otherwise the next system waits for these pages to be written
+
+
+@contextlib.contextmanager
+def running(system: str, count: int, under: Path, quota_gib: int = 0) -> Iterator[Cluster]:
+    """A healthy cluster with default settings, except for a quota other than 0."""
+    with created(system, count, under, quota_gib) as cluster:
+        cluster.start()
         yield cluster
-    except RuntimeError:
-        if cluster is not None:
-            print(f"  the last lines of its log:\n{cluster.log_end()}", flush=True)
-        raise
-    finally:
-        if cluster is not None:
-            cluster.stop()
-        shutil.rmtree(data, ignore_errors=True)
-        os.sync()  # otherwise the next system waits for these pages to be written
 
 
-class Etcd:
-    """The newest release (ops/bench/etcd), with default settings except for names, addresses, directories and
-    `settings` (flags without their dashes)."""
-
-    name = "etcd"
-
-    def __init__(self, *, settings: Mapping[str, str] | None = None) -> None:
-        self._settings = dict(settings or {})
-        self.binary = program("etcd")
-
-    def version(self) -> str:
-        return subprocess.check_output([self.binary, "--version"], text=True).split("\n")[0].split()[-1]
-
-    def start(self, nodes: int, data: Path) -> Cluster:
-        ports = free_ports(2 * nodes)
-        clients = [f"http://127.0.0.1:{port}" for port in ports[:nodes]]
-        peers = [f"http://127.0.0.1:{port}" for port in ports[nodes:]]
-        initial = ",".join(f"n{i}={url}" for i, url in enumerate(peers))
-        log = data / "log"
-        roots = []
-        for i in range(nodes):
-            arguments = {
-                "name": f"n{i}",
-                "data-dir": str(data / f"n{i}"),
-                "listen-client-urls": clients[i],
-                "advertise-client-urls": clients[i],
-                "listen-peer-urls": peers[i],
-                "initial-advertise-peer-urls": peers[i],
-                "initial-cluster": initial,
-                **self._settings,
-            }
-            roots.append(spawn([str(self.binary), *(f"--{k}={v}" for k, v in arguments.items())], log))
-        health = [f"{url}/health" for url in clients]
-        return Cluster([url.removeprefix("http://") for url in clients], health, roots, log, per_node=True)
-
-
-class Kvorum:
-    """`kvorum local` from the clone `root`, with default settings except for `settings` (flags of a member without
-    their dashes)."""
-
-    name = "kvorum"
-
-    def __init__(self, root: Path = ROOT, *, settings: Mapping[str, str] | None = None) -> None:
-        self._root = root.resolve()
-        self._variables = {f"KVORUM_{k.upper().replace('-', '_')}": v for k, v in (settings or {}).items()}
-
-    def version(self) -> str:
-        git = ["git", "-C", str(self._root)]
-        commit = subprocess.check_output([*git, "rev-parse", "--short=12", "HEAD"], text=True).strip()
-        product = ["--", ".", ":!*.md"]
-        changed = subprocess.check_output([*git, "status", "--porcelain", *product], text=True).strip()
-        return commit + (" with uncommitted changes" if changed else "")
-
-    def start(self, nodes: int, data: Path) -> Cluster:
-        base = free_block(20 * nodes)
-        log = data / "log"
-        command = [sys.executable, "-m", "cluster.cli.main", "local", "--nodes", str(nodes)]
-        command += ["--data-dir", str(data / "nodes"), "--base-port", str(base)]
-        root = spawn(command, log, self._root, self._variables)
-        endpoints = [f"tcp://127.0.0.1:{base + 20 * i + 2}" for i in range(nodes)]
-        health = [f"http://127.0.0.1:{base + 20 * i + 5}/health" for i in range(nodes)]
-        return Cluster(endpoints, health, [root], log, per_node=False)
-
-
-class Gateway(Kvorum):
-    """The same cluster, with the gateway's endpoints for etcd's clients."""
-
-    name = "gateway"
-
-    def start(self, nodes: int, data: Path) -> Cluster:
-        cluster = super().start(nodes, data)
-        ports = [int(endpoint.rpartition(":")[2]) for endpoint in cluster.endpoints]
-        cluster.endpoints = [f"127.0.0.1:{port - 2}" for port in ports]
-        return cluster
-
-
-def spawn(
-    command: list[str], log: Path, root: Path = ROOT, variables: Mapping[str, str] | None = None
-) -> subprocess.Popen[bytes]:
-    """Start a process that imports from the clone `root`."""
-    environment = {**os.environ, **(variables or {}), "PYTHONPATH": str(root)}
+def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
+    """Start a process that imports from this clone."""
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     with log.open("ab") as out:
         return subprocess.Popen(
-            command, cwd=root, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
+            command, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
         )
 
 
-def free_ports(count: int) -> list[int]:
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in held]
-    for s in held:
-        s.close()
-    return ports
+def stop(*members: Member) -> None:
+    tree = [pid for member in members for pid in member.pids()]
+    roots = [member.process for member in members if member.process]
+    for member in members:
+        member.disconnect()
+    for root in roots:
+        root.terminate()
+    deadline = time.monotonic() + STOP_SECONDS_MAX
+    for root in roots:
+        try:
+            root.wait(max(0.1, deadline - time.monotonic()))
+        except subprocess.TimeoutExpired:
+            print(f"  (process {root.pid} did not stop in {STOP_SECONDS_MAX} s and was killed)", flush=True)
+            root.kill()
+            root.wait()
+    kill(tree)
+
+
+def kill(pids: list[int]) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):  # a process may end with the one before it
+            os.kill(pid, signal.SIGKILL)
 
 
 def free_block(count: int) -> int:
@@ -241,13 +285,23 @@ def free_block(count: int) -> int:
     raise RuntimeError(f"no {count} consecutive free ports")
 
 
-def _healthy(url: str) -> bool:
+def _healthy(endpoint: str) -> bool:
     try:
-        with urllib.request.urlopen(url, timeout=2) as answer:
+        with urllib.request.urlopen(f"http://{endpoint}/health", timeout=2) as answer:
             body = answer.read()
             return answer.status == 200 and json.loads(body or b"{}").get("health", "true") in ("true", True)
-    except (OSError, urllib.error.URLError, ValueError):
+    except (OSError, ValueError):
         return False
+
+
+def allocated_bytes(path: Path) -> int:
+    """The disk space of a file or a directory tree. A file with several links counts once."""
+    blocks = {}
+    for one in path, *(Path(folder, name) for folder, _, names in os.walk(path) for name in names):
+        with contextlib.suppress(FileNotFoundError):  # a running member has deleted it
+            file = one.lstat()
+            blocks[file.st_ino] = file.st_blocks
+    return 512 * sum(blocks.values())
 
 
 # ---- /proc
@@ -268,10 +322,6 @@ def _children() -> dict[int, list[int]]:
         if name.isdigit() and (above := parent(int(name))) is not None:
             found.setdefault(above, []).append(int(name))
     return found
-
-
-def children(pid: int) -> list[int]:
-    return sorted(_children().get(pid, []))
 
 
 def descendants(pid: int) -> list[int]:
@@ -312,13 +362,7 @@ def machine_cpu_seconds() -> float:
     return (user + nice + system + irq + softirq + steal) / _TICK
 
 
-def memory_mb(pids: list[int]) -> dict[str, float]:
-    """PSS (shared pages divided among the processes that share them), RSS and the anonymous part of PSS, in 10^6
-    bytes."""
-    total = {"Pss": 0, "Rss": 0, "Pss_Anon": 0}
-    for pid in pids:
-        for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()[1:]:
-            name, _, rest = line.partition(":")
-            if name in total:
-                total[name] += int(rest.split()[0]) * 1024
-    return {"pss": total["Pss"] / 1e6, "rss": total["Rss"] / 1e6, "anonymous": total["Pss_Anon"] / 1e6}
+def memory_mb(pids: list[int]) -> float:
+    """PSS (shared pages divided among the processes that share them), in 10^6 bytes."""
+    lines = [line for pid in pids for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()]
+    return sum(int(line.split()[1]) for line in lines if line.startswith("Pss:")) * 1024 / 1e6

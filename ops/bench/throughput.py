@@ -6,14 +6,12 @@ because two would share the pages of their libraries and seem smaller.
 
 from __future__ import annotations
 
-import statistics
 from dataclasses import replace
 from typing import NamedTuple
 
-from cluster.cli.local import STEP_GATEWAY, STEP_NATIVE
 from ops.bench import loads, scale
 from ops.bench.figures import Options, Row, Table
-from ops.bench.systems import Cluster, Etcd, Gateway, Kvorum, System, memory_mb, running
+from ops.bench.systems import running
 from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
 ROUNDS, KEYS, WARMUP_SECONDS = 3, 100_000, 0.3
@@ -77,10 +75,9 @@ def measure(members: int, options: Options) -> list[Row]:
     plan = Plan(keys=2000, warmup_seconds=0.1) if options.quick else Plan(keys=KEYS, warmup_seconds=WARMUP_SECONDS)
     chosen = [load for load in LOADS if members > 1 or load.on_one_member]
     found: dict[tuple[int, str], list[loads.Measured]] = {}
-    with running(Etcd(), members, options.directory) as etcd, running(Kvorum(), members, options.directory) as kvorum:
-        sides: list[tuple[System, Cluster]] = [(Etcd(), etcd), (Gateway(), _grpc(kvorum)), (Kvorum(), kvorum)]
-        for system, cluster in sides[:2]:
-            loads.fill(plan, system, cluster)
+    with running("etcd", members, options.directory) as etcd, running("kvorum", members, options.directory) as kvorum:
+        for cluster in etcd, kvorum:
+            loads.fill(plan, cluster)
             cluster.wait_quiet()
         for round_ in range(1 if options.quick else ROUNDS):
             print(f"members: {members}, round {round_ + 1}")
@@ -88,31 +85,17 @@ def measure(members: int, options: Options) -> list[Row]:
                 timed = replace(plan, window_seconds=0.2 if options.quick else load.seconds)
                 turns = 1 if options.quick else load.turns
                 for turn in range(round_ * turns, (round_ + 1) * turns):
-                    for system, cluster in sides[:: -1 if turn % 2 else 1]:
-                        measured = _measure(timed, load, system, cluster, seed=2 + 100 * turn + number)
-                        found.setdefault((number, system.name), []).append(measured)
-        memory = [[statistics.mean(memory_mb(pids)["pss"] for pids in each.processes())] for each in (etcd, kvorum)]
+                    seeded = replace(timed, seed=2 + 100 * turn + number)
+                    for column in COLUMNS[:: -1 if turn % 2 else 1]:
+                        cluster = etcd if column == "etcd" else kvorum
+                        measured = loads.measure(seeded, load.workload, cluster, native=column == "native")
+                        found.setdefault((number, column), []).append(measured)
+                        if load.workload.name not in READS:
+                            cluster.wait_quiet()
+        memory = [etcd.member_memory_mb()], [kvorum.member_memory_mb()]
     rows = []
     for number, load in enumerate(chosen):
         for field, title in load.rows.items():
-            theirs, grpc, native = ([getattr(each, field) for each in found[number, side.name]] for side, _ in sides)
+            theirs, grpc, native = ([getattr(each, field) for each in found[number, column]] for column in COLUMNS)
             rows.append(Row(title, UNITS[field], theirs, grpc, native, more_is_better=field == RATE))
     return [*rows, Row("memory per member after the run (PSS)", "MB", memory[0], memory[1])]
-
-
-def _measure(plan: Plan, load: Load, system: System, cluster: Cluster, seed: int) -> loads.Measured:
-    measured = loads.measure(plan, load.workload, system, cluster, seed)
-    if measured.errors or measured.lost:
-        raise RuntimeError(
-            f"{system.name}, {next(iter(load.rows.values()))}: {measured.errors} errors, {measured.lost} lost writes; "
-            f"{measured.first_errors}"
-        )
-    if load.workload.name not in READS:
-        cluster.wait_quiet()
-    return measured
-
-
-def _grpc(cluster: Cluster) -> Cluster:
-    """The same cluster, with the endpoints of its gateways."""
-    ports = [int(endpoint.rpartition(":")[2]) + STEP_GATEWAY - STEP_NATIVE for endpoint in cluster.endpoints]
-    return replace(cluster, endpoints=[f"127.0.0.1:{port}" for port in ports])

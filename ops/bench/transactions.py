@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import NamedTuple
 
 from ops.bench import rounds
@@ -45,35 +43,14 @@ CASES = {
 
 
 def run(options: Options) -> list[Table]:
-    if options.quick:
-        found = measure(options.directory, list(CASES), seconds=0.7, keys=5000)
-    else:
-        found = measure(options.directory, list(CASES), turns=3)
+    plan = Plan(rounds=1 if options.quick else 3, keys=5000 if options.quick else KEYS, warmup_seconds=0.5)
     rows: list[Row] = []
-    for name, case in CASES.items():
-        rows += [
-            found[name].row(f"{case.title}: {case.counted}/s", "/s", lambda turn: turn.per_second, case.rate_goal),
-            found[name].row(f"{case.title}: server CPU time for each", "µs", lambda turn: turn.cpu_us, case.cpu_goal),
-        ]
+    with rounds.filled(plan, options.directory) as clusters:
+        for name, case in CASES.items():
+            sized = replace(plan, keys=case.keys or plan.keys, window_seconds=0.7 if options.quick else case.seconds)
+            found = rounds.alternate(sized, Workload(name, case.in_flight, name), clusters)
+            rows += [
+                found.row(f"{case.title}: {case.counted}/s", "/s", lambda turn: turn.per_second, case.rate_goal),
+                found.row(f"{case.title}: server CPU time for each", "µs", lambda turn: turn.cpu_us, case.cpu_goal),
+            ]
     return [Table("transactions", METHOD, rows)]
-
-
-def measure(
-    under: Path,
-    workloads: Sequence[str] = ("txn-version",),
-    *,
-    seconds: float | None = None,
-    turns: int = 1,
-    systems: Sequence[str] = rounds.BOTH,
-    keys: int = KEYS,
-    nodes: int = rounds.NODES,
-) -> dict[str, rounds.Rounds]:
-    """Run workloads of CASES in this order on new clusters."""
-    plan = Plan(rounds=turns, keys=keys, warmup_seconds=0.5)
-    found = {}
-    with rounds.filled(plan, under, systems, nodes) as clusters:
-        for name in workloads:
-            case = CASES[name]
-            sized = replace(plan, keys=case.keys or keys, window_seconds=seconds or case.seconds)
-            found[name] = rounds.alternate(sized, Workload(name, case.in_flight, name), clusters)
-    return found

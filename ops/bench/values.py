@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import NamedTuple
 
 from ops.bench import rounds
@@ -43,23 +41,15 @@ def run(options: Options) -> list[Table]:
     return [Table("large values", METHOD, [row for name in SIZES for row in _rows(name, options)])]
 
 
-def measure(
-    under: Path,
-    size: str = "4 KB",
-    workloads: Sequence[str] = ("put",),
-    *,
-    seconds: float | None = None,
-    turns: int = 1,
-    systems: Sequence[str] = rounds.BOTH,
-    keys: int | None = None,
-) -> dict[str, rounds.Rounds]:
-    """Run workloads ("put", "get", "list", "list-pages") in this order on new clusters. By default, the window of the
-    puts has two compactions."""
+def _rows(size: str, options: Options) -> list[Row]:
+    """In a full run, the window of the puts has two compactions."""
     sized = SIZES[size]
-    plan = Plan(rounds=turns, keys=keys or sized.keys, value_bytes=sized.value_bytes, timeout_seconds=60.0)
+    lists = LISTS if sized.listed else {}
+    keys, seconds, turns = (sized.keys // 10, 1.0, 1) if options.quick else (sized.keys, None, 3)
+    plan = Plan(rounds=turns, keys=keys, value_bytes=sized.value_bytes, timeout_seconds=60.0)
     found = {}
-    with rounds.filled(plan, under, systems) as clusters:
-        for name in workloads:
+    with rounds.filled(plan, options.directory) as clusters:
+        for name in "put", "get", *lists:
             in_flight = {"put": sized.in_flight, "get": GETS_IN_FLIGHT}.get(name, 1)
             workload = Workload(name, in_flight, f"{name}, {size}")
             warmup, window = 0.3, seconds or (5.0 if name in LISTS else 1.5)
@@ -69,14 +59,6 @@ def measure(
                 workload = replace(workload, compaction_seconds=min(sized.compaction_seconds, window))
             timed = replace(plan, warmup_seconds=warmup, window_seconds=window)
             found[name] = rounds.alternate(timed, workload, clusters)
-    return found
-
-
-def _rows(size: str, options: Options) -> list[Row]:
-    sized = SIZES[size]
-    lists = LISTS if sized.listed else {}
-    keys, seconds, turns = (sized.keys // 10, 1.0, 1) if options.quick else (sized.keys, None, 3)
-    found = measure(options.directory, size, ["put", "get", *lists], seconds=seconds, turns=turns, keys=keys)
     puts = found["put"]
     return [
         puts.row(f"puts/s, {size}", "/s", lambda turn: turn.per_second, sized.rate_goal),

@@ -13,7 +13,7 @@ import pytest
 from ops.bench import __main__ as driver
 from ops.bench import busy, section
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.systems import ROOT, Kvorum
+from ops.bench.systems import ROOT
 
 QUIET, BUSY = busy.Usage({}, 60), busy.Usage({"cc1 (pid 7)": 60}, 60)
 NAMES = ("first", "second")
@@ -52,7 +52,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(driver, "PAGE", path)
     monkeypatch.setattr(driver, "REPORTS", tmp_path)
     monkeypatch.setattr(driver, "describe_setup", lambda commit, _: f"Setup of {commit}.")
-    monkeypatch.setattr(Kvorum, "version", lambda _: "abc")
+    monkeypatch.setattr(driver, "describe_commit", lambda: "abc")
     monkeypatch.setattr(busy, "wait_for_quiet", lambda _: made.before.pop(0))
     monkeypatch.setattr(busy, "Monitor", lambda: made)
     monkeypatch.setattr(section, "run", made.section)

@@ -1,8 +1,12 @@
 """A wrong answer or a failed measurement ends a section, so that nothing is recorded."""
 
+from types import SimpleNamespace
+
 import pytest
 
-from ops.bench import busy, keyspace, large, slow
+from ops.bench import busy, keyspace, large, loads
+from ops.bench.systems import Cluster
+from ops.bench.workloads import Plan, Workload
 
 
 def denied(*_):
@@ -16,17 +20,19 @@ def test_a_list_of_the_wrong_size(size):
         keyspace._listed(lambda: size, 100)
 
 
-def test_a_failed_put_under_a_delay(monkeypatch):
-    monkeypatch.setattr(slow, "_term", lambda _: 1)
-    monkeypatch.setattr(slow, "run_load", lambda *_, **__: {"errors": 2, "first_errors": ["timed out"]})
-    with pytest.raises(RuntimeError, match="2 puts failed"):
-        slow._measure(1, slow.CONDITIONS[0], slow.Cluster([], [], [], None, True))
+@pytest.mark.parametrize(
+    ("fault", "message"), [({"errors": 2}, "2 errors"), ({"lost": 1}, "1 lost"), ({"operations": 0}, "no request")]
+)
+def test_a_failed_load(monkeypatch, fault, message):
+    monkeypatch.setattr(loads, "_run", lambda *_: {"operations": 9, "errors": 0, "first_errors": [], "lost": 0} | fault)
+    with pytest.raises(RuntimeError, match=message):
+        loads.measure(Plan(), Workload("put", 1, ""), Cluster("kvorum", []))
 
 
 def test_memory_that_cannot_be_read(monkeypatch):
     monkeypatch.setattr(large, "descendants", lambda _: [])
     monkeypatch.setattr(large, "memory_mb", denied)
-    with pytest.raises(PermissionError), large._peak_memory(0):
+    with pytest.raises(PermissionError), large._peak_memory(SimpleNamespace(pid=0)):
         pass
 
 

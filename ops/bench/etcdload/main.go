@@ -60,13 +60,9 @@ type result struct {
 	Answered    int      `json:"answered"` // successful calls, also those outside the window
 	Seconds     float64  `json:"seconds"`
 	P50         float64  `json:"p50_ms"`
-	P90         float64  `json:"p90_ms"`
 	P99         float64  `json:"p99_ms"`
-	Max         float64  `json:"max_ms"`
-	PerEndpoint []int    `json:"per_endpoint"`
 	Errors      int      `json:"errors"`
 	FirstErrors []string `json:"first_errors"`
-	ReadBack    int      `json:"read_back"`
 	Lost        int      `json:"lost"`
 }
 
@@ -107,7 +103,6 @@ type worker struct {
 	random    *rand.Rand
 	noise     *randv2.ChaCha8 // the bytes of values
 	latencies []time.Duration
-	endpoints []int
 	last      int64 // revision of its last put
 	replies   []moment
 	stream    pb.Lease_LeaseKeepAliveClient
@@ -204,7 +199,7 @@ func (l *load) worker(n int) *worker {
 	cryptorand.Read(seed[:])
 	return &worker{
 		load: l, number: n, random: rand.New(rand.NewSource(l.spec.Seed + int64(n))),
-		noise: randv2.NewChaCha8(seed), endpoints: make([]int, len(l.spec.Endpoints)),
+		noise: randv2.NewChaCha8(seed),
 	}
 }
 
@@ -239,7 +234,7 @@ func (l *load) run() {
 	emit(map[string]string{"event": "end"})
 	group.Wait()
 
-	r := result{Event: "result", Seconds: l.spec.Window, PerEndpoint: make([]int, len(l.spec.Endpoints))}
+	r := result{Event: "result", Seconds: l.spec.Window}
 	var all []time.Duration
 	replies := map[int64]time.Time{}
 	for _, w := range workers {
@@ -247,9 +242,6 @@ func (l *load) run() {
 		r.Answered += w.answered
 		for _, m := range w.replies {
 			replies[m.revision] = m.at
-		}
-		for i, n := range w.endpoints {
-			r.PerEndpoint[i] += n
 		}
 	}
 	r.Operations = len(all)
@@ -264,8 +256,8 @@ func (l *load) run() {
 		}
 	}
 	slices.Sort(all)
-	r.P50, r.P90, r.P99, r.Max = rank(all, 0.5), rank(all, 0.9), rank(all, 0.99), rank(all, 1)
-	r.ReadBack, r.Lost = l.readBack()
+	r.P50, r.P99 = rank(all, 0.5), rank(all, 0.99)
+	r.Lost = l.readBack()
 	if l.spec.Workload == "stm" {
 		l.checkBalances()
 	}
@@ -329,7 +321,6 @@ func (w *worker) loop() {
 		w.answered++
 		if !now.Before(w.begin) && now.Before(w.end) {
 			w.latencies = append(w.latencies, now.Sub(started))
-			w.endpoints[connection%len(w.endpoints)]++
 			if w.spec.Rate > 0 {
 				w.replies = append(w.replies, moment{w.last, now})
 			}
@@ -458,7 +449,8 @@ func (l *load) remember(i int, revision int64, value []byte) {
 
 // readBack reads sampled keys from the nodes in turn and compares them with the newest acknowledged write. If calls failed, a
 // key may hold a newer write, which is no loss.
-func (l *load) readBack() (read, lost int) {
+func (l *load) readBack() (lost int) {
+	read := 0
 	for i, w := range l.samples {
 		if read == readBackMax {
 			break
@@ -474,5 +466,5 @@ func (l *load) readBack() (read, lost int) {
 			lost++
 		}
 	}
-	return read, lost
+	return lost
 }
