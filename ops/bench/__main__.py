@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 
+from native import compile
 from ops.bench import busy, page, section
 from ops.bench.figures import Options, Table
 from ops.bench.programs import program
@@ -47,6 +48,10 @@ def main() -> int:
     names = arguments.sections or SECTIONS
     if unknown := [name for name in names if name not in SECTIONS]:
         parser.error(f"no such section: {', '.join(unknown)}; choose from {', '.join(SECTIONS)}")
+    if os.environ.get(compile.INTERPRETED):
+        parser.error(f"kvorum would run interpreted: unset {compile.INTERPRETED}, and run `make compile`")
+    if not (compile.BUILDS / compile.checksum()).is_dir():
+        parser.error("kvorum would run interpreted, because these sources are not compiled: run `make compile`")
     try:
         arguments.dir.mkdir(parents=True, exist_ok=True)
         for region in "setup", *names:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from native import compile
 from ops.bench import __main__ as driver
 from ops.bench import busy, section
 from ops.bench.figures import Goal, Options, Row, Table
@@ -91,6 +93,64 @@ def test_quick_runs_anywhere_and_records_nothing(machine: Machine, usage: busy.U
     assert not machine.fails
 
 
+@pytest.mark.parametrize(("build", "interpret"), [("outdated", ""), ("current", "1"), ("current", "")])
+def test_only_a_compiled_kvorum_is_measured(tmp_path, monkeypatch, capsys, build, interpret):
+    (tmp_path / build).mkdir()
+    monkeypatch.setattr(compile, "BUILDS", tmp_path)
+    monkeypatch.setattr(compile, "checksum", lambda: "current")
+    monkeypatch.setenv(compile.INTERPRETED, interpret)
+    monkeypatch.setattr(sys, "argv", ["bench", "--dir", str(tmp_path)])
+    monkeypatch.setattr(section, "interrupt_on_signals", lambda: None)
+    monkeypatch.setattr(driver, "run", lambda *_: "measured")
+    if build == "current" and not interpret:
+        assert driver.main() == "measured"
+    else:
+        with pytest.raises(SystemExit, match="2"):
+            driver.main()
+        assert "`make compile`" in capsys.readouterr().err
+
+
+def run_section(directory: Path, name: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    (directory / "data").mkdir()
+    program = f"import sys; from ops.bench.section import *; run('{name}', Options(Path(sys.argv[1])))"
+    environment = os.environ | {"PYTHONPATH": f"{ROOT}:{directory}", **variables}
+    command = [sys.executable, "-c", program, directory / "data"]
+    return subprocess.run(command, env=environment, capture_output=True, text=True)
+
+
+LOCAL_CALLS = """
+import concurrent.futures, http.server, threading, grpc
+from ops.bench import systems
+
+class Health(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+
+def run(options):
+    web = http.server.HTTPServer(("127.0.0.1", 0), Health)
+    threading.Thread(target=web.handle_request, daemon=True).start()
+    assert systems._healthy(f"127.0.0.1:{web.server_port}")
+    server = grpc.server(concurrent.futures.ThreadPoolExecutor(1))
+    member = systems.Member("etcd", options.directory, server.add_insecure_port("127.0.0.1:0"), {})
+    server.start()
+    try:
+        member.get(b"key", 30)
+    except grpc.RpcError as error:
+        print(error.code().name)
+    server.stop(0).wait()
+"""
+
+
+def test_a_section_reaches_its_members_without_the_proxy(tmp_path: Path) -> None:
+    (tmp_path / "local_calls.py").write_text(LOCAL_CALLS)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        proxy = f"http://127.0.0.1:{refusing.getsockname()[1]}"
+        done = run_section(tmp_path, "local_calls", http_proxy=proxy, no_proxy="", NO_PROXY="")
+    assert (done.returncode, done.stdout) == (0, "UNIMPLEMENTED\n"), done.stderr
+
+
 def test_a_failed_section_leaves_no_process_and_no_data(tmp_path: Path) -> None:
     (tmp_path / "untidy.py").write_text(
         "import subprocess\n"
@@ -100,12 +160,8 @@ def test_a_failed_section_leaves_no_process_and_no_data(tmp_path: Path) -> None:
         "    print(subprocess.Popen(['sleep', '60'], start_new_session=True, **quiet).pid)\n"
         "    raise RuntimeError('a write is lost')\n"
     )
-    data = tmp_path / "data"
-    data.mkdir()
-    program = "import sys; from ops.bench.section import *; run('untidy', Options(Path(sys.argv[1])))"
-    environment = os.environ | {"PYTHONPATH": f"{ROOT}:{tmp_path}"}
-    done = subprocess.run([sys.executable, "-c", program, data], env=environment, capture_output=True, text=True)
+    done = run_section(tmp_path, "untidy")
     assert "a write is lost" in done.stderr
     assert "Failed: exit status 1" in done.stderr
     assert not Path("/proc", str(int(done.stdout))).exists()
-    assert not list(data.iterdir())
+    assert not list((tmp_path / "data").iterdir())
