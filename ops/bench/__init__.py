@@ -4,7 +4,8 @@
     figures      what a section returns
     section      runs a section in a child process
     busy         finds out whether other processes use the machine
-    page         renders the figures and writes them to the page
+    runs         keeps the results of each section's latest runs in runs.jsonl
+    page         renders them into the page and the README
 
     systems      starts, calls and stops the members of either system, and finds their processes
     workloads    the description of a workload

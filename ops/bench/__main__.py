@@ -1,8 +1,8 @@
 """The driver: `python -m ops.bench [SECTION ...] [--quick]`, which `make bench` calls.
 
-As soon as a section ends, its figures replace its region of docs/performance.md, and the numbers of its rounds go to
-build/bench/SECTION.json. A section that fails, or that other processes disturb, records nothing; the others still run,
-and the exit status is 1. A missed goal is only reported.
+As soon as a section ends, it is added to the recorded runs, the pages are rewritten, and the numbers of its rounds go
+to build/bench/SECTION.json. A section that fails, or that other processes disturb, records nothing; the others still
+run, and the exit status is 1. Goals are only printed, and a missed one is no failure.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 
+import kvorum
 from native import compile
-from ops.bench import busy, page, section
+from ops.bench import busy, page, runs, section
 from ops.bench.figures import Options, Table
 from ops.bench.programs import program
 from ops.bench.systems import ROOT
@@ -31,7 +32,6 @@ SECTIONS = (
     "values", "transactions", "sustained", "keyspace", "throughput", "slow", "large", "kubernetes", "clients",
     "maintenance",
 )  # fmt: skip
-PAGE = ROOT / "docs" / "performance.md"
 REPORTS = ROOT / "build" / "bench"
 SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40
 """How long to wait for a quiet machine. At the start somebody watches; later, waiting saves the rest of the run."""
@@ -55,7 +55,9 @@ def main() -> int:
     try:
         arguments.dir.mkdir(parents=True, exist_ok=True)
         for region in "setup", *names:
-            page.split(PAGE.read_text(encoding="utf-8"), region)
+            page.split(page.PAGE.read_text(encoding="utf-8"), region)
+        page.split(page.README.read_text(encoding="utf-8"), "headlines")
+        runs.read(page.RUNS)
     except (OSError, ValueError) as error:
         parser.error(str(error))
     section.interrupt_on_signals()
@@ -64,7 +66,7 @@ def main() -> int:
 
 def run(names: Sequence[str], options: Options) -> int:
     problems: list[str] = []
-    missed: list[str] = []
+    goals: list[str] = []
     for position, name in enumerate(names):
         if not options.quick:
             usage = busy.wait_for_quiet(SAMPLES_BETWEEN if position else SAMPLES_AT_START)
@@ -76,7 +78,7 @@ def run(names: Sequence[str], options: Options) -> int:
                 break
         print(f"\n== {name} ({position + 1} of {len(names)})", flush=True)
         began, commit = time.monotonic(), describe_commit()
-        setup = "" if options.quick else describe_setup(commit, options.directory)
+        setup, sync = ("", 0.0) if options.quick else (describe_setup(options.directory), sync_us(options.directory))
         monitor = busy.Monitor()
         monitor.start()
         try:
@@ -88,42 +90,42 @@ def run(names: Sequence[str], options: Options) -> int:
             usage, stolen = monitor.stop()
         print(f"\n{name} took {time.monotonic() - began:.0f} s; in its busiest period, {usage}", flush=True)
         if not options.quick and not usage.busy:
-            record(name, tables, commit, setup, stolen)
-            missed += [f"Goal in {name}: {goal}" for goal in page.missed_goals(tables)]
+            record(name, tables, commit, setup, sync, stolen)
+            goals += [f"Goal in {name}: {goal}" for table in tables for goal in page.goals(table)]
         elif not options.quick:
             problems.append(f"{name} is not recorded, because the machine was busy: {usage}.")
-        print("", *map(page.render, tables), sep="\n\n", flush=True)
-    print("", *missed, sep="\n", flush=True)
+        print("", *(page.render(table.name, [runs.summarize(table)]) for table in tables), sep="\n\n", flush=True)
+    print("", *goals, sep="\n", flush=True)
     for problem in problems:
         print(problem, file=sys.stderr)
     return 1 if problems else 0
 
 
-def record(name: str, tables: Sequence[Table], commit: str, setup: str, stolen: float) -> None:
-    date = datetime.date.today().isoformat()
-    saved = {"commit": commit, "date": date, "setup": setup, "stolen": stolen, "tables": list(map(asdict, tables))}
+def record(name: str, tables: Sequence[Table], commit: str, setup: str, sync: float, stolen: float) -> None:
+    date, summaries = datetime.date.today().isoformat(), {table.name: runs.summarize(table) for table in tables}
+    new = runs.Run(section=name, date=date, commit=commit, stolen=stolen, setup=setup, sync_us=sync, tables=summaries)
     REPORTS.mkdir(parents=True, exist_ok=True)
-    (REPORTS / f"{name}.json").write_text(json.dumps(saved) + "\n", encoding="utf-8")
-    stamp = f"Section `{name}`, measured on {date} at commit {commit}; steal time {100 * stolen:.0f} %."
-    page.write(PAGE, {"setup": page.paragraph(setup), name: "\n\n".join([*map(page.render, tables), stamp])})
+    (REPORTS / f"{name}.json").write_text(json.dumps({**new, "tables": list(map(asdict, tables))}) + "\n")
+    runs.add(page.RUNS, new)
+    page.publish()
 
 
 def describe_commit() -> str:
     commit = subprocess.check_output(["git", "rev-parse", "--short=12", "HEAD"], cwd=ROOT, text=True).strip()
-    changed = subprocess.check_output(["git", "status", "--porcelain", "--", ".", ":!*.md"], cwd=ROOT)
+    changed = subprocess.check_output(["git", "status", "--porcelain", "--", ".", ":!*.md", f":!{page.RUNS}"], cwd=ROOT)
     return commit + (" with uncommitted changes" if changed else "")
 
 
-def describe_setup(commit: str, directory: Path) -> str:
+def describe_setup(directory: Path) -> str:
     cpu = next((line.partition(":")[2].strip() for line in _lines("/proc/cpuinfo") if "model name" in line), "unknown")
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9
     mounts = [line.split() for line in _lines("/proc/mounts")]
     mount = max((each for each in reversed(mounts) if directory.is_relative_to(each[1])), key=lambda each: len(each[1]))
     etcd = subprocess.check_output([program("etcd"), "--version"], text=True).splitlines()[0].split()[-1]
     return (
-        f"**Setup.** The latest run measured commit {commit} of kvorum on Python {platform.python_version()}, and etcd "
-        f"{etcd}. One machine with {os.cpu_count()} CPUs ({cpu}), {memory:.0f} GB of memory and {mount[2]} "
-        f"(fdatasync: {sync_us(directory):.0f} µs) ran all members and the load generator."
+        f"kvorum {kvorum.__version__}, compiled, on Python {platform.python_version()}, and etcd {etcd}. One machine "
+        f"with {os.cpu_count()} CPUs ({cpu}), {memory:.0f} GB of memory and {mount[2]} ran all members and the load "
+        "generator."
     )
 
 

@@ -5,7 +5,7 @@
         Row("restart", "s", kvorum=[0.7], goal=Goal(2, absolute=True)),
     ])
 
-A section raises RuntimeError if a request fails or a write is lost. A missed goal is not a failure.
+A section raises RuntimeError if a request fails or a write is lost. Goals are only printed to the terminal.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Renders tables as Markdown, and replaces the marked regions of docs/performance.md."""
+"""Renders the recorded runs into the marked regions of docs/performance.md and README.md.
+
+A number is the median of a section's runs, and a ratio their range. `python -m ops.bench.page` rewrites both pages
+without measuring.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +11,31 @@ import textwrap
 from collections.abc import Sequence
 from pathlib import Path
 
-from ops.bench.figures import Row, Table
+from ops.bench import runs
+from ops.bench.figures import Table
+from ops.bench.runs import Figure, Run, Summary
+from ops.bench.systems import ROOT
 
+PAGE, README, RUNS = ROOT / "docs/performance.md", ROOT / "README.md", ROOT / "ops/bench/runs.jsonl"
 WIDTH = 120
+HEADLINES = {
+    "Puts of 256 bytes per second, for minutes, three nodes":
+        ("sustained", "sustained load and failover", "puts/s for minutes, a compaction every 60 s"),
+    "Puts of 4 KB per second, three nodes": ("values", "large values", "puts/s, 4 KB"),
+    "Puts of 100 KB per second, three nodes": ("values", "large values", "puts/s, 100 KB"),
+    "Linearizable gets of 256 bytes per second, three nodes": ("throughput", "three members", "linearizable gets/s"),
+    "From the leader's death to the next acknowledged put":
+        ("sustained", "sustained load and failover", "from the leader's death to the next successful put"),
+    "Memory of a node with ten million keys": ("keyspace", "many keys", "10,000,000 keys: memory (PSS)"),
+    "Restart of that node": ("keyspace", "many keys", "10,000,000 keys: restart until a get succeeds"),
+    "Loading ten million keys": ("keyspace", "many keys", "10,000,000 keys: load"),
+    "One put at a time, one node, p50": ("throughput", "one member", "sequential put, p50"),
+    "From a put's response to its watch event, one node, p50":
+        ("throughput", "one member", "response to event, p50 (1,000 puts/s, 100 watchers)"),
+    "Data directory for a million values of 192 bytes":
+        ("keyspace", "many keys", "disk space, values of 192 bytes: the data directory"),
+}  # fmt: skip
+"""The README's rows, each with its section, table and row."""
 
 
 def number(value: float) -> str:
@@ -26,61 +52,101 @@ def _ratio(ratio: float) -> str:
     return f"{ratio:.2f}" if 0.01 <= ratio < 10 else number(float(f"{ratio:.2g}"))
 
 
-def _cells(row: Row, numbers: Sequence[float], beside_etcd: bool) -> list[str]:
-    """The number and the ratio. If it is worse than etcd's, the ratio is bold, or the number if etcd has 0."""
-    if not numbers:
-        return ["", ""]
-    median, ratio = statistics.median(numbers), row.ratio(numbers)
-    shown = _quantity(median, row.unit)
-    if ratio is None:
-        worse = bool(row.etcd) and median > 0 and not row.more_is_better
-        return [f"**{shown}**" if worse and beside_etcd else shown, ""]
-    worse = round(ratio, 2) < 1 if row.more_is_better else round(ratio, 2) > 1
-    return [shown, f"**{_ratio(ratio)}**" if worse and beside_etcd else _ratio(ratio)]
+def _range(low: str, high: str) -> str:
+    return low if low == high else f"{low} to {high}"
 
 
-def _goal(row: Row) -> str:
-    if row.goal is None:
-        return ""
-    sign = "≥" if row.more_is_better else "≤"
-    bound = f"{sign} {_quantity(row.goal.bound, row.unit)}" if row.goal.absolute else f"ratio {sign} {row.goal.bound:g}"
-    return f"{bound}: {'**missed**' if row.missed else 'met'}"
+def _cells(figures: Sequence[Figure], beside_etcd: bool) -> list[str]:
+    """The numbers and ratios of a row's runs. A ratio worse than etcd's is bold, or the number if etcd has 0."""
+    unit, more_is_better = figures[-1][:2]
+    _, _, *series = ([value for value in field if value is not None] for field in zip(*figures, strict=True))
+    etcd, kvorum, kvorum_ratios, native, native_ratios = series
+
+    def median(numbers: list[float]) -> str:
+        return _quantity(statistics.median(numbers), unit) if numbers else ""
+
+    def bold(text: str, worse: bool) -> str:
+        return f"**{text}**" if worse and beside_etcd else text
+
+    def ratio(value: float) -> str:
+        return bold(_ratio(value), round(value, 2) < 1 if more_is_better else round(value, 2) > 1)
+
+    cells = [median(etcd)]
+    for numbers, ratios in (kvorum, kvorum_ratios), (native, native_ratios):
+        if ratios:
+            cells += [median(numbers), _range(ratio(min(ratios)), ratio(max(ratios)))]
+        else:
+            cells += [bold(median(numbers), bool(etcd) and any(numbers) and not more_is_better), ""]
+    return cells
 
 
 def paragraph(text: str) -> str:
     return textwrap.fill(text, WIDTH, break_long_words=False, break_on_hyphens=False)
 
 
-def render(table: Table) -> str:
-    baseline, kvorum, native = table.columns
-    beside_etcd = baseline.startswith("etcd")
-    body = [
-        [
-            row.title.replace("|", r"\|"),
-            _quantity(statistics.median(row.etcd), row.unit) if row.etcd else "",
-            *_cells(row, row.kvorum, beside_etcd),
-            *_cells(row, row.native, beside_etcd),
-            _goal(row),
-        ]
-        for row in table.rows
-    ]
-    head = [table.name, baseline, kvorum, "ratio", native, "ratio", "goal"]
-    alignment = ["---", *["---:"] * 5, "---"]
+def _markdown(head: list[str], body: list[list[str]]) -> str:
+    """A table without its empty columns."""
+    alignment = ["---", *["---:"] * (len(head) - 1)]
     used = [column for column in range(len(head)) if any(cells[column] for cells in body)]
     lines = [
         "|" + "".join(f" {cells[column]} |" if cells[column] else " |" for column in used)
         for cells in (head, alignment, *body)
     ]
-    return "\n\n".join(filter(None, [paragraph(table.method), "\n".join(lines)]))
+    return "\n".join(lines)
 
 
-def missed_goals(tables: Sequence[Table]) -> list[str]:
-    return [
-        ", ".join(filter(None, [table.name, row.title])) + f": {_goal(row).replace('*', '')}"
-        for table in tables
-        for row in table.rows
-        if row.missed
+def _figures(tables: Sequence[Summary], title: str) -> list[Figure]:
+    return [table["rows"][title] for table in tables if title in table["rows"]]
+
+
+def _tables(recorded: Sequence[Run], section: str, name: str) -> list[Summary]:
+    return [run["tables"][name] for run in recorded if run["section"] == section and name in run["tables"]]
+
+
+def render(name: str, tables: Sequence[Summary]) -> str:
+    """The runs of one table. The last decides its method, rows and columns."""
+    baseline, kvorum, native = tables[-1]["columns"]
+    body = [
+        [title.replace("|", r"\|"), *_cells(_figures(tables, title), baseline.startswith("etcd"))]
+        for title in tables[-1]["rows"]
     ]
+    text = _markdown([name, baseline, kvorum, "ratio", native, "ratio"], body)
+    return f"{paragraph(tables[-1]['method'])}\n\n{text}".lstrip()
+
+
+def goals(table: Table) -> list[str]:
+    """Each goal with its verdict, for the terminal."""
+    lines = []
+    for row in table.rows:
+        if goal := row.goal:
+            sign = "≥" if row.more_is_better else "≤"
+            bound = f"{sign} {_quantity(goal.bound, row.unit)}" if goal.absolute else f"ratio {sign} {goal.bound:g}"
+            lines.append(f"{table.name}, {row.title}: {bound}: {'MISSED' if row.missed else 'met'}")
+    return lines
+
+
+def _section(section: str, recorded: Sequence[Run]) -> str:
+    own = [run for run in recorded if run["section"] == section]
+    count, dates = f"{len(own)} runs" if own[1:] else "one run", _range(own[0]["date"], own[-1]["date"])
+    commits = ", ".join(dict.fromkeys(run["commit"] for run in own))
+    stolen = _range(*(f"{100 * pick(run['stolen'] for run in own):.0f}" for pick in (min, max)))
+    stamp = paragraph(f"Section `{section}`: {count}, {dates}, at {commits}; steal time {stolen} %.")
+    return "\n\n".join([*(render(name, _tables(own, section, name)) for name in own[-1]["tables"]), stamp])
+
+
+def publish() -> None:
+    """Rewrite both pages from RUNS. A section without a run keeps its text, and has no rows in the README."""
+    recorded = runs.read(RUNS)
+    regions = {run["section"]: _section(run["section"], recorded) for run in recorded}
+    latest = recorded[-1]
+    sync = f" An `fdatasync` took {latest['sync_us']:.0f} µs." if "sync_us" in latest else ""
+    write(PAGE, {"setup": paragraph(f"**Setup of the latest run.** {latest['setup']}{sync}"), **regions})
+    body = [
+        [headline, *_cells(figures, beside_etcd=True)]
+        for headline, (section, name, title) in HEADLINES.items()
+        if (figures := _figures(_tables(recorded, section, name), title))
+    ]
+    write(README, {"headlines": _markdown(["", "etcd", "kvorum", "ratio"], body)})
 
 
 def split(page: str, region: str) -> tuple[str, str]:
@@ -97,6 +163,8 @@ def write(path: Path, regions: dict[str, str]) -> None:
     for region, text in regions.items():
         before, after = split(page, region)
         page = f"{before}\n{text}\n\n{after}"
-    temporary = path.with_name(f".{path.name}.new")
-    temporary.write_text(page, encoding="utf-8")
-    temporary.replace(path)
+    runs.replace(path, page)
+
+
+if __name__ == "__main__":
+    publish()

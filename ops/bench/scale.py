@@ -186,4 +186,4 @@ def table(options: Options) -> Table:
         Row("memory per lease", "KB", [etcd[1]], [kvorum[1]]),
         Row("put while all of them expire within a second, p99", "ms", kvorum=[p99]),
     ]
-    return Table("one member, measured once", "", rows)
+    return Table("one member, one round", "", rows)

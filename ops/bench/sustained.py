@@ -15,7 +15,7 @@ from ops.bench.systems import BOTH, Cluster, Member, kill
 from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
 METHOD = (
-    "Three members, 100,000 keys of 256 bytes, up to 256 requests in flight. The sustained puts are measured once, "
+    "Three members, 100,000 keys of 256 bytes, up to 256 requests in flight. The sustained puts have one round, "
     "without a pause, for two minutes with two compactions; for the last row, all processes of the leader are killed."
 )
 PUT = Workload("put", IN_FLIGHT, "put")

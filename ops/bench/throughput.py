@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ops.bench import loads, scale
-from ops.bench.figures import Options, Row, Table
+from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.systems import running
 from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
@@ -28,6 +28,7 @@ class Load(NamedTuple):
     rows: dict[str, str]
     """The title of the row for each field of loads.Measured that is shown."""
     on_one_member: bool = False
+    goal: Goal | None = None
 
     @property
     def turns(self) -> int:
@@ -40,7 +41,7 @@ UNITS = {RATE: "/s", CPU: "µs", P50: "ms", P99: "ms"}
 READS = ("get", "get-serializable", "keep-alive")
 LOADS = (
     Load(Workload("put", IN_FLIGHT, ""), WRITE_SECONDS, {RATE: "puts/s", CPU: "server CPU time per put"}, True),
-    Load(Workload("txn", IN_FLIGHT, ""), WRITE_SECONDS, {RATE: "transactions/s (compare, put, get)"}),
+    Load(Workload("txn", IN_FLIGHT, ""), WRITE_SECONDS, {RATE: "transactions/s (compare, put, get)"}, goal=Goal(2)),
     Load(Workload("get", IN_FLIGHT, ""), 1.0, {RATE: "linearizable gets/s"}, True),
     Load(Workload("get-serializable", IN_FLIGHT, ""), 1.0, {RATE: "serializable gets/s"}),
     Load(Workload("mixed", IN_FLIGHT, ""), 1.0, {RATE: "requests/s, 90 % gets and 10 % puts"}),
@@ -97,5 +98,5 @@ def measure(members: int, options: Options) -> list[Row]:
     for number, load in enumerate(chosen):
         for field, title in load.rows.items():
             theirs, grpc, native = ([getattr(each, field) for each in found[number, column]] for column in COLUMNS)
-            rows.append(Row(title, UNITS[field], theirs, grpc, native, more_is_better=field == RATE))
+            rows.append(Row(title, UNITS[field], theirs, grpc, native, more_is_better=field == RATE, goal=load.goal))
     return [*rows, Row("memory per member after the run (PSS)", "MB", memory[0], memory[1])]

@@ -13,7 +13,7 @@ import pytest
 
 from native import compile
 from ops.bench import __main__ as driver
-from ops.bench import busy, section
+from ops.bench import busy, page, runs, section
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.systems import ROOT
 
@@ -42,7 +42,7 @@ class Machine:
     def run(self, quick: bool = False) -> tuple[int, list[str]]:
         """The exit status, and the sections that were recorded."""
         status = driver.run(NAMES, Options(self.directory, quick))
-        on_page = [name for name in NAMES if f"ops.bench.{name}" in driver.PAGE.read_text()]
+        on_page = [name for name in NAMES if f"ops.bench.{name}" in page.PAGE.read_text()]
         assert sorted(path.stem for path in self.directory.glob("*.json")) == on_page
         return status, on_page
 
@@ -50,10 +50,14 @@ class Machine:
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     made, path = Machine(tmp_path), tmp_path / "page.md"
-    path.write_text("".join(f"<!-- begin {name} -->\n<!-- end {name} -->\n" for name in ("setup", *NAMES)))
-    monkeypatch.setattr(driver, "PAGE", path)
+    path.write_text("".join(f"<!-- begin {name} -->\n<!-- end {name} -->\n" for name in ("setup", "headlines", *NAMES)))
+    monkeypatch.setattr(page, "PAGE", path)
+    monkeypatch.setattr(page, "README", path)
+    monkeypatch.setattr(page, "RUNS", tmp_path / "runs.jsonl")
+    page.RUNS.touch()
+    monkeypatch.setattr(driver, "sync_us", lambda _: 100)
     monkeypatch.setattr(driver, "REPORTS", tmp_path)
-    monkeypatch.setattr(driver, "describe_setup", lambda commit, _: f"Setup of {commit}.")
+    monkeypatch.setattr(driver, "describe_setup", lambda _: "Two CPUs.")
     monkeypatch.setattr(driver, "describe_commit", lambda: "abc")
     monkeypatch.setattr(busy, "wait_for_quiet", lambda _: made.before.pop(0))
     monkeypatch.setattr(busy, "Monitor", lambda: made)
@@ -61,12 +65,26 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return made
 
 
-def test_a_missed_goal_is_recorded_and_named(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_goal_is_printed_and_not_published(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
     assert machine.run() == (0, ["first", "second"])
-    assert "Goal in first: table, ops.bench.first: ratio ≤ 1: missed" in capsys.readouterr().out
-    for text in "Setup of abc.", "at commit abc; steal time 4 %.", "**missed**":
-        assert text in driver.PAGE.read_text()
+    assert "Goal in first: table, ops.bench.first: ratio ≤ 1: MISSED" in capsys.readouterr().out
+    for text in "Two CPUs.", "at abc; steal time 4 %.", "| ops.bench.first | 1 ms | 2 ms | **2.00** |\n":
+        assert text in page.PAGE.read_text()
     assert json.loads((machine.directory / "first.json").read_text())["tables"][0]["rows"][0]["kvorum"] == [2]
+
+
+def test_a_better_run_joins_the_latest_comparable_runs(machine: Machine) -> None:
+    def record(ms: float, setup: str = "Two CPUs.") -> str:
+        driver.record("first", [Table("table", "", [Row("a", "ms", [10], [ms])])], "abc", setup, 100, 0)
+        return page.PAGE.read_text()
+
+    record(20)
+    record(8)
+    assert "| a | 10 ms | 8 ms | 0.50 to **2.00** |" in record(5)
+    for _ in range(runs.RUNS_MAX - 3):
+        assert "0.50 to **2.00**" in record(5)
+    assert "| a | 10 ms | 5 ms | 0.50 to 0.80 |" in record(5)
+    assert "| a | 10 ms | 3 ms | 0.30 |" in record(3, "Four CPUs.")
 
 
 def test_a_failed_section_does_not_lose_the_others(machine: Machine) -> None:

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from pathlib import Path
 
 import pytest
 
-from ops.bench import page
-from ops.bench.__main__ import PAGE, SECTIONS
+from ops.bench import page, runs
+from ops.bench.__main__ import SECTIONS
 from ops.bench.figures import Goal, Row, Table
 
 
 def line(row: Row, baseline: str = "etcd") -> str:
-    return page.render(Table("", "", [row], (baseline, "kvorum", "native"))).splitlines()[-1]
+    return page.render("", [runs.summarize(Table("", "", [row], (baseline, "kvorum", "native")))]).splitlines()[-1]
 
 
 @pytest.mark.parametrize(
@@ -28,15 +30,16 @@ def test_table() -> None:
         Row("puts/s", "/s", [1000], [2000], [900], more_is_better=True, goal=Goal(1.8)),
         Row("restart", "s", kvorum=[2.5], goal=Goal(2, absolute=True)),
     ]
-    assert page.render(Table("one member", "Method.", rows)).splitlines() == [
+    table = Table("one member", "Method.", rows)
+    assert page.render(table.name, [runs.summarize(table)]).splitlines() == [
         "Method.",
         "",
-        "| one member | etcd | kvorum | ratio | native | ratio | goal |",
-        "| --- | ---: | ---: | ---: | ---: | ---: | --- |",
-        "| puts/s | 1,000 | 2,000 | 2.00 | 900 | **0.90** | ratio ≥ 1.8: met |",
-        "| restart | | 2.5 s | | | | ≤ 2 s: **missed** |",
+        "| one member | etcd | kvorum | ratio | native | ratio |",
+        "| --- | ---: | ---: | ---: | ---: | ---: |",
+        "| puts/s | 1,000 | 2,000 | 2.00 | 900 | **0.90** |",
+        "| restart | | 2.5 s | | | |",
     ]
-    assert page.missed_goals([Table("one member", "", rows)]) == ["one member, restart: ≤ 2 s: missed"]
+    assert page.goals(table) == ["one member, puts/s: ratio ≥ 1.8: met", "one member, restart: ≤ 2 s: MISSED"]
 
 
 def test_ratio_is_the_median_of_the_rounds() -> None:
@@ -81,7 +84,20 @@ def test_broken_markers_leave_the_page_unchanged(tmp_path: Path, broken: str) ->
 
 
 def test_the_manual_has_a_region_for_each_section() -> None:
-    text = PAGE.read_text(encoding="utf-8")
+    text = page.PAGE.read_text(encoding="utf-8")
     for region in "setup", *SECTIONS:
         page.split(text, region)
     assert text.count("<!-- begin ") == 1 + len(SECTIONS)
+    assert not re.search(r"\b(goals?|met|missed)\b", text, re.I)
+
+
+def test_the_manual_and_the_readme_show_the_recorded_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    committed = page.PAGE.read_text(), page.README.read_text()
+    for name in "PAGE", "README":
+        monkeypatch.setattr(page, name, Path(shutil.copy(getattr(page, name), tmp_path)))
+    page.publish()
+    assert (page.PAGE.read_text(), page.README.read_text()) == committed, "run `python -m ops.bench.page`"
+    latest = {run["section"]: run for run in runs.read(page.RUNS)}
+    assert latest.keys() == set(SECTIONS)
+    for section, table, row in page.HEADLINES.values():
+        assert row in latest[section]["tables"][table]["rows"]
