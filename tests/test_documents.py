@@ -1,7 +1,9 @@
-"""Links in Markdown files, and repository paths in documents, comments and messages, lead somewhere."""
+"""Links in Markdown files, and repository paths in documents, comments and messages, lead somewhere. So do the
+functions and classes that docs/architecture.md names."""
 
 from __future__ import annotations
 
+import ast
 import os
 import re
 from collections import Counter
@@ -10,6 +12,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+
+from tests import manual
 
 pytestmark = pytest.mark.xdist_group("documents")  # one process reads each file once
 ROOT = Path(__file__).parents[1]
@@ -34,6 +38,8 @@ PATH = re.compile(
 """A file with a known suffix, or a folder with a trailing slash. Either may contain `*`."""
 BARE_PAGE = re.compile(r"(?<![\w./*-])[A-Z][A-Z-]+\.md\b")
 LINK = re.compile(r"(?<!\\)\[(?:[^\[\]]|\[[^\]]*\])*\]\(([^)\s]+)\)")
+DEFINITION = re.compile(r"`([\w.]+)`\s+in\s+`([\w/]+\.(?:py|c))`")
+"""A function, class or method, and the file that defines it."""
 
 
 @cache
@@ -88,6 +94,21 @@ def broken_paths(root: Path, text: str, page_names: set[str]) -> Iterator[str]:
     yield from (name for name in BARE_PAGE.findall(text) if name not in page_names)
 
 
+def definitions(source: Path) -> set[str]:
+    """The functions of a C file, or the functions, classes and `Class.method`s of a Python file."""
+    text = source.read_text(encoding="utf-8")
+    if source.suffix == ".c":
+        return set(re.findall(r"^\w[\w *]*\b(\w+)\([^;{]*\{", text, re.M))
+    kinds = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+    outer = [node for node in ast.parse(text).body if isinstance(node, kinds)]
+    methods = {f"{node.name}.{inner.name}" for node in outer for inner in node.body if isinstance(inner, kinds)}
+    return {node.name for node in outer} | methods
+
+
+def undefined_names(root: Path, markdown: str) -> list[str]:
+    return [name for name, path in DEFINITION.findall(markdown) if name not in definitions(root / path)]
+
+
 def test_markdown_links_and_anchors_exist() -> None:
     pages = {path: text for path, text in texts().items() if path.suffix == ".md"}
     assert ROOT / "docs/install.md" in pages
@@ -104,6 +125,21 @@ def test_repository_paths_exist() -> None:
         for mention in broken_paths(ROOT, text, page_names)
     }
     assert not broken, "\n".join(sorted(broken))
+
+
+def test_the_architecture_names_real_functions() -> None:
+    steps = re.split(r"^\d+\. ", manual.section("A tour of the code"), flags=re.M)[1:]
+    assert steps
+    assert all(DEFINITION.search(step) for step in steps)
+    assert undefined_names(ROOT, texts()[ROOT / "docs/architecture.md"]) == []
+
+
+def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
+    (tmp_path / "a.py").write_text("from b import used\nclass A:\n    def run(self): used()\nclass B: ...\n")
+    (tmp_path / "a.c").write_text("int declared(void);\nvoid *run(int a,\n    int b) {\n    if (called()) {}\n}\n")
+    good = "`A` in `a.py`, `A.run` in `a.py`, `run` in `a.c`"
+    bad = "`B.run` in\n   `a.py`, `used` in `a.py`, `declared` in `a.c`, `called` in `a.c`"
+    assert undefined_names(tmp_path, f"{good}, {bad}") == ["B.run", "used", "declared", "called"]
 
 
 def test_the_readme_lists_every_page() -> None:
