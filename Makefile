@@ -2,6 +2,7 @@
 
 PYTHON := .venv/bin/python
 SOURCES := kvorum cluster storage native tests ops setup.py
+PORTS := $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
 # As many tests at a time as tests/conftest.py says. Those that share a cluster stay together.
 PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
@@ -9,10 +10,11 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb clean
+.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb clean
 
 help:
-	@echo "make up      install, build, start a local three-node cluster, and show that it works"
+	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
+	@echo "make compile compile the nodes for full speed, and restart that cluster if it is running"
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make check   lint, types, and the tests that start no cluster"
@@ -29,12 +31,19 @@ help:
 	@echo "make clean   remove what was built, the cluster's data and .venv/"
 
 up:
+	@ops/develop.sh check $(PORTS)
 	@ops/develop.sh run
-	@$(PYTHON) ops/up.py up $(if $(BASE_PORT),--base-port $(BASE_PORT))
+	@$(PYTHON) ops/up.py up $(PORTS)
+
+compile:
+	@ops/develop.sh compile
+	@$(PYTHON) -m native.compile
+	@$(PYTHON) ops/up.py restart
 
 dashboards:
+	@ops/develop.sh check $(PORTS)
 	@ops/develop.sh dashboards
-	@$(PYTHON) -m ops.dashboards up $(if $(BASE_PORT),--base-port $(BASE_PORT))
+	@$(PYTHON) -m ops.dashboards up $(PORTS)
 
 dashboards-down:
 	@if [ -x $(PYTHON) ]; then $(PYTHON) -m ops.dashboards down; fi
@@ -48,6 +57,7 @@ check: lint
 # The tools come first, because only one apt-get can run at a time.
 test: binding-tools
 	@$(MAKE) --no-print-directory -j 2 lint bindings -o binding-tools
+	@$(PYTHON) -m native.compile
 	$(PYTEST)
 
 lint:
@@ -65,11 +75,13 @@ bindings: binding-tools
 soak: bindings
 	@ops/develop.sh test
 	@ops/develop.sh soak
+	@$(PYTHON) -m native.compile
 	$(PYTHON) -m pytest -m alone
 	$(PYTEST) -m "soak and not alone"
 
 bench: binding-tools
 	@ops/develop.sh test
+	@$(PYTHON) -m native.compile
 	@ops/bindings.sh bench
 	$(PYTHON) -m ops.bench $(SECTIONS)
 

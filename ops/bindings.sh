@@ -1,11 +1,13 @@
 #!/bin/sh
 # Builds, lints and unit-tests the Node and Java clients, side by side. With `bench`, it also builds their load programs.
+# With `available`, it omits a client whose tools are missing; the tests of that client are then skipped.
 # The Makefile runs this after `ops/develop.sh bindings`, which installs the tools.
 #
 # A step is skipped while its inputs are unchanged: its output folder has a stamp with their checksum.
 set -eu
 cd "$(dirname "$0")/.."
-what=${1:-test}
+what=${1:-all}
+. ops/binding_tools.sh
 
 checksum() {
     find "$@" \( -name node_modules -o -name build -o -name target -o -name generated \) -prune -o -type f -print0 |
@@ -31,13 +33,23 @@ npm_install() {
     step "$1" node_modules "npm ci --ignore-scripts --no-audit --no-fund" "$1/package.json" "$1/package-lock.json"
 }
 
+# omit OUTPUT TOOLS: end this client's build. An old output must not be tested in place of the sources.
+omit() {
+    echo "kvorum: cannot build $(dirname "$1"): it needs $2, first in PATH" >&2
+    [ "$what" = available ] || exit 1
+    rm -f "$1/.stamp"
+    exit 0
+}
+
 build_node() {
+    has_node && command -v npm > /dev/null || omit bindings/node/build "npm and Node 18.18 or newer (https://nodejs.org/en/download)"
     npm_install bindings/node
     step bindings/node build "npm run build && npm run lint && npm test" bindings/node kvorum/etcd.proto
     [ "$what" != bench ] || npm_install ops/bench/node
 }
 
 build_java() {
+    has_jdk && command -v mvn > /dev/null || omit bindings/java/target "Maven and a JDK 17 or newer (https://adoptium.net)"
     step bindings/java target "mvn -B -q verify" bindings/java kvorum/etcd.proto
     [ "$what" != bench ] || step ops/bench/java target "mvn -B -q package" ops/bench/java bindings/java kvorum/etcd.proto
 }

@@ -43,6 +43,7 @@ def main() -> int:
     parser.add_argument("--base-port", type=int, help="of the cluster, if it isn't running")
     arguments = parser.parse_args()
     os.chdir(Path(__file__).resolve().parents[1])
+    local_cluster.bypass_proxy()
     return up(arguments.base_port) if arguments.act == "up" else down()
 
 

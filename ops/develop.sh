@@ -1,133 +1,164 @@
 #!/bin/sh
-# For developers: install kvorum from this clone into .venv/, with the dependencies for running it (`run`), or also for testing it
-# (`test`) or for `make dashboards` (`dashboards`). The Makefile runs this. `soak` installs what only
-# `make soak` needs: a browser, age, clang for the fuzzers, and debootstrap to make bare machines. `bindings` installs
-# the tools for ops/bindings.sh: Node, npm, a JDK and Maven. ops/install is for servers.
+# For developers: install kvorum from this clone into .venv/. The Makefile runs this; ops/install is for servers.
 #
-# apt-get installs the system packages that are missing: Python 3.11 with venv and headers, a C compiler, nghttp2, OpenSSL
-# and zlib with their headers, and for the tests curl, iproute2 and Debian's etcdctl. Nothing else outside .venv/ is changed.
-# Python packages are installed in the versions of ops/constraints.txt.
-# Prometheus is only unpacked into .venv/prometheus/: installed, Debian's package would start a service.
-# A second run only compiles what was edited: a stamp in .venv/ holds the checksum of the files that the installation
-# depends on.
+#   ops/develop.sh check [--base-port P]   check the version of Python and the ports of `make up`
+#   ops/develop.sh run                     what a node needs, with the C parts
+#   ops/develop.sh compile                 also the compiler for native/compile.py
+#   ops/develop.sh dashboards              also Prometheus and matplotlib
+#   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
+#   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
+#   ops/develop.sh soak                    only a browser, age, clang and debootstrap
+#
+# apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
+# changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
+# optional: a test whose tool is missing is skipped, and says so.
+#
+# Python packages have the versions of ops/constraints.txt. A stamp in .venv/ holds the checksum of the files that the
+# installation depends on, so a second run only rebuilds edited C files.
 set -eu
 cd "$(dirname "$0")/.."
 what=${1:-run}
 
 say() { echo "kvorum: $*" >&2; }
+fail() { say "$@"; exit 1; }
+has() { command -v "$1" > /dev/null; }
 
-as_root=
-[ "$(id -u)" = 0 ] || as_root=sudo
+as_root() {
+    [ "$(id -u)" = 0 ] || set -- sudo --preserve-env=http_proxy,https_proxy,no_proxy "$@"
+    "$@"
+}
+
+# The answer is kept, so that sudo asks for a password only once.
+may_install() {
+    if [ -z "${permitted:-}" ]; then
+        permitted=false
+        if has apt-get && as_root true 2> /dev/null; then permitted=true; fi
+    fi
+    $permitted
+}
+
+apt_install() {
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" > /dev/null
+}
 
 apt() {
-    command -v apt-get > /dev/null || { say "missing: $*. Install it by hand: this machine has no apt-get"; exit 1; }
     say "installing missing packages: apt-get install $*"
-    $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" > /dev/null || {
-        $as_root apt-get update -qq
-        $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "$@" > /dev/null
-    }
+    may_install || { say "that is not possible here: it needs apt-get, and root or sudo"; return 1; }
+    apt_install "$@" 2> /dev/null || { as_root apt-get update -qq; apt_install "$@"; }
 }
+
+optional() { apt "$@" || say "continuing without $*"; }
+
+# offers PACKAGE VERSION: whether apt-get would install at least this version.
+offers() {
+    has apt-cache || return 1
+    [ -n "$(candidate "$1")" ] || { may_install && as_root apt-get update -qq; } || return 1
+    dpkg --compare-versions "$(candidate "$1")" ge "$2"
+}
+
+candidate() { LC_ALL=C apt-cache policy "$1" | sed -n 's/^ *Candidate: \([0-9].*\)/\1/p'; }
 
 # $KVORUM_PYTHON, or a Python of at least 3.11, first the distribution's own. Distributions build Python with
 # profile-guided optimisation, and pyenv by default does not: this saves 12 to 18 % of the time of a put or a txn.
 find_python() {
-    for name in ${KVORUM_PYTHON:-/usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11}; do
-        if command -v "$name" > /dev/null && "$name" -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
-            python=$name
-            return 0
-        fi
+    set -- /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11
+    [ -z "${KVORUM_PYTHON:-}" ] || set -- "$KVORUM_PYTHON"
+    [ ! -x .venv/bin/pip ] || set -- .venv/bin/python "$@"
+    for python; do
+        if "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then return 0; fi
     done
     return 1
 }
 
-if [ "$what" = soak ]; then
-    command -v chromium-headless-shell > /dev/null || apt chromium-headless-shell
-    command -v age > /dev/null || apt age
-    command -v debootstrap > /dev/null || apt debootstrap
-    command -v clang > /dev/null || apt clang libclang-rt-dev
-    exit 0
-fi
-
-has_node() {
-    node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 100 + +minor >= 1818 ? 0 : 1)' \
-        2> /dev/null
+require_python() {
+    find_python || { [ -z "${KVORUM_PYTHON:-}" ] && offers python3 3.11 && apt python3 && find_python; } || {
+        python=${KVORUM_PYTHON:-python3}
+        found=$("$python" --version 2>&1) || found=missing
+        fail "Python 3.11 or newer is needed, but $python is $found.
+Install a newer one, for example with your package manager, pyenv or uv. If it is not in PATH, name it:
+    make up KVORUM_PYTHON=/path/to/python3.12"
+    }
 }
 
-# A JRE has no javac.
-has_jdk() {
-    javac -version 2>&1 | awk '$1 == "javac" && $2 + 0 >= 17 { found = 1 } END { exit !found }'
-}
-
-if [ "$what" = bindings ]; then
-    missing=
-    has_node || missing="nodejs"
-    has_jdk || missing="$missing default-jdk-headless"
-    command -v mvn > /dev/null || missing="$missing maven"
-    [ -z "$missing" ] || apt $missing
-    hash -r
-    # Only now, because some packages of Node include npm and conflict with Debian's.
-    command -v npm > /dev/null || apt npm
-    has_node || { say "Node 18.18 or newer is needed, first in PATH: https://nodejs.org/en/download"; exit 1; }
-    has_jdk || { say "a JDK 17 or newer is needed, first in PATH: https://adoptium.net"; exit 1; }
-    exit 0
-fi
-
-# Compile the C parts (native/build.py) and the Python modules on the path of a request (native/compile.py). Both compile
-# only what has changed. They run side by side, because the C parts and mypy's analysis each use one CPU.
-compile() {
-    .venv/bin/python -m native.build > build/native.log 2>&1 &
-    failed=
-    .venv/bin/python -m native.compile || failed="the Python modules"
-    wait $! || { cat build/native.log >&2; failed="the C parts"; }
-    [ -z "$failed" ] || { say "compiling $failed failed"; exit 1; }
-}
-
-# Tests that need promtool are skipped if it is missing.
+# Prometheus is only unpacked: installed, Debian's package would start a service.
 get_prometheus() {
-    command -v prometheus > /dev/null && command -v promtool > /dev/null && return
-    [ ! -x .venv/prometheus/usr/bin/promtool ] && command -v apt-get > /dev/null || return 0
+    has prometheus && has promtool && return
+    [ ! -x .venv/prometheus/usr/bin/promtool ] && offers prometheus 2 || return 0
     say "fetching Prometheus into .venv/prometheus/"
     mkdir -p .venv/prometheus
     (
         cd .venv/prometheus
-        apt-get download -qq prometheus 2> /dev/null || { $as_root apt-get update -qq; apt-get download -qq prometheus; }
+        apt-get download -qq prometheus 2> /dev/null ||
+            { may_install && as_root apt-get update -qq && apt-get download -qq prometheus; } || exit 1
         dpkg -x prometheus_*.deb . && rm prometheus_*.deb
-    ) || say "there is no Prometheus for this machine"
+    ) || say "continuing without Prometheus"
 }
 
-unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
-mkdir -p build
-stamp=.venv/.kvorum-$what
-state=$( (pwd; cat ops/develop.sh ops/locked.sh setup.py pyproject.toml ops/constraints.txt kvorum/__init__.py) | cksum)
-if [ -f "$stamp" ] && [ "$(cat "$stamp")" = "$state" ] && [ -x .venv/bin/kvorum ]; then
-    compile
-    exit 0
-fi
-
-if [ ! -x .venv/bin/pip ]; then # pip comes last, so an interrupted run is repeated
-    find_python || { apt python3 && find_python; } || { say "Python 3.11 or newer is needed"; exit 1; }
-    "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$(basename "$(readlink -f "$(command -v "$python")")")-venv"
-    say "making .venv with $("$python" --version)"
-    "$python" -m venv .venv
-fi
-if command -v apt-get > /dev/null; then
+install_packages() {
+    if [ ! -x .venv/bin/pip ]; then # pip comes last, so an interrupted run is repeated
+        require_python
+        venv=$(basename "$(readlink -f "$(command -v "$python")")")-venv
+        "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$venv" || fail "install $venv, and try again"
+        say "making .venv with $("$python" --version)"
+        "$python" -m venv .venv
+    fi
     missing=$(.venv/bin/python -m native.prerequisites --debian)
-    [ -z "$missing" ] || apt $missing
-fi
-.venv/bin/python -m native.prerequisites
-[ "$what" != test ] || command -v curl > /dev/null || apt curl
-[ "$what" != test ] || command -v ip > /dev/null || apt iproute2
-# Not every distribution has etcdctl. Its tests are skipped if it is missing.
-[ "$what" != test ] || [ -x /usr/bin/etcdctl ] || ! apt-cache show etcd-client > /dev/null 2>&1 || apt etcd-client
+    # If the installation fails, the second check says what to do.
+    [ -z "$missing" ] || { apt $missing || true; .venv/bin/python -m native.prerequisites; }
+    groups="run $what"
+    if [ "$what" = test ]; then
+        groups="$groups compile"
+        has curl || optional curl
+        has ip || optional iproute2
+        [ -x /usr/bin/etcdctl ] || optional etcd-client
+    fi
+    case $what in test | dashboards) get_prometheus ;; esac
 
-say "installing kvorum and its dependencies into .venv/ (a few minutes)"
-[ "$what" = run ] || get_prometheus
-. ops/locked.sh
-pip_install .venv setuptools
-requirements .venv run compile "$what" > build/requirements.txt
-pip_install .venv --requirement build/requirements.txt
-# Without isolation, which would install mypy a second time. `compat` makes a plain path entry for the clone:
-# setuptools' import hook would cost each process 2 MB and 20 ms.
-KVORUM_PACKAGE=development .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation -e . --config-settings editable_mode=compat
-compile
-echo "$state" > "$stamp"
+    say "installing kvorum and its dependencies into .venv/"
+    . ops/locked.sh
+    pip_install .venv setuptools
+    requirements .venv $groups > build/requirements.txt
+    # Python compiles the few modules that are imported; pip would compile all of them.
+    pip_install .venv --no-compile --requirement build/requirements.txt
+    # Without isolation, which would install mypy. `compat` makes a plain path entry for the clone: setuptools' import
+    # hook would cost each process 2 MB and 20 ms.
+    KVORUM_PACKAGE=development .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation -e . --config-settings editable_mode=compat
+}
+
+case $what in
+check)
+    shift
+    require_python
+    "$python" -m ops.up check "$@"
+    ;;
+bindings)
+    . ops/binding_tools.sh
+    has_node || ! offers nodejs 18.18 || optional nodejs
+    has_jdk || ! offers default-jdk-headless 2:1.17 || optional default-jdk-headless
+    hash -r
+    # Only now, because some packages of Node include npm and conflict with Debian's.
+    has npm || ! has_node || optional npm
+    has mvn || ! has_jdk || optional maven
+    ;;
+soak)
+    has chromium-headless-shell || optional chromium-headless-shell
+    has age || optional age
+    has debootstrap || optional debootstrap
+    has clang || optional clang libclang-rt-dev
+    ;;
+run | compile | dashboards | test)
+    unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
+    mkdir -p build
+    stamp=.venv/.kvorum-$what
+    state=$( (pwd; cat ops/develop.sh ops/locked.sh setup.py pyproject.toml ops/constraints.txt kvorum/__init__.py) | cksum)
+    if [ "$(cat "$stamp" 2> /dev/null)" != "$state" ] || [ ! -x .venv/bin/kvorum ]; then
+        install_packages
+        say "building the C parts"
+    fi
+    .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }
+    echo "$state" > "$stamp"
+    ;;
+*)
+    fail "unknown argument: $what"
+    ;;
+esac

@@ -17,7 +17,8 @@ export SOURCE_DATE_EPOCH
 umask 022
 
 make_wheels() {
-    ops/develop.sh run # setup.py takes over its compiled modules
+    ops/develop.sh compile
+    .venv/bin/python -m native.compile # setup.py takes over this build
     tools=build/package-tools
     [ -x $tools/bin/pip ] || .venv/bin/python -m venv $tools
     pip_install $tools pip auditwheel patchelf

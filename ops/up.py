@@ -1,11 +1,14 @@
 """`make up` and `make down`: a local three-node cluster in the background, and a look at it.
 
-    .kvorum/data/     the nodes' data directories; kept when the cluster stops
-    .kvorum/log       the log of all processes
-    .kvorum/pid       the process of `kvorum local`
+    .kvorum/data/       the nodes' data directories; kept when the cluster stops
+    .kvorum/data-PORT/  those of a later cluster on other ports, because the data records the members' addresses
+    .kvorum/log         the log of all processes
+    .kvorum/pid         the process of `kvorum local`
 
+`check` fails if the ports are taken. It runs before the installation, so it needs only the standard library.
 `up` starts the cluster if it is not running, waits until every node is healthy, and shows a put on one node, a get on
-another and a watch event on the third. `down` stops the cluster and checks that no process is left.
+another and a watch event on the third. `down` stops the cluster and checks that no process is left. `restart` restarts
+a running cluster, so that it uses a new build.
 """
 
 from __future__ import annotations
@@ -14,7 +17,9 @@ import argparse
 import json
 import os
 import queue
+import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -23,6 +28,7 @@ import urllib.request
 from pathlib import Path
 
 from cluster.cli import local
+from cluster.config.settings import ConfigError
 
 NODES = 3
 HEALTHY_SECONDS_MAX = 60.0
@@ -33,26 +39,82 @@ STATE = Path(".kvorum")
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="up.py", description=__doc__, allow_abbrev=False)
-    parser.add_argument("act", choices=["up", "down"])
+    parser.add_argument("act", choices=["check", "up", "restart", "down"])
     parser.add_argument("--base-port", type=int)
     arguments = parser.parse_args()
     os.chdir(Path(__file__).resolve().parents[1])
+    bypass_proxy()
     if arguments.act == "down":
         return down()
-    return up(arguments.base_port)
+    if arguments.act == "restart":
+        return restart()
+    return check(arguments.base_port) if arguments.act == "check" else up(arguments.base_port)
+
+
+def bypass_proxy() -> None:
+    """All requests of this process go to loopback, which a proxy cannot reach."""
+    urllib.request.install_opener(urllib.request.build_opener(urllib.request.ProxyHandler({})))
+
+
+def check(base_port: int | None) -> int:
+    try:
+        problem = "" if cluster() else port_problem(base_port)
+    except ConfigError as error:
+        problem = str(error).replace("--base-port ", "BASE_PORT=")
+    if not problem:
+        return 0
+    print(f"kvorum: {problem}", file=sys.stderr)
+    if free := next((port for port in range(25_000, 32_000, 100) if not port_problem(port)), None):
+        print(f"To use other ports, run:\n  make up BASE_PORT={free}", file=sys.stderr)
+    return 1
+
+
+def port_problem(base_port: int | None) -> str:
+    """Why the cluster cannot listen on its ports, or "". Raises ConfigError if they do not exist."""
+    for node in local.layout(NODES, "", base_port):
+        for port in range(node.port, node.port + local.STEP_METRICS + 1):
+            with socket.socket() as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                try:
+                    probe.bind(("127.0.0.1", port))
+                except OSError as error:
+                    return f"cannot listen on port {port}: {error.strerror}"
+    return ""
+
+
+def data_dir(base_port: int | None) -> Path:
+    """The directory of the cluster with these ports."""
+    first, other = STATE / "data", STATE / f"data-{base_port or 'default'}"
+    nodes = local.layout(NODES, str(first), base_port)
+    try:
+        members = json.loads(Path(nodes[0].data_dir, "member.json").read_text())["members"]
+    except (OSError, ValueError, KeyError):  # a node reports a damaged file itself
+        members = []
+    ours = [[node.name, node.url(local.STEP_PEER)] for node in nodes]
+    return other if other.exists() or any(member[1:] not in ours for member in members) else first
+
+
+def restart() -> int:
+    running = cluster()
+    if not running:
+        print("the compiled modules are ready; `make up` uses them")
+        return 0
+    return down() or up(running["base_port"])
 
 
 def up(base_port: int | None) -> int:
+    if check(base_port):
+        return 1
     STATE.mkdir(mode=0o700, exist_ok=True)
     running, log_offset = cluster(), log_bytes()
     if running:
         print(f"the cluster is already running (process {running['pid']})")
         if base_port not in (None, running["base_port"]):
-            print(f"so --base-port {base_port} has no effect: it keeps its ports (`make down` stops it)")
+            print(f"so BASE_PORT={base_port} has no effect: it keeps its ports (`make down` stops it)")
         base_port = running["base_port"]
     else:
         start(base_port)
-    nodes = local.layout(NODES, str(STATE / "data"), base_port)
+    nodes = local.layout(NODES, str(data_dir(base_port)), base_port)
     for node in nodes:
         if not await_health(node, log_offset):
             print(f"{node.name} isn't healthy; the last lines of {STATE / 'log'}:\n")
@@ -60,33 +122,43 @@ def up(base_port: int | None) -> int:
             if not running:
                 down()
             return 1
-    print(f"three nodes are healthy; their data is in {STATE / 'data'}/\n")
+    print(f"three nodes are healthy; their data is in {data_dir(base_port)}/\n")
     show(nodes)
     print(f"\n{local.table(nodes)}\n")
-    print(
-        NEXT.format(
-            gateway=f"127.0.0.1:{nodes[0].port + local.STEP_GATEWAY}",
-            native=nodes[0].url(local.STEP_NATIVE),
-            metrics=nodes[0].url(local.STEP_METRICS, "http"),
-        )
-    )
+    print("Try next:", *suggestions(nodes[0]), sep="\n  ")
+    print("To follow all changes, in a second terminal:")
+    print(f"  .venv/bin/kvorumctl --endpoints={nodes[0].url(local.STEP_NATIVE)} watch --prefix ''")
+    print("To stop the cluster and keep its data:\n  make down")
+    if not is_compiled(nodes[0]):
+        print("The nodes run interpreted. For full speed, compile them once, which takes a few minutes:")
+        print("  make compile")
     return 0
 
 
-NEXT = """Try next:
-  .venv/bin/kvorumctl put greeting hello
-  .venv/bin/kvorumctl get greeting
-  .venv/bin/kvorumctl watch --prefix ''            (in a second terminal)
-  .venv/bin/kvorumctl endpoint status -w table --cluster
-  etcdctl --endpoints={gateway} get greeting       (or any other client of etcd)
-  .venv/bin/python -c 'import kvorum; print(kvorum.client("{native}").get("greeting"))'
-  curl {metrics}/health
-  make down                                        (stops it; the data stays)"""
+def suggestions(node: local.LocalNode) -> list[str]:
+    """Commands that reach this node, with the programs that this machine has."""
+    native = node.url(local.STEP_NATIVE)
+    commands = [
+        f".venv/bin/kvorumctl --endpoints={native} put greeting hello",
+        f".venv/bin/kvorumctl --endpoints={native} get greeting",
+        f".venv/bin/kvorumctl --endpoints={native} endpoint status -w table --cluster",
+        f""".venv/bin/python -c 'import kvorum; print(kvorum.client("{native}").get("greeting"))'""",
+        f"etcdctl --endpoints=127.0.0.1:{node.port + local.STEP_GATEWAY} get greeting",
+        f"curl --noproxy 127.0.0.1 {node.url(local.STEP_METRICS, 'http')}/health",
+    ]
+    return [command for command in commands if shutil.which(command.split()[0])]
+
+
+def is_compiled(node: local.LocalNode) -> bool:
+    with urllib.request.urlopen(f"{node.url(local.STEP_METRICS, 'http')}/metrics", timeout=30) as response:
+        return b"\nkvorum_compiled 1" in response.read()
 
 
 def start(base_port: int | None) -> None:
     """Start `kvorum local` in a session of its own, which outlives this terminal."""
-    command = [sys.executable, "-m", "cluster.cli.main", "local", f"--nodes={NODES}", f"--data-dir={STATE / 'data'}"]
+    command = [sys.executable, "-m", "cluster.cli.main", "local", f"--nodes={NODES}"]
+    command.append(f"--data-dir={data_dir(base_port)}")
+    os.environ.pop("KVORUM_PYTHON", None)  # it is for ops/develop.sh, and a node refuses unknown settings
     os.environ.setdefault("KVORUM_AUTO_RECLAIM", "true")
     if base_port is not None:
         command.append(f"--base-port={base_port}")
@@ -156,7 +228,8 @@ def down() -> int:
     if not running:
         print("no cluster of this clone is running")
         return 0
-    pids = [running["pid"], *(pid for node in STATE.glob("data/*/pids.json") for pid in processes(node))]
+    data = data_dir(running["base_port"])
+    pids = [running["pid"], *(pid for node in data.glob("*/pids.json") for pid in processes(node))]
     os.kill(running["pid"], signal.SIGTERM)
     deadline = time.monotonic() + STOP_SECONDS_MAX
     while left := [pid for pid in pids if pid and alive(pid)]:
@@ -165,7 +238,7 @@ def down() -> int:
             return 1
         time.sleep(0.05)
     (STATE / "pid").unlink()
-    print(f"stopped; no process is left. The data stays in {STATE / 'data'}/ (make clean removes it)")
+    print(f"stopped; no process is left. The data stays in {data}/ (make clean removes it)")
     return 0
 
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -22,11 +24,13 @@ Up = Callable[..., "subprocess.CompletedProcess[str]"]
 def up(tmp_path: Path) -> Iterator[Up]:
     (tmp_path / "ops").mkdir()
     shutil.copy(ROOT / "ops/up.py", tmp_path / "ops/up.py")
+    (tmp_path / ".venv").symlink_to(sys.prefix)
 
-    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+    def run(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [sys.executable, str(tmp_path / "ops/up.py"), *arguments],
-            env=environment(PYTHONPATH=str(ROOT)), capture_output=True, text=True, check=False, timeout=120,
+            env=environment(PYTHONPATH=str(ROOT), **variables),
+            capture_output=True, text=True, check=False, timeout=120,
         )  # fmt: skip
 
     yield run
@@ -38,19 +42,30 @@ def test_up_starts_and_shows_a_cluster_and_down_stops_it_and_keeps_the_data(
 ) -> None:
     """The two commands of the README."""
     base = f"--base-port={ports.base}"
-    first = up("up", base)
+    proxy = {"http_proxy": f"http://127.0.0.1:{ports.base + 199}", "no_proxy": "", "NO_PROXY": ""}
+    first = up("up", base, INTERPRET_KVORUM="1", KVORUM_PYTHON=sys.executable, **proxy)
     assert first.returncode == 0, first.stdout + first.stderr
     assert "put on node1" in first.stdout
     assert "get on node2" in first.stdout
     assert "event on node3    PutEvent greeting" in first.stdout
     assert f"tcp://127.0.0.1:{ports.base + 22}" in first.stdout
     pid = json.loads((tmp_path / ".kvorum/pid").read_text())["pid"]
+    assert first.stdout.endswith("\n  make compile\n")
+    suggested = first.stdout.partition("Try next:")[2].partition("To follow")[0]
+    printed = subprocess.check_output(["sh", "-ec", suggested], cwd=tmp_path, env=environment(**proxy), text=True)
+    assert printed.startswith("OK\ngreeting\nhello\n")
 
     second = up("up", f"--base-port={ports.base + 100}")
     assert second.returncode == 0
-    assert f"--base-port {ports.base + 100} has no effect" in second.stdout
+    assert f"BASE_PORT={ports.base + 100} has no effect" in second.stdout
     assert f"the cluster is already running (process {pid})" in second.stdout
-    assert "revision 3" in second.stdout, "it keeps its data and its ports"
+    assert "revision 4" in second.stdout, "it keeps its data and its ports"
+
+    restarted = up("restart")
+    assert "started a three-node cluster" in restarted.stdout
+    assert "revision 5" in restarted.stdout, "the data of a stopped cluster is kept"
+    assert "make compile" not in restarted.stdout
+    pid = json.loads((tmp_path / ".kvorum/pid").read_text())["pid"]
 
     pids = [
         pid,
@@ -62,31 +77,50 @@ def test_up_starts_and_shows_a_cluster_and_down_stops_it_and_keeps_the_data(
     assert not any(alive(n) for n in pids if isinstance(n, int))
     assert "no cluster of this clone is running" in up("down").stdout
 
-    third = up("up", base)
-    assert "started a three-node cluster" in third.stdout
-    assert "revision 4" in third.stdout, "the data of a stopped cluster is kept"
+    moved = up("up", f"--base-port={ports.base + 100}")
+    assert moved.returncode == 0, moved.stdout + moved.stderr
+    assert f"their data is in .kvorum/data-{ports.base + 100}/" in moved.stdout
 
 
-def test_up_shows_the_log_if_the_cluster_does_not_start(up: Up, ports: PortBlock, tmp_path: Path) -> None:
-    """The most common reason: another process has the ports."""
-    blocker = subprocess.Popen(
-        [sys.executable, "-c", "import socket, sys, time\n"
-         f"s = socket.create_server(('127.0.0.1', {ports.base + 2}))\nprint('up', flush=True)\ntime.sleep(60)"],
-        stdout=subprocess.PIPE,
-    )  # fmt: skip
-    assert blocker.stdout
-    blocker.stdout.readline()
-    try:
-        found = up("up", f"--base-port={ports.base}")
-    finally:
-        blocker.kill()
-        blocker.communicate()
+def test_up_shows_the_log_if_the_cluster_does_not_start(up: Up, ports: PortBlock) -> None:
+    found = up("up", f"--base-port={ports.base}", KVORUM_ELECTION_TIMEOUT="soon")
     assert found.returncode == 1
-    assert "stopped; no process is left" in found.stdout
-    assert (
-        f"cannot listen on tcp://127.0.0.1:{ports.base + 2} (--listen-native-url): Address already in use"
-        in found.stdout
-    )
+    assert re.search("election-timeout.*soon", found.stdout)
+    assert "no cluster of this clone is running" in up("down").stdout
+
+
+def refusal_of_make_up(clone: Path, *variables: str) -> str:
+    """The error of `make up` in a fresh clone. It must not have installed anything."""
+    (clone / "ops").mkdir()
+    for name in ("Makefile", "ops/develop.sh", "ops/up.py"):
+        shutil.copy(ROOT / name, clone / name)
+    for name in ("cluster", "kvorum"):
+        (clone / name).symlink_to(ROOT / name)
+    before = set(clone.iterdir())
+    command = ["make", "up", f"KVORUM_PYTHON={Path(sys.executable).resolve()}", *variables]
+    done = subprocess.run(command, cwd=clone, env=environment(MAKEFLAGS=""), capture_output=True, text=True)
+    assert done.returncode != 0
+    assert set(clone.iterdir()) == before
+    return done.stderr
+
+
+def test_make_up_names_a_taken_port_and_suggests_others(tmp_path: Path, ports: PortBlock) -> None:
+    with socket.create_server(("127.0.0.1", ports.base + 45)):
+        error = refusal_of_make_up(tmp_path, f"BASE_PORT={ports.base}")
+    assert f"cannot listen on port {ports.base + 45}: Address already in use" in error
+    assert int(re.findall(r"^  make up BASE_PORT=(\d+)$", error, re.M)[0]) != ports.base
+
+
+def test_make_up_refuses_ports_that_do_not_exist(tmp_path: Path) -> None:
+    assert "BASE_PORT=65530: the ports of 3 nodes don't fit" in refusal_of_make_up(tmp_path, "BASE_PORT=65530")
+
+
+def test_make_up_refuses_an_old_python(tmp_path: Path) -> None:
+    python = tmp_path / "python"
+    python.write_text('#!/bin/sh\n[ "$1" = --version ] && echo Python 3.10.12\n')
+    python.chmod(0o755)
+    error = refusal_of_make_up(tmp_path, f"KVORUM_PYTHON={python}")
+    assert f"Python 3.11 or newer is needed, but {python} is Python 3.10.12" in error
 
 
 def test_down_does_not_stop_another_process_that_has_the_recorded_pid(up: Up, tmp_path: Path) -> None:
