@@ -25,7 +25,7 @@ from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
 from cluster.runtime import call_counts, native_calls
 from cluster.runtime.metrics import metrics_directory
-from kvorum.backup import metrics as backup_metrics
+from kvorum.backup_agent import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"

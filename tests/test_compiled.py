@@ -39,7 +39,7 @@ DIGEST = """
 import random, sys
 from tests.storage.test_determinism import a_log, digest, replayed
 from storage.keyspace import Keyspace
-from storage.engine.memory import MemoryEngine
+from tests.storage.memory_engine import MemoryEngine
 import storage.state.write_txn
 for seed in range(5):
     keyspace = Keyspace(MemoryEngine())

@@ -37,7 +37,14 @@ BELOW = {"kvorum": set[str](), "native": set[str](), "storage": {"native"}, "clu
 
 LAYERS = (
     *(f"kvorum.{name}" for names in CLIENT_LAYERS.values() for name in names.split()),
-    *("storage.formats", "storage.tags", "storage.failpoint", "storage.protobuf", "storage.row_keys"),
+    *(
+        "storage.formats",
+        "storage.disk_space",
+        "storage.tags",
+        "storage.failpoint",
+        "storage.protobuf",
+        "storage.row_keys",
+    ),
     *("storage.store_state", "storage.proposal_format", "storage.log", "storage.engine"),
     *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.migrations"),
     *("cluster.version", "cluster.raft", "cluster.runtime", "cluster.config", "cluster.ipc", "cluster.startup"),

@@ -25,8 +25,7 @@ from kvorum.ctl import backup_verify
 from kvorum.ctl.backup import Period
 from kvorum.ctl.errors import Failure
 from tests.conftest import environment, slowness
-
-RECORDED = Path(__file__).parent / "recorded" / "1"
+from tests.releases import archives
 
 SIGNALS = """
 from signal import SIGINT, SIGTERM, raise_signal
@@ -46,11 +45,12 @@ def test_only_a_second_sigint_cuts_the_agents_stop_short() -> None:
     assert (done.returncode, done.stdout.split()) == (-signal.SIGINT, ["1", "2", "3"]), done.stderr
 
 
-def test_verify_reads_the_identity_from_an_inherited_pipe() -> None:
+def test_verify_reads_the_identity_from_an_inherited_pipe(tmp_path: Path) -> None:
+    archives.unpack("c5716aa", "backup", tmp_path)
     reader, writer = os.pipe()
     with open(writer, "wb") as pipe:
-        pipe.write((RECORDED / "identity.txt").read_bytes())
-    command = [str(Path(sys.executable).with_name("kvorumctl")), "backup", "verify", str(RECORDED / "encrypted")]
+        pipe.write((tmp_path / "key" / "identity.txt").read_bytes())
+    command = [str(Path(sys.executable).with_name("kvorumctl")), "backup", "verify", str(tmp_path / "encrypted")]
     command.append(f"--age-identity=/dev/fd/{reader}")
     with open(reader, "rb"):
         done = subprocess.run(
@@ -69,8 +69,9 @@ def test_a_time_that_cannot_be_shown_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("native.compile.prefer", lambda: None)
-    flags = [f"--data-dir={tmp_path}", "--to-time=9999-12-31T23:59:59-01:00"]
-    assert main.main(["snapshot", "restore", str(RECORDED / "plain"), *flags]) == Exit.USAGE
+    archives.unpack("c5716aa", "backup", tmp_path)
+    flags = [f"--data-dir={tmp_path}/new", "--to-time=9999-12-31T23:59:59-01:00"]
+    assert main.main(["snapshot", "restore", str(tmp_path / "plain"), *flags]) == Exit.USAGE
     assert "is after the year 9998" in capsys.readouterr().err
 
 

@@ -10,7 +10,7 @@ import pytest
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
 from cluster.http import http1
 from cluster.http.json_gateway import PATHS, status_of
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -9,7 +9,7 @@ import pytest
 
 from cluster import version
 from cluster.http.access import Access
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from native import edge

@@ -14,7 +14,7 @@ from wsproto.events import CloseConnection, Event, Message, Ping, Pong, TextMess
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
 from cluster.http.http1 import Request
 from cluster.http.websocket import _bridged
-from cluster.ipc.messages import Tick
+from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

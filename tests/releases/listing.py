@@ -162,7 +162,7 @@ def _signature(function: typing.Any) -> str:
     parameters = []
     for parameter in inspect.signature(function).parameters.values():
         if options := re.fullmatch(r"Unpack\[(\w+)\]", str(parameter.annotation)):
-            # The clients import kvorum.undo only for the type checker, because it imports them.
+            # The clients import kvorum.undo lazily, so its names are not among their globals.
             names = inspect.unwrap(function).__globals__
             kind = names.get(options[1]) or getattr(importlib.import_module("kvorum.undo"), options[1])
             keys = kind.__annotations__
@@ -259,7 +259,7 @@ def _click(command: str, parser: click.Command) -> Iterator[str]:
 
 def _is_refused(option: click.Option) -> bool:
     """Whether this is a flag of etcdctl that kvorumctl knows only to explain that it lacks it."""
-    return getattr(option.callback, "__module__", "") == "kvorum.ctl.later"
+    return getattr(option.callback, "__module__", "") in ("kvorum.ctl.unsupported_flags", "kvorum.ctl.later")
 
 
 def _flag(name: str, *, bare: bool, value: bool) -> list[str]:

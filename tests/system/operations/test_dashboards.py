@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from cluster.cli import local
-from kvorum.backup.metrics import BackupMetrics, serve
+from kvorum.backup_agent.metrics import BackupMetrics, serve
 from ops.dashboards import JOB, make_calls
 from tests.conftest import PortBlock
 from tests.monitoring import mixin

@@ -17,7 +17,7 @@ from cluster.cli import local
 from cluster.runtime.metrics import metric_sets
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum.backup.metrics import BackupMetrics
+from kvorum.backup_agent.metrics import BackupMetrics
 from tests.monitoring import asked
 from tests.system.harness.cluster import Cluster, eventually
 

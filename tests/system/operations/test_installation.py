@@ -135,7 +135,15 @@ def test_the_client_alone_needs_no_compiler(clone: Path, commands: Path) -> None
         assert __version__ in run(commands / "kvorumctl", "version")
         check_manual(commands)
         installed = re.findall(r"^[\w-]+", run(commands / "pip", "freeze"), re.M)
-        assert installed == ["click", "kvorum", "protobuf", "pyzmq", "setproctitle"]
+        assert installed == [
+            "click",
+            "google-crc32c",
+            "kvorum",
+            "prometheus_client",
+            "protobuf",
+            "pyzmq",
+            "setproctitle",
+        ]
         assert not (commands / "kvorum").exists()
         run(commands / "pip", "uninstall", "--yes", "kvorum")
 

@@ -221,7 +221,7 @@ def test_etcds_data_is_imported_by_the_command_in_the_message(
 
 def test_switches_take_values_as_in_etcdutl(tmp_path: Path, snapshot: Path, capsys: pytest.CaptureFixture[str]) -> None:
     unhashed = tmp_path / "db"
-    unhashed.write_bytes(snapshot.read_bytes()[: -restore.CHECKSUM_BYTES])
+    unhashed.write_bytes(snapshot.read_bytes()[:-32])
     command = ["snapshot", "restore", str(unhashed), "--data-dir", str(tmp_path / "data")]
     for flags, reason in (
         (["--skip-hash-check", "--skip-hash-check=false"], "snapshot missing hash"),
