@@ -51,8 +51,7 @@ __all__ = ["Damaged", "NoSpace", "Recovered", "Released", "WalFailed", "WalStats
 TEST_VARIABLE = "TEST_KVORUM_SEGMENT_BYTES"
 """Environment variable for tests: a smaller size for a node's segments and its reserve file.
 
-An append that is too large for such segments switches the WAL to SEGMENT_BYTES. The thresholds of a full disk assume
-that size too, so tests of a full disk must leave the variable unset or empty."""
+The largest entry and the thresholds of a full disk assume SEGMENT_BYTES, so their tests leave the variable empty."""
 ENTRY_OVERHEAD_BYTES = 56
 """At most this much is written for an entry besides its data. An entry is never split over two segments."""
 CALL_OVERHEAD_BYTES = 128
@@ -134,7 +133,7 @@ class WriteAheadLog:
         self._positions = positions
         self._log_id = log_id
         self._segment_bytes = segment_bytes
-        self._may_grow = False  # see TEST_VARIABLE
+        self._scaled_down = False  # see TEST_VARIABLE
         self._oldest = oldest  # segments below it have been released
         self.newest = 0
         """The segment of the last entry that was appended; 0 if there was none since opening."""
@@ -172,10 +171,8 @@ class WriteAheadLog:
           WalFailed: the disk refused a write or sync.
           OSError: the directory is held by another process (EWOULDBLOCK) or can't be read.
         """
-        may_grow = False
-        if segment_bytes is None:
-            segment_bytes = node_segment_bytes()
-            may_grow = segment_bytes < SEGMENT_BYTES
+        is_default = segment_bytes is None
+        segment_bytes = node_segment_bytes() if segment_bytes is None else segment_bytes
         if not (lib.WAL_SEGMENT_BYTES_MIN <= segment_bytes <= lib.WAL_SEGMENT_BYTES_MAX) or segment_bytes % 8:
             raise ValueError(f"segment_bytes {segment_bytes}: a multiple of 8 from 4 KiB to 1 GiB")
         directory.mkdir(0o700, parents=True, exist_ok=True)
@@ -183,7 +180,7 @@ class WriteAheadLog:
         try:
             _acquire_lock(lock, directory)
             wal, found = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev)
-            wal._may_grow = may_grow
+            wal._scaled_down = is_default and segment_bytes < SEGMENT_BYTES
             return wal, found
         except BaseException:
             os.close(lock)
@@ -263,11 +260,6 @@ class WriteAheadLog:
             hard = self._hard
             hard[0] = hard_state
         error = _append(writer, hard, prev_term, rows, count, self._position)
-        if self._may_grow and error == errno.EMSGSIZE:
-            self._may_grow, self._segment_bytes = False, SEGMENT_BYTES
-            error = lib.wal_resize(writer, SEGMENT_BYTES) or _append(
-                writer, hard, prev_term, rows, count, self._position
-            )
         if error:
             self._raise_error(error)
         position: int = self._position[0]
@@ -442,7 +434,7 @@ class WriteAheadLog:
         free_bytes: int = _free_bytes(writer)
         if not free_bytes and _failed(writer):
             self._raise_error(0)
-        if self._may_grow and _files.free_bytes(self._directory) >= 4 * SEGMENT_BYTES:
+        if self._scaled_down:
             return SEGMENT_BYTES  # `append` waits for as many new segments as it needs
         return free_bytes
 

@@ -193,10 +193,6 @@ int wal_restore(struct wal *w, uint64_t index, uint64_t term, uint64_t *position
  * durable, makes spares of them or removes them. Returns 0 or the errno of wal_failed(), or ENOMEM. */
 int wal_release(struct wal *w, uint64_t sequence);
 
-/* Make new segments of this size from now on, and remove the spares. Waits until the writer is idle. Spares hold no
- * data and each segment records its own size, so a crash at any point is harmless. Returns 0 or an errno. */
-int wal_resize(struct wal *w, uint32_t capacity);
-
 /* The segment of the newest record. */
 uint64_t wal_newest(struct wal *w);
 

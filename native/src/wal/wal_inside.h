@@ -50,7 +50,7 @@ struct wal {
     /* constant */
     int dir, event;
     uint64_t cluster_id, member_id, log_id;
-    uint32_t capacity;          /* changed only by wal_resize(), while the writer sleeps */
+    uint32_t capacity;
     pthread_t thread;
 
     atomic_uint_fast64_t durable;

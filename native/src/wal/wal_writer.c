@@ -224,24 +224,6 @@ int wal_prepare_step(struct wal *w) {
     return 0;
 }
 
-int wal_resize(struct wal *w, uint32_t capacity) {
-    pthread_mutex_lock(&w->lock);
-    while (!(w->idle && (w->failed || wal_next_job(w) == JOB_NOTHING))) pthread_cond_wait(&w->progress, &w->lock);
-    int error = w->failed;
-    if (!error && w->draft.fd >= 0) error = wal_io_remove(w->dir, WAL_DRAFT_NAME);
-    wal_io_close(&w->draft);
-    while (!error && w->ready) {
-        char name[WAL_NAME_BYTES];
-        name_spare(name, w->spares[--w->ready]);
-        error = wal_io_remove(w->dir, name);
-    }
-    w->capacity = capacity;
-    w->failed = error;
-    pthread_cond_signal(&w->work);
-    pthread_mutex_unlock(&w->lock);
-    return error;
-}
-
 /* Whether this segment's file can be recycled. It may have another size, or have holes. */
 static int is_whole(const struct wal *w, const char *name) {
     struct stat st;
