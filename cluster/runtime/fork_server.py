@@ -98,6 +98,7 @@ def _send(control: socket.socket, **report: int | str) -> None:
 
 
 def main(argv: Sequence[str]) -> int:
+    gc.disable()  # imports create many objects and little garbage
     compile.prefer()
     from cluster.runtime.child import PARENT, die_with_parent
 
@@ -116,6 +117,7 @@ def main(argv: Sequence[str]) -> int:
         return 1
     gc.collect()
     gc.freeze()  # the collector would write to the pages that the forks share
+    gc.enable()
     os.environ[PARENT] = str(os.getpid())
     try:
         _send(control, why_interpreted=compile.why_interpreted)
