@@ -11,6 +11,7 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb clean
+.PHONY: quick-build available-bindings collect test-tools
 
 help:
 	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
@@ -18,7 +19,7 @@ help:
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make check   lint, types, and the tests that start no cluster"
-	@echo "make test    lint, types and the tests: a quarter of an hour"
+	@echo "make test    lint, types and the tests: about 10 minutes on two cores"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (75 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
@@ -55,16 +56,27 @@ check: lint
 	$(PYTEST) --ignore=tests/system -m "not soak and not long"
 
 # The tools come first, because only one apt-get can run at a time.
-test: binding-tools
-	@$(MAKE) --no-print-directory -j 2 lint bindings -o binding-tools
-	@$(PYTHON) -m native.compile
+test: binding-tools test-tools
+	@$(MAKE) --no-print-directory -j quick-build lint available-bindings collect -o test-tools
 	$(PYTEST)
 
-lint:
-	@ops/develop.sh test
+quick-build: test-tools
+	@$(PYTHON) -m native.compile --quick
+
+available-bindings:
+	@ops/bindings.sh available
+
+# Otherwise each worker compiles all test modules, at the same time.
+collect: test-tools
+	@$(PYTHON) -m pytest --collect-only -q > build/collect.log || { cat build/collect.log; exit 1; }
+
+lint: test-tools
 	$(PYTHON) -m ruff check $(SOURCES)
 	$(PYTHON) -m ruff format --check $(SOURCES)
 	$(PYTHON) -m mypy
+
+test-tools:
+	@ops/develop.sh test
 
 binding-tools:
 	@ops/develop.sh bindings
@@ -72,6 +84,7 @@ binding-tools:
 bindings: binding-tools
 	@ops/bindings.sh
 
+soak: export TEST_KVORUM_SEGMENT_BYTES =
 soak: bindings
 	@ops/develop.sh test
 	@ops/develop.sh soak

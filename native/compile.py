@@ -10,9 +10,12 @@ SUM is a checksum of the sources, so a build always belongs to the sources besid
 interpreted until the next build. A finished build is installed by one rename. Tests import the source, so that they can
 replace any part; tests/test_compiled.py runs tests with the compiled modules.
 
+`--quick` compiles the same C without optimization, in a quarter of the time, unless there is an optimized build. Only
+the tests' processes use the result, so a user's node is never slower than its mode suggests. `--prune` only removes a
+build that an edit of an interpreted module has outdated.
+
 Intermediate files stay in build/mypyc. After an edit, mypyc generates C only for the group of the edited module and for
-groups that depend on the change, and cc compiles only new C. A clean build takes 200 seconds of CPU time, nearly all in
-cc. A build without changes takes one second.
+groups that depend on the change, and cc compiles only new C. A clean build takes minutes, nearly all in cc.
 
 Some code can't be compiled, and stays out of MODULES:
 
@@ -56,6 +59,9 @@ KEPT = ROOT / "build" / "mypyc"
 SETUP = HERE / "mypyc_setup.py"
 INTERPRETED = "INTERPRET_KVORUM"
 """Environment variable. If it is not empty, the interpreter runs everything."""
+ACCEPT_QUICK = "TEST_KVORUM_QUICK_BUILD"
+"""Environment variable. If it is not empty, a quick build is used where there is no optimized one."""
+QUICK_FLAGS = "-O0 -g0 -w -pipe"
 why_interpreted = "prefer() was not called"
 """Why this process and its forks import the sources; "" if they import the compiled modules."""
 
@@ -239,14 +245,22 @@ def checksum() -> str:
     return found.hexdigest()[:16]
 
 
+def current() -> Path | None:
+    """The build of these sources, if there is one."""
+    build = BUILDS / checksum()
+    if os.environ.get(ACCEPT_QUICK) and not build.is_dir():
+        build = build.with_suffix(".quick")
+    return build if build.is_dir() else None
+
+
 def prefer() -> bool:
     """Import compiled modules from now on, if there is a build of exactly these sources. Call it before any of them is
     imported. Returns whether there is one."""
     global why_interpreted
-    build = BUILDS / checksum()
-    missing = "" if build.is_dir() else "these sources have not been compiled"
+    build = current()
+    missing = "" if build else "these sources have not been compiled"
     why_interpreted = f"{INTERPRETED} is set" if os.environ.get(INTERPRETED) else missing
-    if why_interpreted:
+    if build is None or why_interpreted:
         return False
     sys.path.append(str(build))  # where the libraries of the groups are
     for package in sorted({module.rpartition(".")[0] for modules in MODULES.values() for module in modules}):
@@ -267,33 +281,48 @@ def tools_checksum() -> str:
     return hashlib.sha256(repr(tools).encode()).hexdigest()[:16]
 
 
-def inputs() -> str:
-    """The checksums of the build inputs that are too expensive to check when a node starts: the tools, and the
-    interpreted modules, whose types and `Final` constants mypyc inlines."""
+def all_sources_checksum() -> str:
+    """Includes the interpreted modules, whose types and `Final` constants mypyc inlines. Like the tools, they are too
+    expensive to check when a node starts."""
     found = hashlib.sha256()
     for package in ("kvorum", "cluster", "storage", "native"):
         for path in sorted([*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.pyi")]):
             found.update(path.read_bytes())
-    return f"{tools_checksum()} {found.hexdigest()}\n"
+    return found.hexdigest()
 
 
-def intermediate_dir() -> Path:
+def intermediate_dir(suffix: str) -> Path:
     """The folder for intermediate files. A change of the tools selects a new folder, and deletes the old one."""
-    folder = KEPT / tools_checksum()
+    folder = KEPT / f"{tools_checksum()}{suffix}"
     for other in KEPT.iterdir():
-        if other.is_dir() and other != folder:
+        if other.is_dir() and other != folder and other.suffix == suffix:
             shutil.rmtree(other)
     return folder
 
 
-def main() -> int:
+def main(arguments: list[str]) -> int:
     """Build, unless there is a build already. Returns the exit code."""
+    if arguments not in ([], ["--quick"], ["--prune"]):
+        sys.exit("usage: python -m native.compile [--quick | --prune]")
     KEPT.mkdir(parents=True, exist_ok=True)
     with open(KEPT / "lock", "w", encoding="utf-8") as lock:
+        build, sources = BUILDS / checksum(), all_sources_checksum()
+        if arguments == ["--prune"] and not _outdated(sources):
+            return 0  # `make up` does not wait for a running compilation
         fcntl.flock(lock, fcntl.LOCK_EX)  # a concurrent installation in this clone waits, then reuses the build
-        build = BUILDS / checksum()
-        stamp, wanted = build / "inputs", inputs()
+        for outdated in _outdated(sources):
+            shutil.rmtree(outdated)
+        if arguments == ["--prune"] or (arguments == ["--quick"] and build.is_dir()):
+            return 0
+        if arguments == ["--quick"]:
+            build = build.with_suffix(".quick")
+            os.environ["CFLAGS"] = f"{os.environ.get('CFLAGS', '')} {QUICK_FLAGS}"
+        stamp, wanted = build / "inputs", f"{tools_checksum()} {sources}\n"
         return 0 if stamp.is_file() and stamp.read_text() == wanted else make(build, wanted)
+
+
+def _outdated(sources: str) -> list[Path]:
+    return [stamp.parent for stamp in BUILDS.glob("*/inputs") if sources not in stamp.read_text()]
 
 
 def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
@@ -302,8 +331,9 @@ def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
 
 def make(build: Path, made_from: str) -> int:
     """Compile everything, and record `made_from` with it. Returns the exit code."""
-    print("kvorum: compiling the modules on the path of a request (a few minutes)", file=sys.stderr)
-    kept = intermediate_dir()
+    duration = "for the tests, about a minute" if build.suffix else "a few minutes"
+    print(f"kvorum: compiling the modules on the path of a request ({duration})", file=sys.stderr)
+    kept = intermediate_dir(build.suffix)
     groups = json.dumps([[name, [source(module) for module in modules]] for name, modules in MODULES.items()])
     command = [sys.executable, "-P", str(SETUP), groups, str(kept.relative_to(ROOT)), "--quiet", "build_ext"]
     command += ["--parallel", str(os.cpu_count() or 1), "--build-lib", f"{kept}/lib", "--build-temp", f"{kept}/temp"]
@@ -335,4 +365,4 @@ def make(build: Path, made_from: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -37,7 +37,7 @@ npm_install() {
 omit() {
     echo "kvorum: cannot build $(dirname "$1"): it needs $2, first in PATH" >&2
     [ "$what" = available ] || exit 1
-    rm -f "$1/.stamp"
+    rm -rf "$1"
     exit 0
 }
 

@@ -156,6 +156,7 @@ run | compile | dashboards | test)
         say "building the C parts"
     fi
     .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }
+    .venv/bin/python -m native.compile --prune
     echo "$state" > "$stamp"
     ;;
 *)

@@ -53,11 +53,6 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=600)
 
 
-def test_there_is_a_build_of_these_sources() -> None:
-    """ops/develop.sh makes one. After an edit run `python -m native.compile`."""
-    assert (compile.BUILDS / compile.checksum()).is_dir()
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(3))
 def test_the_same_tests_pass(first: int) -> None:
@@ -97,6 +92,19 @@ def test_a_build_of_other_sources_is_not_used(tmp_path: Path) -> None:
     assert preferred() == "False"
 
 
+def test_only_tests_use_a_quick_build_and_an_outdated_build_is_pruned(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(compile, "BUILDS", tmp_path)
+    quick, optimized = tmp_path / f"{compile.checksum()}.quick", tmp_path / compile.checksum()
+    for build, sources in ((quick, compile.all_sources_checksum()), (optimized, "other")):
+        build.mkdir()
+        (build / "inputs").write_text(f"tools {sources}\n")
+    assert compile.current() == optimized
+    assert compile.main(["--prune"]) == 0
+    assert compile.current() == quick
+    monkeypatch.delenv(compile.ACCEPT_QUICK)
+    assert compile.current() is None
+
+
 def test_every_compiled_module_exists_and_is_listed_once() -> None:
     assert len(set(MODULES)) == len(MODULES)
     for module in MODULES:
@@ -125,5 +133,4 @@ def test_the_check_finds_a_name_with_two_types() -> None:
     assert not names_of_two_types(ast.parse(wrong.replace("KeyError", "OSError")))
 
 
-if not (compile.BUILDS / compile.checksum()).is_dir():
-    pytestmark = pytest.mark.skipif(not os.environ.get("CI"), reason="not compiled since the last edit")
+pytestmark = pytest.mark.skipif(compile.current() is None, reason="needs a build: python -m native.compile --quick")

@@ -118,7 +118,7 @@ from native import compile
 print(compile.prefer())
 import storage.state.write_txn
 """
-    compiled = (compile.BUILDS / compile.checksum()).is_dir()
+    compiled = compile.current() is not None
     assert python(program, tmp_path, packages["server"]).split()[-1] == str(compiled)
 
 

@@ -16,7 +16,7 @@ def test_the_reported_mode_is_that_of_the_workers(tmp_path, interpret):
             Path(f"/proc/{cluster.pid(0, name)}/maps").read_text() for name in ("raft", "apply", "watch", "gateway")
         ]
         (compiled,) = {"node__mypyc" in text for text in maps}
-        assert compiled == (not interpret and (compile.BUILDS / compile.checksum()).is_dir())
+        assert compiled == (not interpret and compile.current() is not None)
         assert cluster.metric(0, "kvorum_compiled") == compiled
         (line,) = re.findall(r"running (?:compiled|interpreted).*", cluster.log(0))
     why = "INTERPRET_KVORUM is set" if interpret else "not been compiled"
