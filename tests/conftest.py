@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 import time
+import urllib.request
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -17,6 +18,8 @@ import hypothesis
 import pytest
 import zmq
 
+from tests import skips
+
 hypothesis.settings.register_profile("any machine", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("any machine")  # the same examples in every run, and no failure for slowness
 
@@ -24,9 +27,24 @@ hypothesis.settings.load_profile("any machine")  # the same examples in every ru
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+os.environ["TEST_KVORUM_QUICK_BUILD"] = "1"  # see native/compile.py
+# With the real size, each new node writes 128 MiB of WAL files. `make soak` sets the variable to "".
+os.environ.setdefault("TEST_KVORUM_SEGMENT_BYTES", str(4 << 20))
+
+# An HTTP proxy cannot reach the tests' servers, but pip, npm and Go need it.
+urllib.request.install_opener(urllib.request.build_opener(urllib.request.ProxyHandler({})))
+_DIRECT = filter(None, (os.environ.get("no_proxy"), os.environ.get("NO_PROXY")))
+os.environ.update(
+    dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join([*_DIRECT, "localhost,127.0.0.1,::1,198.18.0.0/16"]))
+)
+
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background commands (&) with SIGINT ignored. The tests' processes would inherit this.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(skips)
 
 
 def pytest_xdist_auto_num_workers() -> int:

@@ -8,8 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.system.realclients import installs
-from tests.system.realclients.go_programs import GO
+from tests.system.realclients import go_programs, installs
 
 DASHBOARD, ALERTS = "go.etcd.io/etcd/v3@v3.5.21", "go.etcd.io/etcd/v3@v3.6.0"
 """The newest versions of which the proxy has the module, and of the dashboard the newest that needs no library."""
@@ -17,7 +16,8 @@ SECONDS = 240.0
 
 
 def _source(module: str) -> Path:
-    done = subprocess.run([GO, "mod", "download", "-json", module], capture_output=True, text=True, timeout=SECONDS)
+    command = [go_programs.compiler(), "mod", "download", "-json", module]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     return Path(json.loads(done.stdout)["Dir"]) / "contrib/mixin"
 

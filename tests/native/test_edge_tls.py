@@ -20,6 +20,7 @@ from cryptography import x509
 
 from native import edge
 from native.edge import Edge, Limits, TlsError, record
+from tests import skips
 
 from .edges import METHODS, WAIT, Service, listen, service
 from .tls_files import TlsFiles
@@ -401,7 +402,7 @@ def test_http1_passes_through_tls(running: Service, files: TlsFiles) -> None:
 
 def test_json_over_http2_is_a_request(running: Service, files: TlsFiles) -> None:
     """curl agrees on HTTP/2 by itself; etcd serves its JSON there as well."""
-    command = ["curl", "--silent", "--show-error", "--http2", "--cacert", files.ca_file]
+    command = [skips.program("curl"), "--silent", "--show-error", "--http2", "--cacert", files.ca_file]
     more = ["-d", '{"key":"Zm9v"}', "-w", "|%{http_code}|%{http_version}|%{content_type}"]
     url = f"https://127.0.0.1:{running.port}/v3/kv/range?x=1"
     clean = {name: text for name, text in os.environ.items() if name != "LD_PRELOAD"}  # of test_sanitizers.py

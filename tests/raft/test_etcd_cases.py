@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,10 +18,9 @@ import pytest
 from cluster.raft.membership import Change, ChangeKind, ChangeRefused, enter_joint, leave_joint, simple
 from cluster.raft.quorum import VoteResult, Voters
 from storage.log.configuration import Configuration, decode, encode, members
-from tests.system.realclients import installs
+from tests.system.realclients import go_programs
 
 MODULE = "go.etcd.io/raft/v3@v3.6.0"
-GO = shutil.which("go") or "/usr/local/go/bin/go"
 SECONDS = 240.0
 
 OUTCOMES = {"VoteWon": VoteResult.WON, "VotePending": VoteResult.PENDING, "VoteLost": VoteResult.LOST}
@@ -48,9 +46,8 @@ class Case(NamedTuple):
 @pytest.fixture(scope="module")
 def cases() -> Path:
     """The folder of the module."""
-    if not Path(GO).exists():
-        installs.lacking("Go, to download etcd's cases with: https://go.dev/dl")
-    done = subprocess.run([GO, "mod", "download", "-json", MODULE], capture_output=True, text=True, timeout=SECONDS)
+    go = go_programs.compiler()
+    done = subprocess.run([go, "mod", "download", "-json", MODULE], capture_output=True, text=True, timeout=SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     return Path(json.loads(done.stdout)["Dir"])
 

@@ -20,6 +20,7 @@ import etcd3gw  # type: ignore[import-untyped]
 import pytest
 
 from cluster.cli import local
+from tests import skips
 from tests.etcds import etcd
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -330,7 +331,7 @@ def test_curl(cluster: Cluster) -> None:
 
     def curl(*arguments: str, stdin: bytes = b"") -> bytes:
         return subprocess.run(
-            ["curl", "-sS", "-m", "30", *arguments], input=stdin, capture_output=True, check=True
+            [skips.program("curl"), "-sS", "-m", "30", *arguments], input=stdin, capture_output=True, check=True
         ).stdout
 
     body = json.dumps(put("curl", "x" * 100_000)[1]).encode()
@@ -339,7 +340,9 @@ def test_curl(cluster: Cluster) -> None:
     found = json.loads(curl("-0", f"{url}/kv/range", "-d", json.dumps({"key": b64("curl")})))
     assert found["kvs"][0]["value"] == b64("x" * 100_000)
     create = json.dumps({"create_request": {"key": b64("curled")}})
-    with subprocess.Popen(["curl", "-sSN", f"{url}/watch", "-d", create], stdout=subprocess.PIPE) as watch:
+    with subprocess.Popen(
+        [skips.program("curl"), "-sSN", f"{url}/watch", "-d", create], stdout=subprocess.PIPE
+    ) as watch:
         try:
             assert watch.stdout is not None
             assert json.loads(watch.stdout.readline())["result"]["created"]

@@ -12,6 +12,7 @@ import grpc
 import pytest
 
 from kvorum import etcd_pb2 as pb
+from tests import skips
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_json
@@ -50,7 +51,15 @@ def test_etcdctl_can_use_both_sockets(place: Place) -> None:
 
 
 def test_curl_and_grpc_too(place: Place) -> None:
-    command = ["curl", "-sS", "--max-time", "20", "--unix-socket", str(place.plain), "http://localhost/health"]
+    command = [
+        skips.program("curl"),
+        "-sS",
+        "--max-time",
+        "20",
+        "--unix-socket",
+        str(place.plain),
+        "http://localhost/health",
+    ]
     assert json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["health"] == "true"
     with grpc.insecure_channel(f"unix:{place.plain}") as channel:
         call = channel.unary_unary("/etcdserverpb.KV/Put", response_deserializer=pb.PutResponse.FromString)

@@ -24,9 +24,8 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from cluster import version
-from tests import etcd_build
+from tests import etcd_build, skips
 from tests.conftest import environment
-from tests.system.realclients import installs
 
 TIMEOUT_SECONDS = 900
 """For one test function with all its cases. Most cases have a timeout of their own, of 10 to 30 s."""
@@ -76,7 +75,7 @@ class Suite:
 
     def __init__(self, directory: Path) -> None:
         if subprocess.run([*ISOLATED, "true"], check=False).returncode:
-            installs.lacking("network and PID namespaces, or `ip`")
+            skips.lacking("network and PID namespaces, or `ip`")
         self._program, self._source = etcd_build.common_tests()
         self._directory = directory
         self._bin = directory / "bin"

@@ -11,9 +11,9 @@ import pytest
 
 import kvorum
 from kvorum.recipes import Lock, View
+from tests import skips
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
-from tests.system.realclients import installs
 
 SECONDS = 30
 
@@ -23,7 +23,7 @@ def cluster(tmp_path: Path) -> Iterator[PartitionedCluster]:
     try:
         network = Network(3)
     except NoNamespaces as reason:
-        installs.lacking(f"network namespaces ({reason})")
+        skips.lacking(f"network namespaces ({reason})")
     with PartitionedCluster(tmp_path, network) as started:
         yield started
 

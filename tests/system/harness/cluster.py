@@ -44,6 +44,8 @@ PROCESSES = ("supervisor", "forkserver", "raft", "apply", "watch", "gateway")
 HEARTBEAT_MS, ELECTION_MS = 100, 500
 """Elections come sooner than by default, because tests wait for them. More heartbeats would cost CPU time, because a
 dozen nodes are idle at any moment."""
+REAL_SEGMENTS = {"TEST_KVORUM_SEGMENT_BYTES": ""}
+"""The environment of a node whose disk fills up, or whose entries can exceed the tests' WAL segments of 4 MiB."""
 
 T = TypeVar("T")
 
@@ -62,7 +64,7 @@ def eventually(attempt: Callable[[], T], seconds: float = 40.0, what: str = "it"
                 return found
         waited = time.monotonic() - began
         assert waited < seconds * slowness(), f"{what} never happened in {waited:.0f} s; last: {last}"
-        time.sleep(0.02)
+        time.sleep(min(0.02 + waited / 10, 0.1))
 
 
 def alive(pid: int) -> bool:
@@ -97,7 +99,7 @@ class Cluster:
             "bcrypt-cost": "4",
             **(settings or {}),
         }
-        self.environment = environment or {}
+        self.environment = (REAL_SEGMENTS if "max-request-bytes" in self.settings else {}) | (environment or {})
         self._block = PortBlock(200)
         self.places = local.layout(nodes, str(directory), self._block.base)
         self._runtime = tempfile.mkdtemp(prefix="run-")

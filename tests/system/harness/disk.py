@@ -8,10 +8,11 @@ import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
-from tests.system.harness.cluster import Cluster
+from tests.system.harness.cluster import REAL_SEGMENTS, Cluster
 
 SHIM = Path(__file__).with_name("disk.c")
 
@@ -61,13 +62,15 @@ class Disks(Cluster):
 
 @contextlib.contextmanager
 def small_disk(directory: Path, mebibytes: int) -> Iterator[Path]:
-    """Mount a file system of this size at `directory`. Skips the test if that is not possible."""
+    """Mount a file system of this size at `directory`. Skips the test if that is not possible. Nodes that start in
+    the block have WAL segments of the real size."""
     directory.mkdir(parents=True)
     mount = ["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m,mode=700", "none", str(directory)]
     if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, check=False).returncode:
         pytest.skip("a file system of a fixed size needs the right to mount one")
     try:
-        yield directory
+        with mock.patch.dict(os.environ, REAL_SEGMENTS):
+            yield directory
     finally:
         subprocess.run(["umount", "-l", str(directory)], check=True)
 

@@ -14,10 +14,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from tests import skips
 from tests.conftest import slowness
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network
-from tests.system.realclients.installs import kept, lacking
+from tests.system.realclients.installs import kept
 
 DEBIAN = ["--variant=minbase", "--include=systemd,systemd-sysv,python3.11,iproute2", "bookworm"]
 MIRROR = "http://deb.debian.org/debian"
@@ -47,9 +48,9 @@ exec env -i container=test PATH="$PATH" /lib/systemd/systemd
 def _debian() -> Path:
     """The files of a machine that has never booted."""
     if os.geteuid() != 0:
-        lacking("root")
+        skips.lacking("root")
     if shutil.which("debootstrap") is None:
-        lacking("debootstrap")
+        skips.lacking("debootstrap")
 
     def install(home: Path) -> None:
         shutil.rmtree(home / "root", ignore_errors=True)

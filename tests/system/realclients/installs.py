@@ -1,17 +1,13 @@
-"""Installs the programs that a client needs below build/, once for all runs of the tests. Skips tests if that is
-impossible."""
+"""Installs the programs that a client needs below build/, once for all runs of the tests."""
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
-import os
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NoReturn
-
-import pytest
 
 from tests.conftest import slowness
 from tests.system.harness.cluster import ROOT
@@ -19,13 +15,20 @@ from tests.system.harness.cluster import ROOT
 SECONDS = 240.0
 
 
-def kept(name: str, needs: str, install: Callable[[Path], None]) -> Path:
-    """The folder build/`name` with the result of `install`. It is made again when `needs` changes."""
+@contextlib.contextmanager
+def locked(name: str) -> Iterator[Path]:
+    """The folder build/`name`, for one process at a time."""
     home = ROOT / "build" / name
     home.mkdir(parents=True, exist_ok=True)
-    done = home / "installed"
     with open(home / "lock", "w", encoding="utf-8") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # two runs of the tests may do this at the same time
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield home
+
+
+def kept(name: str, needs: str, install: Callable[[Path], None]) -> Path:
+    """The folder build/`name` with the result of `install`. It is made again when `needs` changes."""
+    with locked(name) as home:
+        done = home / "installed"
         if not done.exists() or done.read_text() != needs:
             done.unlink(missing_ok=True)
             install(home)
@@ -43,10 +46,3 @@ def python_with(name: str, needs: list[str]) -> str:
         subprocess.run([*pip, *needs], check=True, timeout=SECONDS * slowness())
 
     return str(kept(name, repr(needs), install) / "venv" / "bin" / "python")
-
-
-def lacking(what: str) -> NoReturn:
-    """Skip the test, except in CI, whose machines have everything that these tests need."""
-    if os.environ.get("CI"):
-        pytest.fail(f"this machine lacks {what}")
-    pytest.skip(f"this machine lacks {what}")

@@ -11,7 +11,6 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -22,10 +21,9 @@ from urllib.parse import urlencode
 
 from tests.conftest import PortBlock, slowness
 from tests.system.harness.cluster import eventually
-from tests.system.realclients import installs
+from tests.system.realclients import go_programs, installs
 
 SOURCE = Path(__file__).parent / "apiserver"
-GO = shutil.which("go") or "/usr/local/go/bin/go"
 TOKEN = "a-token"
 START_SECONDS = 60.0
 
@@ -37,11 +35,10 @@ def program() -> str:
     which suits the benchmark. One test needs this build, which compares its cache with the store more often."""
     if given := os.environ.get("KUBE_APISERVER"):
         return given
-    if not Path(GO).exists():
-        installs.lacking("Go, to build kube-apiserver with: https://go.dev/dl")
+    go = go_programs.compiler()
 
     def build(home: Path) -> None:
-        command = [GO, "build", "-ldflags=-s -w", "-o", str(home / "kube-apiserver"), "."]
+        command = [go, "build", "-ldflags=-s -w", "-o", str(home / "kube-apiserver"), "."]
         subprocess.run(command, cwd=SOURCE, env={**os.environ, "CGO_ENABLED": "0"}, check=True)
 
     needs = "".join((SOURCE / name).read_text() for name in ("go.mod", "main.go"))

@@ -23,10 +23,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests import skips
 from tests.conftest import environment
 from tests.etcds import binary
 from tests.system.harness.cluster import eventually
-from tests.system.realclients import installs
 from tests.system.realclients.names import Names
 from tests.system.realclients.pairs import Pair, pair
 
@@ -368,10 +368,10 @@ def begun(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     """An etcdctl of this version, with new clusters."""
     program = binary("etcdctl") if request.param == "3.5" else str(DEBIAN)
     if not Path(program).exists():
-        installs.lacking("etcdctl 3.4: apt-get install etcd-client")
+        skips.lacking("etcdctl 3.4: apt-get install etcd-client")
     version = subprocess.check_output([program, "version"], text=True, env=environment(ETCDCTL_API="3"))
     if f"API version: {request.param}" not in version:
-        installs.lacking(f"etcdctl {request.param}: {program} is another version: {version}")
+        skips.lacking(f"etcdctl {request.param}: {program} is another version: {version}")
     with pair(tmp_path_factory.mktemp("both")) as running:
         yield program, running
 

@@ -24,12 +24,13 @@ import pytest
 from cluster.cli import local
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from tests import skips
 from tests.checkers.history import Answer, Operation, Request, values_put
 from tests.conftest import environment, slowness
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.harness.verdict import Judge
-from tests.system.realclients import go_programs, installs
+from tests.system.realclients import go_programs
 
 SOURCE = go_programs.SOURCE / "history" / "main.go"
 
@@ -39,7 +40,7 @@ def cluster(tmp_path: Path) -> Iterator[PartitionedCluster]:
     try:
         network = Network(3)
     except NoNamespaces as reason:
-        installs.lacking(f"network namespaces ({reason})")
+        skips.lacking(f"network namespaces ({reason})")
     with PartitionedCluster(tmp_path, network) as started:
         yield started
 

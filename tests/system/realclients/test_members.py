@@ -24,11 +24,11 @@ import pytest
 
 from cluster.cli import local
 from cluster.runtime.exits import Exit
+from tests import skips
 from tests.etcds import Etcd, binary
 from tests.system.api.test_json import Asker
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command
-from tests.system.realclients import installs
 from tests.system.realclients.pairs import etcd
 from tests.system.realclients.test_etcdctl import DEBIAN, Ctl, Step, Told, no
 
@@ -136,7 +136,7 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
 @pytest.fixture(params=["3.5", "3.4", "kvorumctl"])
 def client(request: pytest.FixtureRequest) -> str:
     if request.param == "3.4" and not DEBIAN.exists():
-        installs.lacking("etcdctl 3.4: apt-get install etcd-client")
+        skips.lacking("etcdctl 3.4: apt-get install etcd-client")
     return str(request.param)
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import skips
 from tests.conftest import environment
 from tests.system.realclients import installs
 from tests.system.realclients.pairs import Pair
@@ -24,7 +25,7 @@ def modules() -> Path:
     """The folder with the installed packages of the lock file."""
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
-        installs.lacking("Node with npm, to run nodeclient/ with: apt-get install nodejs npm")
+        skips.lacking("Node with npm, to run nodeclient/ with: apt-get install nodejs npm")
 
     def install(home: Path) -> None:
         for name in PACKAGES:

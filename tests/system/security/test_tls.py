@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from cluster.runtime.exits import Exit
-from tests import etcds
+from tests import etcds, skips
 from tests.conftest import environment
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
@@ -161,7 +161,9 @@ def test_json(place: Place) -> None:
     files = ["--cacert", place.files.ca_file, "--cert", place.client[0], "--key", place.client[1]]
     more = ["-d", '{"key":"anM="}', "-w", "\n%{http_version} %{http_code}", "--http2", "-sS"]
     url = f"https://127.0.0.1:{place.port}/v3/kv/range"
-    reported = subprocess.run(["curl", *files, *more, url], capture_output=True, text=True, timeout=WAIT, check=True)
+    reported = subprocess.run(
+        [skips.program("curl"), *files, *more, url], capture_output=True, text=True, timeout=WAIT, check=True
+    )
     body, _, last = reported.stdout.strip().rpartition("\n")
     assert (json.loads(body)["kvs"][0]["value"], last) == ("b24=", "2 200")
 
@@ -174,7 +176,9 @@ def test_timeouts_of_json_are_the_same_over_both_versions_of_http(place: Place, 
         """Status, and the JSON of each line."""
         words = ["-sS", version, "--max-time", "20", "-w", "\n%{http_code}", "-H", f"Grpc-Timeout: {timeout}"]
         url = f"https://127.0.0.1:{place.port}/v3/{path}"
-        done = subprocess.run(["curl", *files, *words, "-d", json.dumps(body), url], capture_output=True, text=True)
+        done = subprocess.run(
+            [skips.program("curl"), *files, *words, "-d", json.dumps(body), url], capture_output=True, text=True
+        )
         assert done.returncode == 0, done.stderr
         *lines, status = done.stdout.split("\n")
         return status, [json.loads(line) for line in lines if line]
