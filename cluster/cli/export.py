@@ -17,6 +17,7 @@ from cluster.cli.wal import format_obstacle
 from cluster.runtime.exits import Exit
 from cluster.startup.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
 from kvorum._cli import progress
+from kvorum._files import sync_dir
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
@@ -74,6 +75,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             file.flush()
             os.fsync(file.fileno())
         part.rename(target)
+        sync_dir(target.parent)
         size += export.CHECKSUM_BYTES
         print(f"{target}: {size} bytes, revision {keyspace.revision}, {len(keyspace.leases.granted)} leases")
     except StoreDamaged as error:
