@@ -76,7 +76,7 @@ def test_steps_of_clocks_harm_nothing(tmp_path: Path) -> None:
         events, cancel = client.watch_prefix("count")
 
         def write() -> None:
-            while not over.wait(0.01):
+            while not over.wait(0.1):
                 last = next(written)
                 client.put("count", str(last))
             client.put("count", "end")

@@ -13,6 +13,7 @@ import kvorum
 import kvorum.aio
 import kvorum.recipes.aio
 from kvorum.recipes import Counter
+from tests import skips
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 
@@ -48,7 +49,7 @@ def test_n_increments_give_exactly_n(fault: str, tmp_path: Path) -> None:
     try:
         network = Network(3) if fault == "partition" else None
     except NoNamespaces as reason:
-        pytest.skip(f"no partitions here: {reason}")
+        skips.lacking(f"network namespaces ({reason})")
     with PartitionedCluster(tmp_path, network) if network else Cluster(tmp_path) as cluster:
         adders = Adders(cluster.endpoints)
         with ThreadPoolExecutor(4) as pool:

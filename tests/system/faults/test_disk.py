@@ -111,6 +111,7 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
 # ---- broken disks: the node ends, and the others continue
 
 
+@pytest.mark.sample("sync-25", "write-90")
 @pytest.mark.parametrize(("call", "nth"), [*(("sync", nth) for nth in (1, 2, 3, 6, 25)), ("write", 3), ("write", 90)])
 def test_an_error_of_the_log_s_disk_ends_the_node_and_loses_nothing_acknowledged(
     tmp_path: Path, call: str, nth: int
@@ -169,7 +170,7 @@ def test_when_the_epoch_cannot_be_synced_the_node_ends(tmp_path: Path) -> None:
 def test_the_cluster_continues_with_one_broken_disk_of_three(trio: Disks) -> None:
     """The leader's disk fails. The others continue, and the node comes back with its data."""
     judge = Judge(trio)
-    with Load(trio.endpoints, seed=1, name="broken") as load:
+    with Load(trio.endpoints, seed=1, name="broken", pause=0.05) as load:
         time.sleep(0.3)
         leader = trio.leader()
         since = time.monotonic()
@@ -232,6 +233,7 @@ class Tries:
         return False
 
 
+@pytest.mark.soak
 def test_a_disk_that_is_filled_by_writes_refuses_them_in_time(tmp_path: Path) -> None:
     """kvorum's own data fill the disk, during compactions and flushes. Writes are refused cleanly, and all answers are
     right."""
@@ -260,6 +262,7 @@ def test_a_disk_that_is_filled_by_writes_refuses_them_in_time(tmp_path: Path) ->
         assert "Traceback" not in cluster.log(0)
 
 
+@pytest.mark.soak
 def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(tmp_path: Path) -> None:
     """The leader has not one byte left. Another member has space for its data but none for its log, which must release
     its oldest segment to go on. It may refuse its own clients until that is done. The third member refuses no

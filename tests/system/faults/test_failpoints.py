@@ -22,6 +22,7 @@ import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import KvorumError
+from storage.log.wal import TEST_VARIABLE
 from tests.system.faults.test_kill import kill_cluster
 from tests.system.harness.cluster import ROOT, Cluster, alive, eventually
 from tests.system.harness.load import Load
@@ -84,6 +85,7 @@ RESTORE = {"journalBeforeRestore", "journalAfterRestore"}
 """Reached by a snapshot from another member: test_catch_up.py."""
 STRUCK = sorted(set(POINTS) - RELEASE - RESTORE - NEW_NODE)
 SLEEP_MS = 1200
+SEGMENT_BYTES = 4 << 20
 
 
 class FailpointCluster(Cluster):
@@ -132,9 +134,9 @@ class SharedCluster:
             self.cluster.kill(node, "watch")
 
     @contextlib.contextmanager
-    def load(self, name: str) -> Iterator[Load]:
+    def load(self, name: str, pause: float = 0.01) -> Iterator[Load]:
         """Run clients during the block and until every node serves them again, then check their history."""
-        with Load(self.cluster.endpoints, seed=zlib.crc32(name.encode()), name=name, pause=0.01) as load:
+        with Load(self.cluster.endpoints, seed=zlib.crc32(name.encode()), name=name, pause=pause) as load:
             time.sleep(0.1)
             yield load
             self.expect_service(load)
@@ -155,13 +157,19 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
             watcher.close()
 
 
+@pytest.mark.parametrize(
+    ("roles", "pause"),
+    [
+        pytest.param(["leader"], 0.05, id="leader"),
+        pytest.param(["leader", "follower"], 0.01, id="both", marks=pytest.mark.soak),
+    ],
+)
 @pytest.mark.parametrize("point", STRUCK)
-def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str) -> None:
-    """On the leader, then on a follower. The process dies in the middle of its work, and again after each restart until
-    the failpoint is disarmed."""
+def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str, roles: list[str], pause: float) -> None:
+    """The process dies in the middle of its work, and again after each restart until the failpoint is disarmed."""
     cluster, process = shared.cluster, POINTS[point]
-    with shared.load(f"panic-{point}") as load:
-        for role in ("leader", "follower"):
+    with shared.load(f"panic-{point}-{len(roles)}", pause) as load:
+        for role in roles:
             node = shared.role(role)
             pid = cluster.pid(node, process)
             cluster.arm(node, f"{point}:panic" if point in PROVOKED else f"{point}:3*panic")
@@ -176,6 +184,7 @@ def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str) -
             shared.expect_service(load)
 
 
+@pytest.mark.sample("raftBeforeSend", "applyBeforeCommit")
 @pytest.mark.parametrize("point", [point for point in STRUCK if POINTS[point] != "supervisor"])
 def test_a_sleep_exactly_here_breaks_no_promise(shared: SharedCluster, point: str) -> None:
     """On the leader, for longer than an election. It continues in the middle of work that is no longer its own."""
@@ -199,11 +208,11 @@ def sleeps(pid: int) -> bool:
 def test_a_crash_while_the_log_lets_go_of_segments_loses_nothing(tmp_path: Path) -> None:
     """A log releases segments that its own store has on disk. No released entry may be needed later.
 
-    The ticks are short, because the store flushes after a number of ticks. 70 MB fill a segment, so the one before is
-    free.
+    The 70 values of a round fill a segment and then cause a flush of the store, which frees that segment.
     """
-    settings = {"heartbeat-interval": "20", "election-timeout": "1000", "snapshot-catchup-entries": "0"}
-    with FailpointCluster(tmp_path, nodes=3, settings=settings) as cluster:
+    settings = {"election-timeout": "1000", "snapshot-count": "70", "snapshot-catchup-entries": "0"}
+    environment = {TEST_VARIABLE: str(SEGMENT_BYTES)}
+    with FailpointCluster(tmp_path, nodes=3, settings=settings, environment=environment) as cluster:
         for round, (of_leader, of_follower) in enumerate((("Before", "After"), ("After", "Before"))):
             leader = cluster.leader()
             armed = {leader: f"journal{of_leader}Release", (leader + 1) % 3: f"journal{of_follower}Release"}
@@ -228,10 +237,10 @@ def test_a_crash_while_the_log_lets_go_of_segments_loses_nothing(tmp_path: Path)
 
 
 def fill(cluster: Cluster, round: int, numbers: range) -> None:
-    """A megabyte for each number, over ten keys."""
+    """A 64th of a segment for each number, over ten keys."""
     with kvorum.client(cluster.endpoints, timeout=20.0) as client:
         for number in numbers:
-            value = f"{round}.{number}.".encode().ljust(1 << 20, b"x")
+            value = f"{round}.{number}.".encode().ljust(SEGMENT_BYTES // 64, b"x")
             retry(lambda number=number, value=value: client.put(f"big/{number % 10}", value))
 
 

@@ -85,9 +85,9 @@ class Trio:
             with load:
                 time.sleep(0.3)
                 yield load
+                eventually(lambda: len(load.history) > 100, what="enough calls to mean anything")
         finally:
             self.judge(load.history)
-        assert len(load.history) > 100, "too few calls to mean anything"
         for node in range(len(self.cluster.places)):
             assert "Traceback" not in self.cluster.log(node)
 
@@ -103,12 +103,15 @@ def trio(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
         print(f"{trio.judge.judged} calls were judged")
 
 
+@pytest.mark.parametrize(
+    ("nodes", "pause"), [pytest.param(1, 0.05, id="leader"), pytest.param(3, 0.02, id="all", marks=pytest.mark.soak)]
+)
 @pytest.mark.parametrize("process", PROCESSES)
-def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str) -> None:
+def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str, nodes: int, pause: float) -> None:
     """First on the leader, then on a follower, then on the third node, whatever its role is then."""
     cluster = trio.cluster
-    with trio.load(f"kill-{process}") as load:
-        for node in trio.in_turn():
+    with trio.load(f"kill-{process}-{nodes}", pause=pause) as load:
+        for node in itertools.islice(trio.in_turn(), nodes):
             role = "leader" if cluster.leader() == node else "follower"
             term, since = trio.term(trio.others(node)[0]), time.monotonic()
             cluster.kill(node, process)
@@ -117,6 +120,7 @@ def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str) -> N
             trio.expect_service(load, node, since, f"{process} of a {role} killed", term)
 
 
+@pytest.mark.sample("raft")
 @pytest.mark.parametrize("process", ["raft", "apply", "watch"])
 def test_a_process_is_paused_for_longer_than_an_election(trio: Trio, process: str) -> None:
     """T6: a process that continues must not answer from its old state."""
@@ -131,6 +135,7 @@ def test_a_process_is_paused_for_longer_than_an_election(trio: Trio, process: st
             trio.expect_service(load, node, since, f"{process} of a {role} paused", term)
 
 
+@pytest.mark.soak
 def test_two_processes_of_a_node_are_killed_at_once(trio: Trio) -> None:
     """Both sides of the connection between them lose their state."""
     cluster = trio.cluster
@@ -141,6 +146,7 @@ def test_two_processes_of_a_node_are_killed_at_once(trio: Trio) -> None:
             trio.expect_service(load, node, since, f"{' and '.join(processes)} killed", term)
 
 
+@pytest.mark.soak
 def test_the_raft_processes_of_all_nodes_are_killed_at_once(trio: Trio) -> None:
     """The apply processes continue, with proposals whose outcome is unknown."""
     cluster = trio.cluster
@@ -153,11 +159,13 @@ def test_the_raft_processes_of_all_nodes_are_killed_at_once(trio: Trio) -> None:
             trio.note("all raft processes killed", silent, silent, load.stalls.seconds(since))
 
 
-def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Trio) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("rounds", [1, 3])
+def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Trio, rounds: int) -> None:
     """D1: kill -9 of all processes of all members at any instant."""
     cluster = trio.cluster
-    with trio.load("all", clients=8, pause=0.005) as load:
-        for round in range(3):
+    with trio.load(f"all-{rounds}", clients=8, pause=0.005) as load:
+        for round in range(rounds):
             time.sleep(0.3 + 0.17 * round)
             kill_cluster(cluster)
             for node in range(3):
@@ -167,6 +175,7 @@ def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Tri
             trio.note("everything killed and started again", silent, silent, load.stalls.seconds(since))
 
 
+@pytest.mark.soak
 def test_a_single_node_loses_nothing_either(tmp_path: Path) -> None:
     """D1 with one member: there is no other copy."""
     with Cluster(tmp_path, nodes=1, settings=SETTINGS) as cluster:

@@ -64,6 +64,7 @@ def test_a_client_that_asks_for_everything_and_never_reads_costs_a_few_answers(
     eventually(lambda: rss_bytes(cluster.pid(0, "apply")) < RSS_BYTES_MAX // 2, 15.0, "memory given back")
 
 
+@pytest.mark.soak
 def test_ten_such_clients_cost_ten_times_as_much_of_what_is_smaller(cluster: Cluster) -> None:
     """Answers of 1 MB, which are not read in many slices."""
     with undisturbed(cluster), contextlib.ExitStack() as stack:

@@ -176,6 +176,7 @@ def test_a_disk_full_of_long_keys_recovers_by_itself_when_half_of_them_are_delet
         assert [client.get(key)[0] is not None for key in stored] == [key.startswith(b"key/0/") for key in stored]
 
 
+@soak
 def test_small_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, nodes=1)
     with small_disk(cluster.data_dir(0), 1100) as disk, cluster, tied(cluster, 0, 60.0) as client:

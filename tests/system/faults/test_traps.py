@@ -34,7 +34,7 @@ from storage.keyspace import Keyspace
 from tests.storage.memory_engine import MemoryEngine
 from tests.system.faults.test_failpoints import FailpointCluster
 from tests.system.faults.test_kill import kill_cluster
-from tests.system.harness.cluster import PROCESSES, ROOT, Cluster, alive, clean_environment, eventually
+from tests.system.harness.cluster import PROCESSES, REAL_SEGMENTS, ROOT, Cluster, alive, clean_environment, eventually
 from tests.system.harness.promises import FAILOVER_ELECTIONS, allowed
 from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import retry
@@ -62,7 +62,7 @@ def test_a_store_that_was_killed_is_what_the_log_says_up_to_its_applied_index(tm
     its own applied index, byte for byte."""
     dice = random.Random(1)
     applied = []
-    with Cluster(tmp_path, nodes=1) as cluster:
+    with Cluster(tmp_path, nodes=1, environment=REAL_SEGMENTS) as cluster:
         for round in range(4):
             over = threading.Event()
             thread = threading.Thread(target=write_until_killed, args=(cluster, round, over), daemon=True)
@@ -335,7 +335,9 @@ def test_a_process_that_keeps_dying_is_restarted_with_growing_pauses(trio: Failp
 # ---- T14: Python itself
 
 
-def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("seconds", [1, 3])
+def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster, seconds: int) -> None:
     """T14: a large range must not delay heartbeats (raft sends them) or small requests (the range is read in
     slices)."""
     leader = trio.leader()
@@ -347,8 +349,8 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> No
         threads = [threading.Thread(target=read_all, args=(trio, leader, over, read, at), daemon=True) for at in (0, 1)]
         for thread in threads:
             thread.start()
-        slowest, until = 0.0, time.monotonic() + 3.0
-        while time.monotonic() < until:
+        slowest, since = 0.0, time.monotonic()
+        while time.monotonic() - since < (seconds if min(read) >= 2 else 3):
             began = time.monotonic()
             client.put("small", "one")
             slowest = max(slowest, time.monotonic() - began)
@@ -403,10 +405,14 @@ def test_an_unexpected_exception_ends_the_process(trio: FailpointCluster, proces
 # ---- T15: processes and descriptors that stay
 
 
-def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at_once(tmp_path: Path) -> None:
+@pytest.mark.sample("2")
+@pytest.mark.parametrize("rounds", [2, 4])
+def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at_once(
+    tmp_path: Path, rounds: int
+) -> None:
     """T15, T9: orphans would keep ports, log and store. One of them is stopped, so that it cannot end by itself."""
     with Cluster(tmp_path, nodes=1) as cluster:
-        for stopped in itertools.islice(itertools.cycle(PROCESSES[1:]), 4):
+        for stopped in itertools.islice(itertools.cycle(PROCESSES[1:]), rounds):
             pids = cluster.pids(0)
             with tied(cluster, 0) as client:
                 client.put("a", stopped)

@@ -70,7 +70,13 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
         yield SharedCluster(cluster)
 
 
-@pytest.mark.sample("apply", "watch")
+@pytest.fixture(scope="module")
+def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("single"), nodes=1, shared=True) as cluster:
+        yield cluster
+
+
+@pytest.mark.sample("watch")
 @pytest.mark.parametrize("process", PROCESSES)
 def test_watchers_get_every_event_once_although_processes_die(shared: SharedCluster, process: str) -> None:
     """W1 to W5, W7, W8. A watcher of each kind begins at each node, at the first revision."""
@@ -126,6 +132,7 @@ def test_a_watch_process_that_was_paused_misses_nothing(shared: SharedCluster) -
             time.sleep(0.5)
 
 
+@pytest.mark.soak
 def test_a_slow_reader_gets_every_event_late(shared: SharedCluster) -> None:
     watchers = [Watcher(shared.cluster.endpoints, b"\0", b"\0", start=shared.first, pause=0.01) for _ in range(2)]
     with shared.load_with_watchers("slow", watchers, pause=0.002):
@@ -146,31 +153,31 @@ def test_a_watch_from_a_future_revision_waits_for_it(shared: SharedCluster) -> N
     assert watcher.events[0].mod_revision == start
 
 
-def test_a_watch_from_now_on_sees_what_follows_its_creation(tmp_path: Path) -> None:
+def test_a_watch_from_now_on_sees_what_follows_its_creation(single: Cluster) -> None:
     """It gets no event from before its creation and all after it, also while its node's apply process is replaced."""
-    with Cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoints) as client:
+    with kvorum.client(single.endpoints) as client:
         for number in range(6):
             retry(lambda number=number: client.put("now", f"{number} before"))
             if number % 2:
-                cluster.kill(0, "apply" if number % 4 == 1 else "watch")
+                single.kill(0, "apply" if number % 4 == 1 else "watch")
             responses, cancel = retry(lambda: client.watch_response("now"))
             retry(lambda number=number: client.put("now", f"{number} after"))
             assert next(responses).events[0].value == f"{number} after".encode()
             cancel()
 
 
-def test_a_watch_from_now_on_begins_after_a_put_that_has_not_reached_the_watch_process(tmp_path: Path) -> None:
+def test_a_watch_from_now_on_begins_after_a_put_that_has_not_reached_the_watch_process(single: Cluster) -> None:
     """Large values don't fit into the socket to the watch process, so the answer and the request overtake them."""
-    with Cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoints) as client:
+    with kvorum.client(single.endpoints) as client:
         client.watch_response("keeps the session with apply")
-        cluster.pause(0, "watch")
+        single.pause(0, "watch")
         for _ in range(8):
-            client.put("now", bytes(1 << 20))
-        resumption = threading.Timer(0.3, cluster.resume)  # after the request has arrived
+            client.put("large", bytes(1 << 20))
+        resumption = threading.Timer(0.3, single.resume)  # after the request has arrived
         resumption.start()
-        responses, _ = client.watch_response("now")
+        responses, _ = client.watch_response("large")
         resumption.join()
-        client.put("now", "after")
+        client.put("large", "after")
         assert next(responses).events[0].version == 9
 
 
@@ -257,10 +264,10 @@ def test_lost_publications_are_fetched(tmp_path: Path) -> None:
                 sleeper.kill()
 
 
-def test_a_watch_from_now_on_repeats_nothing_that_its_client_knows(tmp_path: Path) -> None:
+def test_a_watch_from_now_on_repeats_nothing_that_its_client_knows(single: Cluster) -> None:
     """Also during the pause of the watch process after it has sent events. etcd's watch also begins at the present
     revision."""
-    with Cluster(tmp_path, 1) as cluster, kvorum.client(cluster.endpoint(0), discover=False) as client:
+    with kvorum.client(single.endpoint(0), discover=False) as client:
         for _ in range(20):  # a watcher, because the process pauses only after it has sent events
             client.add_watch_prefix_callback("", lambda _: None)
         for number in range(200):

@@ -11,6 +11,7 @@ import kvorum
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.results import WatchResponse
+from tests import skips
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.many_watchers import SETTINGS, run_with_faults
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
@@ -26,7 +27,7 @@ def network() -> Network:
     try:
         return Network(3)
     except NoNamespaces as reason:
-        pytest.skip(f"no partitions here: {reason}")
+        skips.lacking(f"network namespaces ({reason})")
 
 
 @pytest.fixture

@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
-import pytest
-
+from tests import skips
 from tests.system.harness.cluster import REAL_SEGMENTS, Cluster
 
 SHIM = Path(__file__).with_name("disk.c")
@@ -67,7 +66,7 @@ def small_disk(directory: Path, mebibytes: int) -> Iterator[Path]:
     directory.mkdir(parents=True)
     mount = ["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m,mode=700", "none", str(directory)]
     if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, check=False).returncode:
-        pytest.skip("a file system of a fixed size needs the right to mount one")
+        skips.lacking("the right to mount a file system")
     try:
         with mock.patch.dict(os.environ, REAL_SEGMENTS):
             yield directory

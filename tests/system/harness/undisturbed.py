@@ -104,7 +104,7 @@ def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading
         with kvorum.client([cluster.endpoint(node)], discover=False, timeout=15.0 * slowness()) as client:
             events = client._read(Watch(key))
             for number in itertools.count():
-                if over.wait(0.01):
+                if over.wait(STEP_SECONDS):
                     return
                 value, began = str(number).encode(), time.monotonic()
                 _put(client, key, value)

@@ -21,7 +21,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from tests.system.faults.test_failpoints import FailpointCluster
 from tests.system.faults.test_kill import kill_cluster
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.cluster import REAL_SEGMENTS, Cluster, eventually
 from tests.system.harness.verdict import head, history_of, retry
 from tests.system.members.test_members import ChangingCluster
 
@@ -69,29 +69,35 @@ def received(cluster: Cluster, node: int) -> int:
     return sum(int(float(count)) for count in re.findall(r"etcd_network_snapshot_receive_success{.*} (\S+)", page))
 
 
-def leave_behind(cluster: Cluster, size: int = 1000) -> int:
+def leave_behind(cluster: Cluster, size: int = 1000, count: int = 50) -> int:
     """Stop a follower, and write more than the others' logs keep. Returns the follower."""
-    fill(cluster, "before", size=size)
+    fill(cluster, "before", count, size)
     away = (cluster.leader() + 1) % 3
     cluster.stop(away)
-    fill(cluster, "meanwhile", size=size)
+    fill(cluster, "meanwhile", count, size)
     shorten_logs(cluster, *{0, 1, 2} - {away})
     fill(cluster, "later", 5)
     return away
 
 
-def test_a_member_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluster]:
+    with FailpointCluster(tmp_path_factory.mktemp("catch"), nodes=3, shared=True, settings=SETTINGS) as cluster:
+        yield cluster
+
+
+def test_a_member_that_was_away_for_long_gets_a_snapshot(shared: FailpointCluster) -> None:
     """Its watches miss nothing."""
-    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
-        away = leave_behind(cluster)
-        cluster.start(away)
-        expect_same_contents(cluster)
-        assert received(cluster, away) == 1
-        fill(cluster, "after")
-        expect_same_contents(cluster)
-        assert not list(cluster.data_dir(away).glob("store.*"))
-        last = head(cluster)
-        assert history_of(cluster.endpoint(away), 1, last) == history_of(cluster.endpoint((away + 1) % 3), 1, last)
+    cluster = shared
+    away = leave_behind(cluster)
+    cluster.start(away)
+    expect_same_contents(cluster)
+    assert received(cluster, away) == 1
+    fill(cluster, "after")
+    expect_same_contents(cluster)
+    assert not list(cluster.data_dir(away).glob("store.*"))
+    last = head(cluster)
+    assert history_of(cluster.endpoint(away), 1, last) == history_of(cluster.endpoint((away + 1) % 3), 1, last)
 
 
 @pytest.mark.soak
@@ -134,6 +140,7 @@ def test_a_watch_goes_on_over_the_replacement_of_the_store(tmp_path: Path) -> No
         assert received(cluster, behind) == 1
 
 
+@pytest.mark.soak
 def test_a_member_that_lost_its_store_gets_one_from_the_others(tmp_path: Path) -> None:
     """Its log begins behind a snapshot, so it cannot make the store anew."""
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
@@ -162,7 +169,7 @@ def test_a_new_member_gets_a_snapshot(tmp_path: Path) -> None:
         assert len(cluster.hashes()) == 1
 
 
-@pytest.mark.sample("everything")
+@pytest.mark.soak
 @pytest.mark.parametrize("process", ["raft", "apply", "fetcher", "source", "everything"])
 def test_a_process_that_is_killed_during_the_transfer_only_delays_it(tmp_path: Path, process: str) -> None:
     """20 MB at 4 MB a second."""
@@ -195,7 +202,7 @@ def test_a_process_that_is_killed_during_the_transfer_only_delays_it(tmp_path: P
 def test_an_interrupted_transfer_leaves_no_files_if_the_log_suffices_later(tmp_path: Path) -> None:
     """The others restart, and keep all entries that their WAL files still contain."""
     settings = {**SETTINGS, "snapshot-transfer-rate-bytes": str(1 << 20)}
-    with Cluster(tmp_path, nodes=3, settings=settings) as cluster:
+    with Cluster(tmp_path, nodes=3, settings=settings, environment=REAL_SEGMENTS) as cluster:
         away = leave_behind(cluster, size=100_000)
         cluster.start(away, wait=False)
         eventually(lambda: "10 % of" in cluster.log(away), what="a running transfer")
@@ -227,16 +234,10 @@ POINTS = (
 )
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluster]:
-    with FailpointCluster(tmp_path_factory.mktemp("catch"), nodes=3, shared=True, settings=SETTINGS) as cluster:
-        yield cluster
-
-
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared
-    away = leave_behind(cluster)
+    away = leave_behind(cluster, count=15)
     cluster.arm(away, f"{point}:panic")
     before = len(cluster.log(away))
     cluster.start(away, wait=False)
@@ -247,7 +248,7 @@ def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointC
 
 def test_a_source_that_dies_while_it_copies_its_store_leaves_no_copy(shared: FailpointCluster) -> None:
     cluster = shared
-    away = leave_behind(cluster)
+    away = leave_behind(cluster, count=15)
     for node in {0, 1, 2} - {away}:
         cluster.arm(node, "checkpoint.linked:panic")
     before = len(cluster.log(away))

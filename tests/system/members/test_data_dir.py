@@ -45,6 +45,7 @@ def test_a_directory_of_another_cluster_is_refused(tmp_path: Path) -> None:
         assert get(cluster, 0, "a") == "1", "and left as it was"
 
 
+@pytest.mark.sample("all of it")
 @pytest.mark.parametrize("lost", ["all of it", "the log"])
 def test_a_member_that_lost_its_log_is_refused(tmp_path: Path, lost: str) -> None:
     """Nodes 0 and 1 had entries that node 2 may lack. With the vote of an empty node 1, node 2 could lead without
@@ -61,6 +62,7 @@ def test_a_member_that_lost_its_log_is_refused(tmp_path: Path, lost: str) -> Non
         assert get(cluster, 2, "a") == "1"
 
 
+@pytest.mark.soak
 def test_a_member_may_start_for_the_first_time_in_a_running_cluster(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     try:
@@ -77,6 +79,7 @@ def test_a_member_may_start_for_the_first_time_in_a_running_cluster(tmp_path: Pa
         cluster.close()
 
 
+@pytest.mark.soak
 def test_a_log_of_another_member_is_refused(tmp_path: Path) -> None:
     """The log directories were swapped: member.json is right, but the log is not."""
     with Cluster(tmp_path, nodes=2) as cluster:

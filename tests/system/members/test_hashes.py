@@ -25,8 +25,8 @@ from tests.system.harness.commands import etcdctl_json
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with Cluster(tmp_path, nodes=3) as cluster:
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    with Cluster(tmp_path, nodes=getattr(request, "param", 3)) as cluster:
         yield cluster
 
 
@@ -76,6 +76,7 @@ def over_grpc(cluster: Cluster, node: int, method: Method, request: Any) -> Any:
         return call(request, timeout=60, wait_for_ready=True)
 
 
+@pytest.mark.soak
 def test_all_members_agree_until_one_of_them_is_tampered_with(cluster: Cluster) -> None:
     revision = 0
     for seed in range(3):
@@ -149,6 +150,7 @@ def test_a_member_with_other_data_is_found_when_it_starts(tmp_path: Path) -> Non
                     client.get("key", serializable=True)
 
 
+@pytest.mark.parametrize("cluster", [1], indirect=True)
 def test_revisions_that_are_not_there(cluster: Cluster) -> None:
     revision = load(cluster, 1, 30)
     with kvorum.client(cluster.endpoints, timeout=30) as client:

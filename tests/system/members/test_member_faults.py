@@ -77,7 +77,9 @@ def removed(cluster: ChangingCluster, node: int, id: int) -> bool:
 VICTIMS = ["leader's raft", "leader's apply", "leader", "own raft", "own apply"]
 
 
-def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("rounds", [1, 2])
+def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster, rounds: int) -> None:
     """The member that was asked answers, or ends the connection. The change is made once or never."""
 
     def add(node: int, port: int) -> None:
@@ -85,7 +87,7 @@ def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster) -> None
             request = pb.MemberAddRequest(peerURLs=[f"http://127.0.0.1:{port}"], isLearner=True)
             trio.request(node, Method.MEMBER_ADD, request, timeout=3)
 
-    for attempt, victim in enumerate(2 * VICTIMS):
+    for attempt, victim in enumerate(rounds * VICTIMS):
         leader = trio.leader()
         asked = (leader + 1) % 3
         thread = threading.Thread(target=add, args=(asked, 1000 + attempt))
@@ -119,7 +121,7 @@ def test_a_member_that_never_starts_can_be_removed(trio: ChangingCluster) -> Non
     trio.join(3)
 
 
-@pytest.mark.sample("leader")
+@pytest.mark.soak
 @pytest.mark.parametrize("stays", ["leader", "follower"])
 def test_one_of_two_members_remains(tmp_path: Path, stays: str) -> None:
     with ChangingCluster(tmp_path, nodes=2) as cluster:

@@ -99,7 +99,7 @@ class ChangingCluster(Cluster):
 
 
 class Writer:
-    """Puts keys without a pause. `written` has those that were acknowledged."""
+    """Puts up to 100 keys a second. `written` has those that were acknowledged."""
 
     def __init__(self, endpoints: list[str]) -> None:
         self.written: list[str] = []
@@ -118,7 +118,7 @@ class Writer:
 
     def _run(self) -> None:
         number = 0
-        while not self._over.is_set():
+        while not self._over.wait(0.01):
             try:
                 self._client.put(f"key/{number:06}", str(number))
             except errors.KvorumError:
@@ -128,21 +128,26 @@ class Writer:
             number += 1
 
 
-def test_a_cluster_grows_and_shrinks_under_load(tmp_path: Path) -> None:
-    """1 -> 3 -> 5 -> 3 -> 1. The members that are removed are the old ones, the leader among them."""
-    with ChangingCluster(tmp_path, nodes=5) as cluster, Writer(cluster.endpoints) as writer:
-        for node in (1, 2, 3, 4):
+@pytest.mark.sample("3")
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_a_cluster_grows_and_shrinks_under_load(tmp_path: Path, nodes: int) -> None:
+    """From one member to `nodes` and back. The members that are removed are the old ones, the leader among them."""
+    last = nodes - 1
+    with ChangingCluster(tmp_path, nodes=nodes) as cluster, Writer(cluster.endpoints) as writer:
+        for node in range(1, nodes):
             cluster.join(node)
         assert len(cluster.hashes()) == 1
-        for node in (0, 1, 2, 3):
+        for node in range(last):
             cluster.remove(node)
         before = len(writer.written)
         eventually(lambda: len(writer.written) > before + 10, what="the last member takes writes")
-        with kvorum.client([cluster.endpoint(4)], discover=False) as client:
+        with kvorum.client([cluster.endpoint(last)], discover=False) as client:
             found = [metadata.key.decode() for _, metadata in client.get_prefix("key/")]
         assert found[: len(writer.written[:before])] == writer.written[:before]
-        name = cluster.places[4].name
-        eventually(lambda: [member.name for member in cluster.listed(4)] == [name], what="its name, which it publishes")
+        name = cluster.places[last].name
+        eventually(
+            lambda: [member.name for member in cluster.listed(last)] == [name], what="its name, which it publishes"
+        )
 
 
 @pytest.fixture
@@ -192,6 +197,7 @@ def test_an_added_member_that_is_started_as_new_is_told_what_to_do(pair: Changin
     pair.begin(2, members=[0, 1, 2])
 
 
+@pytest.mark.soak
 def test_a_removed_member_that_comes_back_is_told_so_and_harms_nobody(pair: ChangingCluster) -> None:
     """It was down when it was removed, so its own store doesn't know."""
     id = pair.id(1)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Client, aio
+from tests import skips
 from tests.conftest import PortBlock, environment
 from tests.system.harness.cluster import ROOT, eventually
 
@@ -64,9 +65,10 @@ def test_clients_at_etcds_port_follow_a_node_to_other_numbers(tmp_path: Path, po
 @pytest.mark.parametrize("order", ["ab", "ba", "together"])
 def test_etcds_ports_of_one_member_are_the_defaults_of_another(order: str, tmp_path: Path) -> None:
     """In a network namespace, because the numbers are fixed."""
-    unshare = ["unshare", "-n", *(["-r"] if os.geteuid() else [])]
+    skips.program("ip")
+    unshare = [skips.program("unshare"), "-n", *(["-r"] if os.geteuid() else [])]
     if subprocess.run([*unshare, "true"], check=False).returncode:
-        pytest.skip("needs network namespaces")
+        skips.lacking("network namespaces")
     inside = ["sh", "-c", 'ip link set lo up && exec "$@"', "-", sys.executable, "-m", __spec__.name]
     subprocess.run([*unshare, *inside, order, tmp_path], check=True, cwd=ROOT, env=environment())
 

@@ -84,6 +84,7 @@ def test_wiped_founder_does_not_disturb_the_majority(tmp_path: Path, leads: bool
         assert get(cluster, 2, "key") == "acknowledged"
 
 
+@pytest.mark.soak
 def test_wiped_founder_stops_when_a_member_returns_after_the_wait(tmp_path: Path) -> None:
     with GrownCluster(tmp_path, nodes=2) as cluster:
         cluster.grow(1)
