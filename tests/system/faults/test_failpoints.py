@@ -208,9 +208,9 @@ def sleeps(pid: int) -> bool:
 def test_a_crash_while_the_log_lets_go_of_segments_loses_nothing(tmp_path: Path) -> None:
     """A log releases segments that its own store has on disk. No released entry may be needed later.
 
-    The 70 values of a round fill a segment and then cause a flush of the store, which frees that segment.
+    Of the 70 values of a round, 64 fill a segment. The others cause a flush of the store, which frees that segment.
     """
-    settings = {"election-timeout": "1000", "snapshot-count": "70", "snapshot-catchup-entries": "0"}
+    settings = {"election-timeout": "1000", "snapshot-count": "5", "snapshot-catchup-entries": "0"}
     environment = {TEST_VARIABLE: str(SEGMENT_BYTES)}
     with FailpointCluster(tmp_path, nodes=3, settings=settings, environment=environment) as cluster:
         for round, (of_leader, of_follower) in enumerate((("Before", "After"), ("After", "Before"))):

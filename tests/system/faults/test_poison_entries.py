@@ -64,10 +64,10 @@ def calls(socket, method, *requests):
     return responses
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("nodes", "counts"),
-    [(1, (200, 30, 128)), pytest.param(3, (500, 500, 500), marks=[pytest.mark.soak, pytest.mark.alone])],
+    [(1, (200, 30, 128)), pytest.param(3, (500, 500, 500), marks=pytest.mark.alone)],
 )
 def test_large_values_under_a_memory_cap(tmp_path, context, nodes, counts):
     """Three groups of values: 0.5 GB in all, or 2.1 GB."""

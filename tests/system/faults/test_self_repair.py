@@ -194,7 +194,8 @@ def test_small_values_can_be_deleted_from_a_disk_that_another_program_has_filled
         expect_recovery(cluster, client, "key/")
 
 
-@pytest.mark.parametrize("deleted", [pytest.param("key/", marks=soak, id="all"), pytest.param("key/1/", id="half")])
+@soak
+@pytest.mark.parametrize("deleted", ["key/", "key/1/"], ids=["all", "half"])
 def test_large_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path, deleted: str) -> None:
     """The two halves alternate, so every blob file must be rewritten to free one of them."""
     cluster = Cluster(tmp_path, nodes=1)

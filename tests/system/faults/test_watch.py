@@ -139,6 +139,7 @@ def test_a_slow_reader_gets_every_event_late(shared: SharedCluster) -> None:
         time.sleep(2.0)
 
 
+@pytest.mark.soak
 def test_a_watch_from_a_future_revision_waits_for_it(shared: SharedCluster) -> None:
     """W8: it delivers no earlier revision, also not after restarts (etcd #20221)."""
     cluster = shared.cluster
@@ -228,6 +229,7 @@ with kvorum.client(sys.argv[1], timeout=60.0) as client:
 """
 
 
+@pytest.mark.soak
 def test_lost_publications_are_fetched(tmp_path: Path) -> None:
     """T7: a client does not read while more is published than all queues hold. Other clients get it."""
     count, value = 2_000, bytes(24 << 10)

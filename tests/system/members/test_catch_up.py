@@ -86,6 +86,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluste
         yield cluster
 
 
+@pytest.mark.long
 def test_a_member_that_was_away_for_long_gets_a_snapshot(shared: FailpointCluster) -> None:
     """Its watches miss nothing."""
     cluster = shared

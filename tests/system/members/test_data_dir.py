@@ -22,6 +22,7 @@ def get(cluster: Cluster, node: int, key: str) -> str | None:
     return found.kvs[0].value.decode() if found.kvs else None
 
 
+@pytest.mark.soak
 def test_what_was_acknowledged_is_there_after_a_restart(tmp_path: Path) -> None:
     """D1, the simplest case: stopped cleanly, and killed."""
     with Cluster(tmp_path, nodes=1) as cluster:

@@ -146,6 +146,7 @@ def test_a_cluster_of_two_with_one_dead_refuses_changes(tmp_path: Path) -> None:
         assert len(eventually(lambda: cluster.listed(0))) == 2
 
 
+@pytest.mark.soak
 def test_a_member_with_an_old_copy_of_its_data_or_none_is_refused(trio: ChangingCluster) -> None:
     old = trio.data_dir(2).with_name("old")
     trio.destroy(2)
