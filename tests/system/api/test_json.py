@@ -372,24 +372,22 @@ def test_many_watchers_of_one_range(cluster: Cluster) -> None:
     asker.close()
 
 
-def test_waiting_clients_get_an_error_when_a_process_dies(tmp_path: Path) -> None:
+def test_waiting_clients_get_an_error_when_a_process_dies(cluster: Cluster) -> None:
     """No client hangs: a stream ends with an error, a call gets an answer or an error, and soon everything works
     again."""
-    with Cluster(tmp_path, nodes=1) as cluster:
-        port = port_of(cluster)
-        ready(port)
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
-        connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("k")}}))
-        watching = connection.getresponse()
-        assert json.loads(watching.readline())["result"]["created"]
-        cluster.kill(0, "watch")
-        error = json.loads(watching.readline())["error"]
-        assert (error["code"], error["http_code"]) == (14, 503)
-        assert watching.readline() == b""
-        for process in ("apply", "raft", "gateway"):
-            cluster.kill(0, process)
-            eventually(lambda: fine(port), what=f"a put after the end of {process}")
-        connection.close()
+    port = port_of(cluster)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("k")}}))
+    watching = connection.getresponse()
+    assert json.loads(watching.readline())["result"]["created"]
+    cluster.kill(0, "watch")
+    error = json.loads(watching.readline())["error"]
+    assert (error["code"], error["http_code"]) == (14, 503)
+    assert watching.readline() == b""
+    for process in ("apply", "raft", "gateway"):
+        cluster.kill(0, process)
+        eventually(lambda: fine(port), what=f"a put after the end of {process}")
+    connection.close()
 
 
 def fine(port: int) -> bool:

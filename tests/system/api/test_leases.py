@@ -74,6 +74,7 @@ def test_keys_are_deleted_soon_after_their_lease_has_ended_and_not_before(client
         client.put("dies", "v", lease=lease.ID)
 
 
+@pytest.mark.soak
 def test_a_lease_that_is_kept_alive_lives(client: kvorum.Client) -> None:
     with client.lease(2) as lease:
         client.put("lives", "v", lease=lease)
@@ -98,6 +99,7 @@ def test_minimum_and_maximum(client: kvorum.Client) -> None:
         client.lease_grant(60, client.lease_grant(60, -77).ID)
 
 
+@pytest.mark.sample("apply", "raft")
 @pytest.mark.parametrize("process", ["apply", "raft", "all"])
 def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, process: str) -> None:
     """After the death of the leader, or of its apply process, every lease gets its whole time again."""

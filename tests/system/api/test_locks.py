@@ -118,20 +118,16 @@ def address(cluster: Cluster, node: int) -> str:
 
 
 @pytest.fixture(scope="module")
-def kvorum_addresses(cluster: Cluster) -> tuple[str, str]:
-    return address(cluster, 0), address(cluster, 1)
-
-
-@pytest.fixture(scope="module")
 def etcd_addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
     with etcd(tmp_path_factory.mktemp("etcd")) as running:
         yield running.endpoints[0], running.endpoints[0]
 
 
-@pytest.fixture(params=["kvorum", "etcd"])
-def clients(request: pytest.FixtureRequest) -> Iterator[tuple[Client, Client]]:
+@pytest.fixture(params=["kvorum", pytest.param("etcd", marks=pytest.mark.soak)])
+def clients(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[tuple[Client, Client]]:
     """Two connections, to different nodes if there is more than one."""
-    both = [Client(address) for address in request.getfixturevalue(f"{request.param}_addresses")]
+    ours = address(cluster, 0), address(cluster, 1)
+    both = [Client(each) for each in (ours if request.param == "kvorum" else request.getfixturevalue("etcd_addresses"))]
     for client in both:
         grpc.channel_ready_future(client.channel).result(SECONDS)
     yield both[0], both[1]
@@ -205,7 +201,6 @@ def test_a_lock_without_a_lease_gets_one_that_expires(clients: tuple[Client, Cli
     assert one.get(b"orphan/") == []
 
 
-@pytest.mark.sample("kvorum-cancelled", "kvorum-late", "kvorum-disconnected")
 @pytest.mark.parametrize("how", ["cancelled", "late", "disconnected"])
 def test_a_cancelled_lock_call_leaves_the_queue(clients: tuple[Client, Client], how: str) -> None:
     one, two = clients

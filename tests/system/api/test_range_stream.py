@@ -98,6 +98,7 @@ def channel(cluster: Cluster) -> Iterator[grpc.Channel]:
         yield channel
 
 
+@pytest.mark.sample("a limit", "nothing")
 @pytest.mark.parametrize(
     "request_",
     [ALL, pb.RangeRequest(key=b"big/", range_end=b"big0", limit=123), pb.RangeRequest(key=b"none")],
@@ -174,12 +175,14 @@ def test_refusals_are_those_of_etcd_over_both_protocols(
     assert (record.kind, record.status, record.payload.decode()) == (Kind.STREAM_CLOSE, code, text)
 
 
+@pytest.mark.sample("3")
+@pytest.mark.parametrize("readers", [3, 10])
 def test_stalled_readers_use_little_memory_and_can_continue(
-    cluster: Cluster, channel: grpc.Channel, native: Native
+    cluster: Cluster, channel: grpc.Channel, native: Native, readers: int
 ) -> None:
-    """Ten of them at once through the gateway, and two natively. Other clients are served meanwhile."""
+    """Several at once through the gateway, and two natively. Other clients are served meanwhile."""
     before = {name: rss_bytes(cluster.pid(0, name)) for name in ("apply", "gateway")}
-    calls = [stream(channel, ALL) for _ in range(10)]
+    calls = [stream(channel, ALL) for _ in range(readers)]
     firsts = [next(call) for call in calls]
     native.say(Kind.STREAM_OPEN, ALL.SerializeToString())
     native.say(Kind.STREAM_OPEN, ALL.SerializeToString(), 2)
@@ -187,7 +190,7 @@ def test_stalled_readers_use_little_memory_and_can_continue(
     time.sleep(2)
     value = cluster.request(0, Method.PUT, pb.PutRequest(key=b"big/later", value=b"new")).header.revision  # type: ignore[attr-defined]
     grown = {name: rss_bytes(cluster.pid(0, name)) - size for name, size in before.items()}
-    assert grown["apply"] < 40 << 20, "not twelve times 40 MB, nor once"
+    assert grown["apply"] < 40 << 20, "not 40 MB for each reader, nor once"
     assert grown["gateway"] < 60 << 20
     answers = [whole([first, *call]) for first, call in zip(firsts, calls, strict=True)]
     for answer in answers:

@@ -229,6 +229,7 @@ def at(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Way]:
     at.close()
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("row", ROWS)
 def test_an_invalid_request_gets_etcds_error_and_changes_nothing(at: Way, row: str) -> None:
     """K10."""
@@ -329,19 +330,23 @@ def fill(at: Way) -> None:
     raise AssertionError("the quota was never reached")
 
 
-def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(tmp_path_factory: pytest.TempPathFactory) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(
+    tmp_path_factory: pytest.TempPathFactory, nodes: int
+) -> None:
     """Put, txn with put and lease grant are refused on every member, also after restarts. Reads, deletions, compaction
     and revocation still work, so that space can be freed."""
     settings = {"quota-backend-bytes": str(4 << 20), "heartbeat-interval": "10"}  # flushed every 3 s
-    with Cluster(tmp_path_factory.mktemp("quota"), nodes=3, settings=settings) as cluster:
-        at, elsewhere = Gate(cluster, 0), Wire(cluster, 1)
+    with Cluster(tmp_path_factory.mktemp("quota"), nodes=nodes, settings=settings) as cluster:
+        at, elsewhere = Gate(cluster, 0), Wire(cluster, nodes - 1)
         lease = at.answer(pb.LeaseGrantRequest(TTL=600)).ID
         assert at.told(Put(key=b"leased", lease=lease)) == DONE
         fill(at)
         member = at.answer(LIST).header.member_id
         assert (member, pb.NOSPACE) in listed(elsewhere), "a client with this error can find the alarm"
         text = f"memberID:{member} alarm:NOSPACE "
-        for node, way in ((0, at), (1, elsewhere)):
+        for node, way in ((0, at), (nodes - 1, elsewhere)):
             assert text in way.answer(pb.StatusRequest()).errors
             assert way.told(Put(key=b"a")) == NO_ROOM
             assert way.told(txn(Put(key=b"a"))) == NO_ROOM
@@ -360,9 +365,9 @@ def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(tmp_path_factory:
         stands = listed(at)  # other members may have raised theirs, too
         assert at.told(pb.CompactionRequest(revision=at.revision(), physical=True), 60.0) == DONE
         at.close()
-        for node in range(3):
+        for node in range(nodes):
             cluster.destroy(node)
-        for node in range(3):
+        for node in range(nodes):
             cluster.start(node, wait=False)
         at.close()
         at = Gate(cluster, 0)
@@ -373,7 +378,7 @@ def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(tmp_path_factory:
             gone = at.answer(Alarm(action=Alarm.DEACTIVATE, memberID=of, alarm=kind)).alarms  # type: ignore[arg-type]
             assert [(one.memberID, one.alarm) for one in gone] == [(of, kind)]
         elsewhere.close()
-        elsewhere = Wire(cluster, 1)
+        elsewhere = Wire(cluster, nodes - 1)
         for way in (at, elsewhere):
             assert listed(way) == []
             assert way.told(Put(key=b"a", value=bytes(1000))) == DONE
@@ -381,11 +386,13 @@ def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(tmp_path_factory:
         elsewhere.close()
 
 
-def test_etcds_way_out_of_a_full_quota_works(tmp_path_factory: pytest.TempPathFactory) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_etcds_way_out_of_a_full_quota_works(tmp_path_factory: pytest.TempPathFactory, nodes: int) -> None:
     """Compact, defragment each member, disarm: then there is room again, and the sizes say so. The newest value counts
     once, as in etcd, though the store holds it twice."""
     settings = {"quota-backend-bytes": str(16 << 20)}
-    with Cluster(tmp_path_factory.mktemp("full"), nodes=3, settings=settings) as cluster:
+    with Cluster(tmp_path_factory.mktemp("full"), nodes=nodes, settings=settings) as cluster:
         at = Gate(cluster, 0)
         value, written = random.Random(1).randbytes(1 << 20), 0
         while (told := at.told(Put(key=b"one", value=value))) == DONE:
@@ -394,7 +401,7 @@ def test_etcds_way_out_of_a_full_quota_works(tmp_path_factory: pytest.TempPathFa
         status = at.answer(pb.StatusRequest())
         assert 15 << 20 < status.dbSizeInUse <= status.dbSize
         assert at.told(pb.CompactionRequest(revision=at.revision())) == DONE
-        for node in range(3):
+        for node in range(nodes):
             each = Gate(cluster, node)
             assert each.told(pb.DefragmentRequest()) == DONE
             status = each.answer(pb.StatusRequest())
@@ -439,46 +446,47 @@ def test_the_corrupt_alarm_refuses_writes_until_it_is_disarmed(
         at.close()
 
 
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("pair"), nodes=2, shared=True) as cluster:
+        yield cluster
+
+
 @pytest.mark.parametrize("way", WAYS)
-def test_only_the_leader_transfers_leadership(tmp_path_factory: pytest.TempPathFactory, way: str) -> None:
-    with Cluster(tmp_path_factory.mktemp("leader"), nodes=2) as cluster:
-        leader = cluster.leader()
-        ends = [WAYS[way](cluster, node) for node in (leader, 1 - leader)]
-        ids = [end.answer(Range(key=b"a")).header.member_id for end in ends]
-        assert ends[1].told(pb.MoveLeaderRequest(targetID=ids[1])) == NOT_LEADER
-        assert ends[1].told(pb.MoveLeaderRequest(targetID=12345)) == NOT_LEADER
-        assert ends[0].told(pb.MoveLeaderRequest(targetID=12345)) == BAD_TRANSFEREE
-        assert ends[0].told(pb.MoveLeaderRequest(targetID=ids[0])) == DONE
-        assert ends[0].told(pb.MoveLeaderRequest(targetID=ids[1])) == DONE
-        for end in ends:
-            end.close()
+def test_only_the_leader_transfers_leadership(pair: Cluster, way: str) -> None:
+    leader = pair.leader()
+    ends = [WAYS[way](pair, node) for node in (leader, 1 - leader)]
+    ids = [end.answer(Range(key=b"a")).header.member_id for end in ends]
+    assert ends[1].told(pb.MoveLeaderRequest(targetID=ids[1])) == NOT_LEADER
+    assert ends[1].told(pb.MoveLeaderRequest(targetID=12345)) == NOT_LEADER
+    assert ends[0].told(pb.MoveLeaderRequest(targetID=12345)) == BAD_TRANSFEREE
+    assert ends[0].told(pb.MoveLeaderRequest(targetID=ids[0])) == DONE
+    assert ends[0].told(pb.MoveLeaderRequest(targetID=ids[1])) == DONE
+    eventually(lambda: pair.leader() != leader, what="the new leader in the metrics")
+    for end in ends:
+        end.close()
 
 
-def test_without_a_quorum_every_write_gets_an_error(
-    tmp_path_factory: pytest.TempPathFactory,
-) -> None:
+def test_without_a_quorum_every_write_gets_an_error(pair: Cluster) -> None:
     """D6: "too many requests" if too many are under way, and UNAVAILABLE for the others after a timeout. Serializable
     reads continue."""
-    with Cluster(tmp_path_factory.mktemp("alone"), nodes=3) as cluster:
-        leader = cluster.leader()
-        at = Wire(cluster, leader)
-        assert at.told(Put(key=b"a", value=b"before")) == DONE
-        for node in range(3):
-            if node != leader:
-                cluster.pause(node, "raft")
-        large = Put(key=b"a", value=bytes(1 << 20)).SerializeToString()
-        for _ in range(150):  # 64 MiB may be under way
-            at.send(Method.PUT, large)
-        told = set()
-        for _ in range(150):
-            record = at.receive(30.0)
-            told.add((record.status, record.payload.decode() if record.status else ""))
-        assert BUSY in told
-        assert DONE not in told
-        assert {code for code, _ in told} == {Code.RESOURCE_EXHAUSTED, Code.UNAVAILABLE}
-        assert at.told(Range(key=b"a"))[0] == Code.UNAVAILABLE
-        status, payload = at.ask(Method.RANGE, Range(key=b"a", serializable=True).SerializeToString())
-        assert (status, pb.RangeResponse.FromString(payload).kvs[0].value) == (0, b"before")
-        cluster.resume()
-        eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, 20.0, "service")
-        at.close()
+    leader = pair.leader()
+    at = Wire(pair, leader)
+    assert at.told(Put(key=b"a", value=b"before")) == DONE
+    pair.pause(1 - leader, "raft")
+    large = Put(key=b"a", value=bytes(1 << 20)).SerializeToString()
+    for _ in range(150):  # 64 MiB may be under way
+        at.send(Method.PUT, large)
+    told = set()
+    for _ in range(150):
+        record = at.receive(30.0)
+        told.add((record.status, record.payload.decode() if record.status else ""))
+    assert BUSY in told
+    assert DONE not in told
+    assert {code for code, _ in told} == {Code.RESOURCE_EXHAUSTED, Code.UNAVAILABLE}
+    assert at.told(Range(key=b"a"))[0] == Code.UNAVAILABLE
+    status, payload = at.ask(Method.RANGE, Range(key=b"a", serializable=True).SerializeToString())
+    assert (status, pb.RangeResponse.FromString(payload).kvs[0].value) == (0, b"before")
+    pair.resume()
+    eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, 20.0, "service")
+    at.close()
