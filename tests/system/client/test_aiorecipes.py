@@ -30,33 +30,33 @@ WAIT = 60.0
 Clients = list[kvorum.aio.Client]
 
 
-@pytest.fixture(scope="module")
-def trio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("aiorecipes"), shared=True) as cluster:
+@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)])
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("aiorecipes"), nodes=request.param, shared=True) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def sync(trio: Cluster) -> Iterator[kvorum.Client]:
-    trio.await_ready()
-    with kvorum.client(trio.endpoints[1], discover=False, timeout=30) as client:
+def sync(cluster: Cluster) -> Iterator[kvorum.Client]:
+    cluster.await_ready()
+    with kvorum.client(cluster.endpoint(1 % len(cluster.places)), discover=False, timeout=30) as client:
         yield client
 
 
 @asynccontextmanager
-async def connected(trio: Cluster) -> AsyncIterator[Clients]:
-    """A client for each node."""
+async def connected(cluster: Cluster) -> AsyncIterator[Clients]:
+    """Three clients, spread over the nodes."""
     async with AsyncExitStack() as stack:
-        made = [kvorum.aio.client(endpoint, discover=False, timeout=30) for endpoint in trio.endpoints]
+        made = [kvorum.aio.client(endpoint, discover=False, timeout=30) for endpoint in (cluster.endpoints * 3)[:3]]
         yield [await stack.enter_async_context(client) for client in made]
 
 
-def play(trio: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
+def play(cluster: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
     async def main() -> None:
-        async with connected(trio) as clients, asyncio.timeout(WAIT * 2):
+        async with connected(cluster) as clients, asyncio.timeout(WAIT * 2):
             await scene(clients)
 
-    trio.await_ready()
+    cluster.await_ready()
     asyncio.run(main())
 
 
@@ -79,7 +79,7 @@ async def cancel(task: asyncio.Task[object], times: int = 1) -> None:
 # ---- lock
 
 
-def test_both_clients_share_one_queue(trio: Cluster, sync: kvorum.Client) -> None:
+def test_both_clients_share_one_queue(cluster: Cluster, sync: kvorum.Client) -> None:
     inside: list[int] = []
     tokens: list[int] = []
 
@@ -109,12 +109,12 @@ def test_both_clients_share_one_queue(trio: Cluster, sync: kvorum.Client) -> Non
         assert not await clients[0].get_prefix("locks/mixed/")
         assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)
     assert len(tokens) == 16
     assert tokens == sorted(set(tokens))
 
 
-def test_a_timeout_removes_the_waiter_from_the_queue(trio: Cluster, sync: kvorum.Client) -> None:
+def test_a_timeout_removes_the_waiter_from_the_queue(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         async with Lock(clients[0], "locks/busy", ttl=10) as held:
             for timeout in (0, 0.3):
@@ -129,11 +129,11 @@ def test_a_timeout_removes_the_waiter_from_the_queue(trio: Cluster, sync: kvorum
         free.check()
         assert free.release()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
 @pytest.mark.parametrize("times", [1, 3])
-def test_a_cancelled_wait_for_a_lock_leaves_nothing(trio: Cluster, times: int) -> None:
+def test_a_cancelled_wait_for_a_lock_leaves_nothing(cluster: Cluster, times: int) -> None:
     async def scene(clients: Clients) -> None:
         async with Lock(clients[0], "locks/cancelled", ttl=60), await clients[1].lease(60) as given:
             own = asyncio.create_task(Lock(clients[1], "locks/cancelled", ttl=60).acquire())
@@ -146,10 +146,10 @@ def test_a_cancelled_wait_for_a_lock_leaves_nothing(trio: Cluster, times: int) -
             assert not given.lost
         assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_cancelled_at_any_moment_it_has_the_lock_or_nothing(trio: Cluster) -> None:
+def test_cancelled_at_any_moment_it_has_the_lock_or_nothing(cluster: Cluster) -> None:
     """Also between the request and its answer: an unknown lease or key would block others."""
 
     async def scene(clients: Clients) -> None:
@@ -168,10 +168,10 @@ def test_cancelled_at_any_moment_it_has_the_lock_or_nothing(trio: Cluster) -> No
             assert not await clients[0].leases()
         assert got < 40
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_timeout_around_it_is_a_timeout(trio: Cluster) -> None:
+def test_a_timeout_around_it_is_a_timeout(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         async with Lock(clients[0], "locks/around", ttl=60):
             with pytest.raises(TimeoutError):
@@ -179,10 +179,10 @@ def test_a_timeout_around_it_is_a_timeout(trio: Cluster) -> None:
                     await Lock(clients[1], "locks/around", ttl=60).acquire()
             await in_line(clients[0], "locks/around/", 1)
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_lock_is_lost_with_its_lease(trio: Cluster) -> None:
+def test_a_lock_is_lost_with_its_lease(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         waiting = await clients[1].lease(2)
         async with Lock(clients[0], "locks/late", ttl=10):
@@ -201,13 +201,13 @@ def test_a_lock_is_lost_with_its_lease(trio: Cluster) -> None:
             assert not done
         assert not await paused.release()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
 # ---- election
 
 
-def test_candidates_of_both_clients(trio: Cluster, sync: kvorum.Client) -> None:
+def test_candidates_of_both_clients(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         seen: list[bytes] = []
 
@@ -259,11 +259,11 @@ def test_candidates_of_both_clients(trio: Cluster, sync: kvorum.Client) -> None:
         assert seen == [b"ada", b"bob", b"bob!", b"cyd", b"last"]
         assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
 @pytest.mark.parametrize("times", [1, 3])
-def test_a_cancelled_campaign_leaves_nothing(trio: Cluster, times: int) -> None:
+def test_a_cancelled_campaign_leaves_nothing(cluster: Cluster, times: int) -> None:
     async def scene(clients: Clients) -> None:
         async with Election(clients[0], "elections/cancelled") as leading, await clients[2].lease(60) as given:
             await leading.campaign("ada")
@@ -280,10 +280,10 @@ def test_a_cancelled_campaign_leaves_nothing(trio: Cluster, times: int) -> None:
             await own.close()
         assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_lease_lost_in_a_campaign_or_as_leader(trio: Cluster) -> None:
+def test_a_lease_lost_in_a_campaign_or_as_leader(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         lease = await clients[1].lease(2)
         async with Election(clients[0], "elections/lost", ttl=10) as leading:
@@ -303,13 +303,13 @@ def test_a_lease_lost_in_a_campaign_or_as_leader(trio: Cluster) -> None:
             await second.proclaim("still me")
         assert not second.leads
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
 # ---- the others
 
 
-def test_a_barrier_lets_both_clients_go_at_once(trio: Cluster, sync: kvorum.Client) -> None:
+def test_a_barrier_lets_both_clients_go_at_once(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         barrier = Barrier(clients[0], "barriers/one")
         assert await barrier.wait(timeout=WAIT), "the barrier is free"
@@ -323,10 +323,10 @@ def test_a_barrier_lets_both_clients_go_at_once(trio: Cluster, sync: kvorum.Clie
         await barrier.release()
         assert await asyncio.gather(*waiting, thread) == [True] * 4
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_double_barrier_begins_and_ends_together_and_is_left_when_cancelled(trio: Cluster) -> None:
+def test_a_double_barrier_begins_and_ends_together_and_is_left_when_cancelled(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         entered: list[int] = []
         left: list[int] = []
@@ -352,10 +352,10 @@ def test_a_double_barrier_begins_and_ends_together_and_is_left_when_cancelled(tr
             assert not await clients[1].get_prefix("barriers/two/")
         await asyncio.gather(*(work(number, client) for number, client in enumerate(clients)))
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_counters_are_exact(trio: Cluster, sync: kvorum.Client) -> None:
+def test_counters_are_exact(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         def work() -> None:
             for _ in range(20):
@@ -373,10 +373,10 @@ def test_counters_are_exact(trio: Cluster, sync: kvorum.Client) -> None:
         with pytest.raises(ValueError, match="invalid literal"):
             await Counter(clients[0], "text").add()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_view_is_what_the_cluster_has(trio: Cluster, sync: kvorum.Client) -> None:
+def test_a_view_is_what_the_cluster_has(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         sync.put("config/color", "blue")
         heard, sync_heard = [], []
@@ -401,10 +401,10 @@ def test_a_view_is_what_the_cluster_has(trio: Cluster, sync: kvorum.Client) -> N
         await clients[0].put("config/color", "green")
         assert view["color"] == sync_view["color"] == b"red", "as it was when it was closed"
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_an_exception_in_a_views_callback_ends_it_and_is_raised(trio: Cluster) -> None:
+def test_an_exception_in_a_views_callback_ends_it_and_is_raised(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         def refuse(_: object) -> None:
             raise ZeroDivisionError
@@ -416,15 +416,15 @@ def test_an_exception_in_a_views_callback_ends_it_and_is_raised(trio: Cluster) -
         with pytest.raises(ZeroDivisionError):
             await view.close()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_a_view_reads_everything_again_after_a_compaction(trio: Cluster, sync: kvorum.Client) -> None:
+def test_a_view_reads_everything_again_after_a_compaction(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         await clients[0].put("view/a", "1")
         async with View(clients[1], "view/") as view:
             with recipes.View(sync, "view/") as sync_view:
-                trio.kill(1, "watch")
+                cluster.kill(1 % len(cluster.places), "watch")
                 for number in range(20):
                     last = await clients[0].put("view/a", str(number))
                 await clients[0].compact(last.header.revision)
@@ -433,10 +433,10 @@ def test_a_view_reads_everything_again_after_a_compaction(trio: Cluster, sync: k
                 assert await view.wait_for(lambda now: dict(now) == expected, WAIT)
                 assert sync_view.wait_for(lambda now: dict(now) == expected, WAIT)
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_an_instance_is_listed_while_it_lives(trio: Cluster, sync: kvorum.Client) -> None:
+def test_an_instance_is_listed_while_it_lives(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         mail, sync_mail = Service(clients[0], "mail"), recipes.Service(sync, "mail")
         both = {b"10.0.0.7:25": b"eu", b"10.0.0.8:25": b"us"}
@@ -453,10 +453,10 @@ def test_an_instance_is_listed_while_it_lives(trio: Cluster, sync: kvorum.Client
         assert not await mail.instances()
         assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)
 
 
-def test_registering_cancelled_at_any_moment_leaves_nothing(trio: Cluster) -> None:
+def test_registering_cancelled_at_any_moment_leaves_nothing(cluster: Cluster) -> None:
     async def scene(clients: Clients) -> None:
         for number in range(20):
             task = asyncio.create_task(Service(clients[0], "post").register("here", ttl=60))
@@ -468,4 +468,4 @@ def test_registering_cancelled_at_any_moment_leaves_nothing(trio: Cluster) -> No
             assert not await Service(clients[0], "post").instances()
             assert not await clients[0].leases()
 
-    play(trio, scene)
+    play(cluster, scene)

@@ -218,6 +218,7 @@ def test_a_client_of_another_version_is_told_so(cluster: Cluster, monkeypatch: p
 # ---- faults
 
 
+@pytest.mark.sample("apply", "raft")
 @pytest.mark.parametrize("process", ["apply", "raft", "watch"])
 def test_results_are_right_when_a_process_of_the_node_is_killed(
     cluster: Cluster, client: kvorum.Client, process: str
@@ -231,6 +232,7 @@ def test_results_are_right_when_a_process_of_the_node_is_killed(
         writer.judge(client, seen)
 
 
+@pytest.mark.soak
 def test_a_client_continues_when_whole_nodes_stop_and_restart(cluster: Cluster, client: kvorum.Client) -> None:
     with watched(client, "n/") as seen:
         with Writer(client, "n/") as writer:
@@ -255,6 +257,7 @@ def test_a_client_leaves_a_node_that_stands_still(cluster: Cluster) -> None:
             cluster.resume()
 
 
+@pytest.mark.soak
 def test_without_a_majority_only_serializable_reads_succeed(cluster: Cluster) -> None:
     leader = cluster.leader()
     others = [node for node in range(3) if node != leader]
@@ -279,7 +282,7 @@ def test_a_windowed_benchmark_loses_no_call_over_a_kill(cluster: Cluster, client
     """submit() and drive(): every put is applied exactly once, also when a process dies."""
     request = api.put("bench", "x" * 256).payload
     counts = {"ok": 0, "submitted": 0}
-    stop = time.monotonic() + 3
+    stop = time.monotonic() + 1.5
 
     def done(call: Call) -> None:
         counts["ok"] += call.error is None
@@ -290,7 +293,7 @@ def test_a_windowed_benchmark_loses_no_call_over_a_kill(cluster: Cluster, client
         counts["submitted"] += 1
         client.submit(Method.PUT, request, done, timeout=60)
 
-    killer = threading.Timer(1, cluster.kill, (cluster.leader(), "apply"))
+    killer = threading.Timer(0.3, cluster.kill, (cluster.leader(), "apply"))
     killer.start()
     for _ in range(64):
         submit()

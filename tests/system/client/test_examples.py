@@ -24,7 +24,7 @@ TOLD = {
 
 @pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with Cluster(tmp_path_factory.mktemp("examples"), shared=True) as cluster:
+    with Cluster(tmp_path_factory.mktemp("examples"), nodes=1, shared=True) as cluster:
         yield ",".join(cluster.endpoints)
 
 
@@ -32,6 +32,7 @@ def test_every_example_is_run() -> None:
     assert {path.stem for path in (ROOT / "kvorum/examples").glob("[a-z]*.py")} == set(TOLD)
 
 
+@pytest.mark.sample("config", "tasks")
 @pytest.mark.parametrize("name", TOLD)
 def test_an_example_prints_what_it_should(endpoints: str, name: str) -> None:
     command = [sys.executable, "-m", f"kvorum.examples.{name}", endpoints]

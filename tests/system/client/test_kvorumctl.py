@@ -6,7 +6,6 @@ cases in which kvorumctl intentionally prints more (usage errors, half a transac
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shlex
@@ -36,7 +35,7 @@ from tests.system.harness.commands import (
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("ctl"), nodes=3, shared=True) as cluster:
+    with Cluster(tmp_path_factory.mktemp("ctl"), nodes=1, shared=True) as cluster:
         yield cluster
 
 
@@ -238,7 +237,7 @@ def test_the_same_commands_print_the_same_and_exit_alike(
     assert differences == [], "\n".join(map(str, differences))
 
 
-def watch(command: list[str], change: list[list[str]], expected_lines: int) -> str:
+def watch(command: list[str], change: Callable[[], None], expected_lines: int) -> str:
     """The first `expected_lines` lines that a watching process prints. It must print something at once. This
     shows that its watch has begun, and then the changes are made."""
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=ROOT) as process:
@@ -246,8 +245,7 @@ def watch(command: list[str], change: list[list[str]], expected_lines: int) -> s
         guard.start()
         assert process.stdout is not None
         out = process.stdout.readline()
-        for one in change:
-            subprocess.run(one, check=True, capture_output=True, cwd=ROOT)
+        change()
         out += b"".join(process.stdout.readline() for _ in range(expected_lines - 1))
         guard.cancel()
         process.send_signal(signal.SIGINT)
@@ -263,17 +261,18 @@ def test_watch_prints_what_etcdctl_prints(cluster: Cluster, etcd: str, flags: st
     name = f"w{abs(hash(flags)) % 1000}/"
     changes = [["put", f"{name}k", "1"], ["put", f"{name}k", "2"], ["del", f"{name}k"]]
 
-    def both(command: list[str | Path]) -> str:
-        words = [str(word) for word in command]
-        made = [[*words, *change] for change in changes]
-        first = [*words, "put", "-w", "json", f"{name}first", "0"]
-        answer = json.loads(subprocess.run(first, check=True, capture_output=True, cwd=ROOT).stdout)
-        begin = f"--rev={answer['header']['revision']}"
-        printed = watch([*words, "watch", name, begin, *flags.split()], made, lines)
+    def both(run: Callable[..., Printed], program: Callable[..., list[str]], endpoint: str) -> str:
+        def change() -> None:
+            for words in changes:
+                assert run(endpoint, *words).code == 0
+
+        assert run(endpoint, "put", f"{name}first", "0").code == 0
+        begin = f"--rev={revision_of(run, endpoint)}"
+        printed = watch(program(endpoint, "watch", name, begin, *flags.split()), change, lines)
         return re.sub(r'((?:Revision)" : )\d+', r"\1R", printed)
 
-    theirs = both(etcdctl_command(etcd))
-    ours = both(kvorumctl_command(cluster.endpoint(0)))
+    theirs = both(etcdctl, etcdctl_command, etcd)
+    ours = both(kvorumctl, kvorumctl_command, cluster.endpoint(0))
     assert ours == theirs
 
 
@@ -319,6 +318,7 @@ def typed(command: list[str | Path], steps: list[Typed], **more: str) -> Printed
     return Printed(process.returncode, re.sub(r"notify: \d+", "notify: R", normalized(out + rest)), result)
 
 
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize("flags", ["", "--hex", "-w fields", "-w json"])
 def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd: str, flags: str) -> None:
     """watch -i: its grammar, its errors, and its end."""
@@ -348,7 +348,7 @@ def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
     return int(found[1])
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.sample(every=8)
 @pytest.mark.parametrize(
     ("words", "stdin"),
     [
@@ -374,9 +374,9 @@ def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
 )
 def test_watches_end_as_those_of_etcdctl(cluster: Cluster, etcd: str, words: str, stdin: bytes) -> None:
     ends = []
-    for run, endpoint in (
-        (kvorumctl_process, cluster.endpoint(0)),
-        (etcdctl, etcd),
+    for run, process, endpoint in (
+        (kvorumctl, kvorumctl_process, cluster.endpoint(0)),
+        (etcdctl, etcdctl, etcd),
     ):
         start = 1 + revision_of(run, endpoint)
         if "gone" in words:
@@ -384,11 +384,12 @@ def test_watches_end_as_those_of_etcdctl(cluster: Cluster, etcd: str, words: str
         for change in ("put i/a 1", "put i/a 2"):
             assert run(endpoint, *change.split()).code == 0
         these = words if "gone" in words else words.replace("--rev 1", f"--rev {start}")
-        end = run(endpoint, *these.split(), stdin=stdin)
+        end = process(endpoint, *these.split(), stdin=stdin)
         ends.append(end._replace(out=re.sub(r'(CompactRevision"):\d+', r"\1:R", end.out)))
     assert ends[0] == ends[1]
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize(
     ("environment", "words"),
     [
@@ -521,9 +522,10 @@ def test_locks_and_elections_print_the_same_and_exit_alike(cluster: Cluster, etc
     differences = []
     for command in LOCKS:
         words = shlex.split(command)
+        run = kvorumctl_process if "echo" in command else kvorumctl  # a child writes to the real stdout
         theirs, ours = (
             printed._replace(out=re.sub(r"/[0-9a-f]+\n", "/LEASE\n", printed.out))
-            for printed in (etcdctl(etcd, *words), kvorumctl_process(cluster.endpoint(0), *words))
+            for printed in (etcdctl(etcd, *words), run(cluster.endpoint(0), *words))
         )
         if ours != theirs:
             differences.append((command, theirs, ours))
@@ -541,6 +543,7 @@ HELD = [
 ]
 
 
+@pytest.mark.sample("lock h-2", "elect h ada -w json-1")
 @pytest.mark.parametrize(("command", "lines"), HELD)
 def test_what_is_held_is_shown_as_etcdctl_shows_it(cluster: Cluster, etcd: str, command: str, lines: int) -> None:
     shown = []

@@ -43,6 +43,7 @@ def test_a_lock_is_held_until_it_is_interrupted(cluster: Cluster) -> None:
     assert kvorumctl(cluster.endpoint(0), "get", "mutex/", "--prefix") == (0, "", "")
 
 
+@pytest.mark.soak
 def test_a_lock_is_held_while_a_command_runs(cluster: Cluster) -> None:
     script = "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 7"
     done = kvorumctl(cluster.endpoint(0), "lock", "job", "sh", "-c", "exit 0")

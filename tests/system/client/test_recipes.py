@@ -25,17 +25,17 @@ from tests.system.harness.cluster import Cluster, eventually
 WAIT = 60.0
 
 
-@pytest.fixture(scope="module")
-def trio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("recipes"), shared=True) as cluster:
+@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)])
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("recipes"), nodes=request.param, shared=True) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def clients(trio: Cluster) -> Iterator[list[kvorum.Client]]:
-    """A client for each node, as in separate processes."""
-    trio.await_ready()
-    made = [kvorum.client(endpoint, discover=False, timeout=30) for endpoint in trio.endpoints]
+def clients(cluster: Cluster) -> Iterator[list[kvorum.Client]]:
+    """Three clients, spread over the nodes, as in separate processes."""
+    cluster.await_ready()
+    made = [kvorum.client(endpoint, discover=False, timeout=30) for endpoint in (cluster.endpoints * 3)[:3]]
     yield made
     for client in made:
         client.close()
@@ -84,8 +84,10 @@ def test_one_holder_at_a_time_and_rising_fencing_tokens(clients: list[kvorum.Cli
     assert not clients[0].leases()
 
 
-def test_the_next_client_gets_the_lock_of_a_dead_one_after_its_ttl(clients: list[kvorum.Client], trio: Cluster) -> None:
-    dying = kvorum.client(trio.endpoints[0], discover=False, timeout=30)
+def test_the_next_client_gets_the_lock_of_a_dead_one_after_its_ttl(
+    clients: list[kvorum.Client], cluster: Cluster
+) -> None:
+    dying = kvorum.client(cluster.endpoints[0], discover=False, timeout=30)
     assert Lock(dying, "locks/dead", ttl=2).acquire()
     dying.close()
     with Lock(clients[1], "locks/dead", ttl=10) as lock:
@@ -164,8 +166,8 @@ def test_there_is_one_leader_at_a_time_and_all_observers_see_it(clients: list[kv
     assert Election(clients[0], "elections/one").leader() is None
 
 
-def test_the_next_candidate_follows_a_dead_leader(clients: list[kvorum.Client], trio: Cluster) -> None:
-    dying = kvorum.client(trio.endpoints[0], discover=False, timeout=30)
+def test_the_next_candidate_follows_a_dead_leader(clients: list[kvorum.Client], cluster: Cluster) -> None:
+    dying = kvorum.client(cluster.endpoints[0], discover=False, timeout=30)
     Election(dying, "elections/dead", ttl=2).campaign("gone")
     dying.close()
     with Election(clients[1], "elections/dead", ttl=10) as election:
