@@ -14,7 +14,6 @@ kvorum doesn't have. CVE-2020-15115: like etcd, kvorum takes short passwords.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import grpc
@@ -39,6 +38,8 @@ OTHERS_LEASE = 7
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Ada may read and write a, and only write w. The key x and its lease are somebody else's."""
     data = tmp_path_factory.mktemp("advisories")
+    for name in ("node1", "node1/wal"):  # readable by all, which the node must change
+        (data / name).mkdir(0o755)
     with Cluster(data, nodes=1, shared=True) as cluster:
         cluster.request(0, Method.LEASE_GRANT, pb.LeaseGrantRequest(TTL=3600, ID=OTHERS_LEASE))
         for key, lease in (b"a", 0), (b"w", 0), (b"x", OTHERS_LEASE):
@@ -150,10 +151,7 @@ def test_passwords_are_nowhere_to_be_read(node: Cluster) -> None:
         assert SECRET not in node.http(0, page)[1]
 
 
-def test_only_its_user_can_read_a_data_directory(tmp_path: Path) -> None:
+def test_only_its_user_can_read_a_data_directory(node: Cluster) -> None:
     """CVE-2020-15113: one that had been there before kept its permissions."""
-    for name in ("node1", "node1/wal"):
-        (tmp_path / name).mkdir(0o755)
-    with Cluster(tmp_path, nodes=1) as cluster:
-        assert cluster.data_dir(0) == tmp_path / "node1"
-        assert cluster.data_dir(0).stat().st_mode & 0o077 == 0
+    assert node.data_dir(0) == node.directory / "node1"
+    assert node.data_dir(0).stat().st_mode & 0o077 == 0

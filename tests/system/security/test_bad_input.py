@@ -1,7 +1,7 @@
 """Invalid data at a node's ports: the sender gets a clear error or is disconnected, and other clients are not
 disturbed.
 
-All tests use one real cluster and `undisturbed`: meanwhile normal clients of every node are served, no process ends or
+The tests use real clusters and `undisturbed`: meanwhile normal clients of every node are served, no process ends or
 grows, and no log has a "Traceback". test_refusals.py has the error texts, test_memory.py the cost of clients that never
 read.
 """
@@ -46,9 +46,9 @@ HANDSHAKE_SECONDS_MAX = 5.0
 """sockets.py: after this time a connection without a complete handshake is closed. HTTP has the same timeout."""
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("bad"), nodes=3, settings=SETTINGS, shared=True) as cluster:
+@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)])
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("bad"), nodes=request.param, settings=SETTINGS, shared=True) as cluster:
         cluster.http(0, "/metrics")  # the first request loads its libraries
         yield cluster
 
@@ -218,16 +218,16 @@ BAD_RECORDS: dict[str, tuple[bytes | list[bytes], int, int, str]] = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("what", BAD_RECORDS)
-def test_an_invalid_record_gets_an_error_with_the_reason(cluster: Cluster, what: str) -> None:
+def test_an_invalid_record_gets_an_error_with_the_reason(cluster: Cluster) -> None:
     """The connection can still be used afterwards."""
-    frame, id, code, text = BAD_RECORDS[what]
-    with undisturbed(cluster), Asker(port(cluster, "native")) as asker:
-        (output,) = asker.answers(frame, 1)
-        assert (output.kind, output.id, output.status) == (Kind.REPLY, id, code)
-        assert text in output.payload.decode()
-        (output,) = asker.answers(call(Method.PUT, PUT, id=8), 1)
-        assert (output.id, output.status) == (8, 0)
+    with undisturbed(cluster):
+        for what, (frame, id, code, text) in BAD_RECORDS.items():
+            with Asker(port(cluster, "native")) as asker:
+                (output,) = asker.answers(frame, 1)
+                assert (output.kind, output.id, output.status) == (Kind.REPLY, id, code), what
+                assert text in output.payload.decode(), what
+                (output,) = asker.answers(call(Method.PUT, PUT, id=8), 1)
+                assert (output.id, output.status) == (8, 0), what
 
 
 BAD_STREAMS: dict[str, tuple[bytes | list[bytes], int, int, str]] = {
@@ -248,17 +248,17 @@ BAD_STREAMS: dict[str, tuple[bytes | list[bytes], int, int, str]] = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("what", BAD_STREAMS)
-def test_an_invalid_record_ends_a_watch_stream_with_the_reason(cluster: Cluster, what: str) -> None:
-    frame, id, code, text = BAD_STREAMS[what]
+def test_an_invalid_record_ends_a_watch_stream_with_the_reason(cluster: Cluster) -> None:
     watch = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()
-    with undisturbed(cluster), Asker(port(cluster, "watch")) as asker:
-        (output,) = asker.answers(frame, 1)
-        assert (output.kind, output.id, output.status) == (Kind.STREAM_CLOSE, id, code)
-        assert text in output.payload.decode()
-        opening = call(Method.WATCH, kind=Kind.STREAM_OPEN, id=8)
-        (output,) = asker.answers(opening + call(Method.WATCH, watch, kind=Kind.STREAM_MESSAGE, id=8), 1)
-        assert pb.WatchResponse.FromString(output.payload).created
+    with undisturbed(cluster):
+        for what, (frame, id, code, text) in BAD_STREAMS.items():
+            with Asker(port(cluster, "watch")) as asker:
+                (output,) = asker.answers(frame, 1)
+                assert (output.kind, output.id, output.status) == (Kind.STREAM_CLOSE, id, code), what
+                assert text in output.payload.decode(), what
+                opening = call(Method.WATCH, kind=Kind.STREAM_OPEN, id=8)
+                (output,) = asker.answers(opening + call(Method.WATCH, watch, kind=Kind.STREAM_MESSAGE, id=8), 1)
+                assert pb.WatchResponse.FromString(output.payload).created, what
 
 
 def test_an_empty_batch_is_a_batch_of_nothing(cluster: Cluster) -> None:
@@ -418,6 +418,13 @@ def test_frames_full_of_records_do_not_delay_other_clients(cluster: Cluster) -> 
 # ---- peers
 
 
+@pytest.fixture(scope="module")
+def trio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("peers"), nodes=3, settings=SETTINGS, shared=True) as cluster:
+        cluster.http(0, "/metrics")  # the first request loads its libraries
+        yield cluster
+
+
 def ids(cluster: Cluster) -> tuple[int, list[int]]:
     """The ids of the cluster and of its members, by node."""
     headers = [cluster.request(node, Method.STATUS, pb.StatusRequest()).header for node in range(3)]  # type: ignore[attr-defined]
@@ -432,11 +439,11 @@ def malformed(cluster: Cluster) -> float:
     return cluster.metric(0, "kvorum_raft_malformed_frames_total")
 
 
-def test_invalid_frames_at_the_peer_port_never_reach_the_core(cluster: Cluster) -> None:
+def test_invalid_frames_at_the_peer_port_never_reach_the_core(trio: Cluster) -> None:
     """A wrong version, cluster, member, name or body: each is counted and changes nothing, not even a term."""
-    cluster_id, members = ids(cluster)
+    cluster_id, members = ids(trio)
     here, peer = members[0], members[1]
-    term = int(cluster.metric(0, "kvorum_raft_term"))
+    term = int(trio.metric(0, "kvorum_raft_term"))
     beat, _ = raft.encode(raft.Message(raft.MessageType.HEARTBEAT, here, peer, term + 5))
     other, _ = raft.encode(raft.Message(raft.MessageType.HEARTBEAT, here, members[2], term + 5))
     frames = [
@@ -456,14 +463,14 @@ def test_invalid_frames_at_the_peer_port_never_reach_the_core(cluster: Cluster) 
         b"\x01",
         *(random.Random(seed).randbytes(seed) for seed in range(1, 120)),
     ]
-    before = malformed(cluster)
-    with undisturbed(cluster), zmq.Context() as context:
+    before = malformed(trio)
+    with undisturbed(trio), zmq.Context() as context:
         for name in (b"", b"stranger"):
             stranger = context.socket(zmq.DEALER)
             stranger.setsockopt(zmq.LINGER, 1000)
             if name:
                 stranger.setsockopt(zmq.IDENTITY, name)
-            stranger.connect(f"tcp://127.0.0.1:{port(cluster, 'peer')}")
+            stranger.connect(f"tcp://127.0.0.1:{port(trio, 'peer')}")
             for frame in frames:
                 stranger.send(frame)
             stranger.send_multipart([frames[0], frames[0]])
@@ -471,64 +478,64 @@ def test_invalid_frames_at_the_peer_port_never_reach_the_core(cluster: Cluster) 
             stranger.send_multipart([peer_frame(cluster_id, peer, here, beat), b"", b""])
             stranger.close()
         count = 2 * (len(frames) + 3)
-        eventually(lambda: malformed(cluster) >= before + count, 10.0, f"{count} frames dropped")
-    assert int(cluster.metric(0, "kvorum_raft_term")) == term, "no frame was believed"
+        eventually(lambda: malformed(trio) >= before + count, 10.0, f"{count} frames dropped")
+    assert int(trio.metric(0, "kvorum_raft_term")) == term, "no frame was believed"
 
 
-def test_another_program_cannot_replace_a_member(cluster: Cluster) -> None:
+def test_another_program_cannot_replace_a_member(trio: Cluster) -> None:
     """This must hold for any ZeroMQ identity. With ROUTER_HANDOVER a program with a member's identity cut this member
     off.
 
     A program that can reach the peer port and sends valid messages is still believed: this needs TLS
     (docs/architecture.md).
     """
-    cluster_id, members = ids(cluster)
+    cluster_id, members = ids(trio)
     here = members[0]
-    with undisturbed(cluster), zmq.Context() as context:
+    with undisturbed(trio), zmq.Context() as context:
         for name in (b"m" + member.to_bytes(8, "big") for member in members):
             forger = context.socket(zmq.DEALER)
             forger.setsockopt(zmq.LINGER, 1000)
             forger.setsockopt(zmq.IDENTITY, name)
-            forger.connect(f"tcp://127.0.0.1:{port(cluster, 'peer')}")
-            wanted = malformed(cluster) + 1
+            forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer')}")
+            wanted = malformed(trio) + 1
             forger.send(peer_frame(cluster_id, members[1], here, b"\xff" * 50))
-            eventually(lambda wanted=wanted: malformed(cluster) >= wanted, 5.0, "a frame dropped")
+            eventually(lambda wanted=wanted: malformed(trio) >= wanted, 5.0, "a frame dropped")
             forger.close()
         for _ in range(2):  # no member is cut off: it can follow either of the others
-            leader = cluster.leader()
+            leader = trio.leader()
             target = members[(leader + 1) % 3]
-            cluster.request(leader, Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
-            eventually(lambda leader=leader: cluster.leader() == (leader + 1) % 3, 5.0, "the next leader")
+            trio.request(leader, Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
+            eventually(lambda leader=leader: trio.leader() == (leader + 1) % 3, 5.0, "the next leader")
 
 
-def test_an_implausible_heartbeat_is_dropped(cluster: Cluster) -> None:
+def test_an_implausible_heartbeat_is_dropped(trio: Cluster) -> None:
     """It has a member's id and is well-formed, but names an entry that the log does not have. This once ended raft
     again and again."""
-    cluster_id, members = ids(cluster)
-    leader = cluster.leader()
+    cluster_id, members = ids(trio)
+    leader = trio.leader()
     here, peer, node = members[(leader + 1) % 3], members[leader], (leader + 1) % 3
-    term, process = int(cluster.metric(node, "kvorum_raft_term")), cluster.pid(node, "raft")
+    term, process = int(trio.metric(node, "kvorum_raft_term")), trio.pid(node, "raft")
     lies = [
         raft.Message(raft.MessageType.HEARTBEAT, here, peer, term, commit=1 << 40),
         raft.Message(raft.MessageType.HEARTBEAT, here, members[(leader + 2) % 3], term),
         raft.Message(raft.MessageType.VOTE, here, peer, raft.NUMBER_MAX - 1, force=True),
     ]
     dropped = "kvorum_raft_implausible_messages_total"
-    before = cluster.metric(node, dropped)
-    with undisturbed(cluster), zmq.Context() as context:
+    before = trio.metric(node, dropped)
+    with undisturbed(trio), zmq.Context() as context:
         forger = context.socket(zmq.DEALER)
         forger.setsockopt(zmq.LINGER, 1000)
-        forger.connect(f"tcp://127.0.0.1:{port(cluster, 'peer', node)}")
+        forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer', node)}")
         for lie in lies:
             forger.send(peer_frame(cluster_id, lie.sender, here, raft.encode(lie)[0]))
-        eventually(lambda: cluster.metric(node, dropped) >= before + len(lies), 10.0, "all of them dropped")
+        eventually(lambda: trio.metric(node, dropped) >= before + len(lies), 10.0, "all of them dropped")
         forger.close()
-    assert (cluster.leader(), cluster.pid(node, "raft")) == (leader, process)
-    assert int(cluster.metric(node, "kvorum_raft_term")) == term
+    assert (trio.leader(), trio.pid(node, "raft")) == (leader, process)
+    assert int(trio.metric(node, "kvorum_raft_term")) == term
 
 
-def test_an_oversized_frame_at_the_peer_port_is_not_read(cluster: Cluster) -> None:
-    with undisturbed(cluster), zmtp.connect(port(cluster, "peer")) as connection:
+def test_an_oversized_frame_at_the_peer_port_is_not_read(trio: Cluster) -> None:
+    with undisturbed(trio), zmtp.connect(port(trio, "peer")) as connection:
         zmtp.shake_hands(connection, identity=b"stranger")
         with contextlib.suppress(OSError):
             connection.sendall(zmtp.frame(b"begun", length=sockets.PEER_BYTES_MAX + 1))

@@ -41,7 +41,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> TlsFiles:
     return TlsFiles(tmp_path_factory.mktemp("metrics") / "files")
 
 
-@pytest.fixture(scope="module", params=["kvorum", "etcd"])
+@pytest.fixture(scope="module", params=["kvorum", pytest.param("etcd", marks=pytest.mark.soak)])
 def place(request: pytest.FixtureRequest, files: TlsFiles, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
     directory, block = tmp_path_factory.mktemp(request.param), PortBlock(200)
     secure, plain, settings = block.base, block.base + 1, mutual(files)
@@ -180,23 +180,22 @@ def test_a_new_certificate_needs_no_restart_and_bad_files_change_nothing(tmp_pat
         block.release()
 
 
+@pytest.mark.soak
 def test_auto_tls_and_a_client_port_without(tmp_path: Path, ports: PortBlock) -> None:
     with kvorum(tmp_path, ports.base, {"auto-tls": "true"}) as cluster:
         made = cluster.data_dir(0) / "fixtures" / "client" / "cert.pem"
         assert http(ports.base, ssl.create_default_context(cafile=str(made)), "/health") == HEALTHY
 
 
-def test_an_incomplete_handshake_ends_and_disturbs_no_other_client(files: TlsFiles, tmp_path: Path) -> None:
+@pytest.mark.parametrize("place", ["kvorum"], indirect=True)
+def test_an_incomplete_handshake_ends_and_disturbs_no_other_client(place: Place) -> None:
     """Handshake and header together have 5 seconds."""
-    block = PortBlock(200)
-    with kvorum(tmp_path, block.base, mutual(files)):
-        crowd = [socket.create_connection(("127.0.0.1", block.base), timeout=10) for _ in range(40)]
-        try:
-            before = time.monotonic()
-            assert http(block.base, certified(files), "/health") == HEALTHY
-            assert crowd[-1].recv(1) == b""
-            assert 4 < time.monotonic() - before < 8
-        finally:
-            for connection in crowd:
-                connection.close()
-            block.release()
+    crowd = [socket.create_connection(("127.0.0.1", place.tls), timeout=10) for _ in range(40)]
+    try:
+        before = time.monotonic()
+        assert http(place.tls, certified(place.files), "/health") == HEALTHY
+        assert crowd[-1].recv(1) == b""
+        assert 4 < time.monotonic() - before < 8
+    finally:
+        for connection in crowd:
+            connection.close()

@@ -62,7 +62,7 @@ def etcd(directory: Path, settings: dict[str, str]) -> Iterator[int]:
         yield running.port
 
 
-@pytest.fixture(scope="module", params=["kvorum", "etcd"])
+@pytest.fixture(scope="module", params=["kvorum", pytest.param("etcd", marks=pytest.mark.soak)])
 def place(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
     directory = tmp_path_factory.mktemp("tls")
     files = TlsFiles(directory / "files")
@@ -114,7 +114,7 @@ def test_etcdctl(place: Place) -> None:
     assert (code, "is healthy" in out + err) == (0, True), err
 
 
-@pytest.mark.parametrize("which", ["kvorum", "etcd"])
+@pytest.mark.parametrize("which", ["kvorum", pytest.param("etcd", marks=pytest.mark.soak)])
 def test_only_allowed_hostnames_can_connect(which: str, tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "files")
     settings = {**mutual(files), "client-cert-allowed-hostname": "web.host.example"}
@@ -168,6 +168,7 @@ def test_json(place: Place) -> None:
     assert (json.loads(body)["kvs"][0]["value"], last) == ("b24=", "2 200")
 
 
+@pytest.mark.sample("kvorum---http2")
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 def test_timeouts_of_json_are_the_same_over_both_versions_of_http(place: Place, version: str) -> None:
     files = ["--cacert", place.files.ca_file, "--cert", place.client[0], "--key", place.client[1]]
@@ -296,6 +297,7 @@ def _no_crl(files: TlsFiles) -> tuple[dict[str, str], str]:
     return mutual(files) | {"client-crl-file": files.ca_file}, f"CRL {files.ca_file}: "
 
 
+@pytest.mark.sample("_another_key")
 @pytest.mark.parametrize("wrong", [_missing, _another_key, _no_certificate, _no_ca, _no_crl])
 def test_a_node_with_wrong_files_does_not_start(
     tmp_path: Path, wrong: Callable[[TlsFiles], tuple[dict[str, str], str]]

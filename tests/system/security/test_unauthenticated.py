@@ -162,7 +162,7 @@ def openings() -> dict[str, bytes]:
 def told(port: int, opening: str, *, tls: bool) -> bool:
     """Whether the answer has the key or the value."""
     heard = b""
-    unverified = ssl.create_default_context()
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
     with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 10) as plain:
         plain.settimeout(0.3 * slowness())
