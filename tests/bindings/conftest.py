@@ -12,6 +12,7 @@ import pytest
 from tests.bindings.driver import Client, Connect, Driver
 from tests.bindings.programs import LANGUAGES
 from tests.system.harness.cluster import Cluster
+from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -21,8 +22,14 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="package")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("bindings"), shared=True) as started:
-        yield started
+    """A cluster whose network can be cut, if that is possible here."""
+    directory = tmp_path_factory.mktemp("bindings")
+    try:
+        cluster: Cluster = PartitionedCluster(directory, Network(3), shared=True)
+    except NoNamespaces:
+        cluster = Cluster(directory, shared=True)
+    with cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="package")

@@ -24,25 +24,13 @@ from tests.bindings.workload import Worker, Workload
 from tests.releases import trees
 from tests.soak_time import new_seeds
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
-from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.system.harness.network import Network, PartitionedCluster
 
 Fault = Callable[[Cluster, Workload, int], Counter[str]]
 ATTEMPTS = 3
 """On a stalled machine, a client can leave a member before the fault."""
 REQUEST_SECONDS = 5 + 2 * ELECTION_MS / 1000
 """After this time, a member that is cut off fails a request."""
-
-
-@pytest.fixture(scope="package")
-def faulty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster whose network can be cut, if that is possible here."""
-    directory = tmp_path_factory.mktemp("faults")
-    try:
-        cluster: Cluster = PartitionedCluster(directory, Network(3), shared=True)
-    except NoNamespaces:
-        cluster = Cluster(directory, shared=True)
-    with cluster:
-        yield cluster
 
 
 def network_of(cluster: Cluster) -> Network:
@@ -130,16 +118,16 @@ def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int
     raise AssertionError(f"{fault.__name__} hit only these writes: {hit}")
 
 
-@pytest.mark.sample("kill_after_commit-leader", "kill-follower", "partition-leader")
+@pytest.mark.sample("kill_after_commit-leader", "partition-leader")
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("fault", [kill, kill_after_commit, partition])
 def test_calls_watches_and_locks_survive(
-    faulty: Cluster, connect: Connect, prefix: bytes, fault: Fault, role: str, request: pytest.FixtureRequest
+    cluster: Cluster, connect: Connect, prefix: bytes, fault: Fault, role: str, request: pytest.FixtureRequest
 ) -> None:
-    bystander = (member(faulty, role) + 1) % 3
-    with Workload(faulty, connect, prefix, seed=1) as workload:
+    bystander = (member(cluster, role) + 1) % 3
+    with Workload(cluster, connect, prefix, seed=1) as workload:
         workload.join(bystander)
-        hit = strike(faulty, workload, fault, role)
+        hit = strike(cluster, workload, fault, role)
     workload.check()
     request.node.user_properties.append(("writes hit in flight", hit))
 
@@ -147,21 +135,21 @@ def test_calls_watches_and_locks_survive(
 @pytest.mark.sample("follower")
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
-    faulty: Cluster, connect: Connect, prefix: bytes, role: str
+    cluster: Cluster, connect: Connect, prefix: bytes, role: str
 ) -> None:
     """These clients make no call that could reveal the partition."""
-    victim = member(faulty, role)
-    other = connect("python", [faulty.endpoint((victim + 1) % 3)])
+    victim = member(cluster, role)
+    other = connect("python", [cluster.endpoint((victim + 1) % 3)])
     watches, holders, waiters = [], [], []
     for language in LANGUAGES:
         name = prefix + language.encode()
-        watches.append(connect(language, [faulty.endpoint(victim)]).create("watch", key=prefix))
+        watches.append(connect(language, [cluster.endpoint(victim)]).create("watch", key=prefix))
         holders.append(other.create("lock", name=name, ttl=3600))
-        waiters.append(Handle(connect(language, [faulty.endpoint(victim)]), "lock", name=name, ttl=3600))
+        waiters.append(Handle(connect(language, [cluster.endpoint(victim)]), "lock", name=name, ttl=3600))
         await_queue(other, name, 2)
     watchers = "etcd_debugging_mvcc_watcher_total"
-    eventually(lambda: faulty.metric(victim, watchers) >= 2 * len(LANGUAGES), what="all watches at the victim")
-    with isolated(faulty, victim):
+    eventually(lambda: cluster.metric(victim, watchers) >= 2 * len(LANGUAGES), what="all watches at the victim")
+    with isolated(cluster, victim):
         revisions = [other("put", key=prefix, value=b"")["revision"] for _ in range(3)]
         for holder in holders:
             holder.end()
@@ -173,32 +161,32 @@ def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
             assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
 
 
-def test_without_exactly_once_a_write_in_doubt_is_ambiguous(faulty: Cluster, connect: Connect, prefix: bytes) -> None:
-    victim = member(faulty, "follower")
-    clients = [connect(language, [faulty.endpoint(victim)], exactly_once=False) for language in LANGUAGES]
+def test_without_exactly_once_a_write_in_doubt_is_ambiguous(cluster: Cluster, connect: Connect, prefix: bytes) -> None:
+    victim = member(cluster, "follower")
+    clients = [connect(language, [cluster.endpoint(victim)], exactly_once=False) for language in LANGUAGES]
     for client in clients:
         client("put", key=prefix, value=b"")
-    faulty.pause(victim, "raft")
+    cluster.pause(victim, "raft")
     try:
         puts = [client.start("put", key=prefix, value=b"") for client in clients]
         for client in clients:
             client("get", key=prefix, serializable=True)  # the put has arrived too
     finally:
-        faulty.destroy(victim)
-        faulty.start(victim)
+        cluster.destroy(victim)
+        cluster.start(victim)
     assert [put.failure().kind for put in puts] == ["ambiguous"] * len(clients)
     assert [client("get", key=prefix)["pairs"][0]["version"] for client in clients] == [len(clients)] * len(clients)
 
 
 @pytest.mark.soak
-def test_random_faults(faulty: Cluster, connect: Connect, prefix: bytes) -> None:
-    faults = [kill, kill_after_commit, partition] if isinstance(faulty, PartitionedCluster) else [kill]
+def test_random_faults(cluster: Cluster, connect: Connect, prefix: bytes) -> None:
+    faults = [kill, kill_after_commit, partition] if isinstance(cluster, PartitionedCluster) else [kill]
     for seed, _ in zip(new_seeds(), range(10), strict=False):
         print(f"seed {seed}")
         random = Random(seed)
-        with Workload(faulty, connect, prefix + b"%d/" % seed, seed) as workload:
+        with Workload(cluster, connect, prefix + b"%d/" % seed, seed) as workload:
             for _ in range(3):
-                strike(faulty, workload, random.choice(faults), random.choice(("leader", "follower")))
+                strike(cluster, workload, random.choice(faults), random.choice(("leader", "follower")))
         workload.check()
         for worker in workload.workers:
             worker.client.close()

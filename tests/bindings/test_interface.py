@@ -30,6 +30,7 @@ def replace(path: Path, old: bytes, new: bytes) -> None:
     path.write_bytes(path.read_bytes().replace(old, new))
 
 
+@pytest.mark.soak
 def test_breaking_changes_of_the_node_client_are_found(tmp_path: Path) -> None:
     require("node")
     build = shutil.copytree(NODE / "build" / "src", tmp_path / "src")
@@ -46,6 +47,7 @@ def test_breaking_changes_of_the_node_client_are_found(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.soak
 def test_breaking_changes_of_the_java_client_are_found(tmp_path: Path) -> None:
     require("java")
     classes = shutil.copytree(JAVA / "target/classes/io/kvorum", tmp_path / "c", ignore=shutil.ignore_patterns("proto"))

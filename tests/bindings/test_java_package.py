@@ -50,13 +50,13 @@ def write_programs(folder: Path) -> list[str]:
     return [str(path) for path in folder.iterdir()]
 
 
-def run_programs(classpath: list[Path], folder: Path) -> None:
+def run_programs(classpath: list[Path], folder: Path, names: list[str]) -> None:
     """Run each program once. They leave users behind, so they get a cluster of their own."""
     java = ["java", *QUICK_JVM, "-cp", os.pathsep.join(map(str, classpath))]
     with Cluster(folder, nodes=1, shared=True) as cluster:
-        for name, expected in OUTPUTS.items():
+        for name in names:
             output = run([*java, name, cluster.endpoint(0), "2"], folder)
-            assert re.fullmatch(expected, output), f"{name} printed:\n{output}"
+            assert re.fullmatch(OUTPUTS[name], output), f"{name} printed:\n{output}"
 
 
 def test_the_artifact_has_the_version_of_the_release() -> None:
@@ -71,13 +71,16 @@ def test_the_jar_has_the_license() -> None:
         assert jar.read("META-INF/LICENSE") == (ROOT / "LICENSE").read_bytes()
 
 
-def test_the_programs_run_with_the_jar(tmp_path: Path) -> None:
+@pytest.mark.sample("one")
+@pytest.mark.parametrize("names", [["LockAndFollow"], list(OUTPUTS)], ids=["one", "all"])
+def test_the_programs_run_with_the_jar(tmp_path: Path, names: list[str]) -> None:
+    """All of them are compiled in either case."""
     require("java")
     libraries = JAVA / "target" / "lib"
     jars = [JAR, *(jar for name in ("jeromq", "jnacl", "protobuf-java") for jar in libraries.glob(f"{name}-*.jar"))]
     javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", os.pathsep.join(map(str, jars)), "-d", "classes"]
     run([*javac, *write_programs(tmp_path / "sources")], tmp_path)
-    run_programs([tmp_path / "classes", *jars], tmp_path)
+    run_programs([tmp_path / "classes", *jars], tmp_path, names)
 
 
 @pytest.mark.soak
@@ -98,4 +101,4 @@ def test_the_artifact_installs_into_an_empty_maven_project(tmp_path: Path) -> No
     plugins = "org.apache.maven.plugins:maven"
     maven(installing, f"{plugins}-install-plugin:3.1.3:install-file", f"-Dfile={JAR}", f"-DpomFile={JAVA / 'pom.xml'}")
     maven(tmp_path, f"{plugins}-compiler-plugin:3.13.0:compile", f"{plugins}-dependency-plugin:3.8.1:copy-dependencies")
-    run_programs([tmp_path / "target" / "classes", tmp_path / "target" / "dependency" / "*"], tmp_path)
+    run_programs([tmp_path / "target" / "classes", tmp_path / "target" / "dependency" / "*"], tmp_path, list(OUTPUTS))

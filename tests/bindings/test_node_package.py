@@ -27,7 +27,7 @@ export async function use(client: Client): Promise<[KeyValue[], bigint]> {
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")  # a module's fixture would move its tests to another worker and cluster
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     require("node")
     directory = tmp_path_factory.mktemp("node-project")
@@ -60,6 +60,7 @@ def test_the_examples_run(project: Path, cluster: Cluster) -> None:
     assert re.fullmatch(r"process \d+ leads with token \d+\n", output("election.cjs"))
 
 
+@pytest.mark.soak
 def test_the_programs_of_the_manual_print_what_their_comments_say(project: Path, cluster: Cluster) -> None:
     assert PROGRAMS
     for program in PROGRAMS:
