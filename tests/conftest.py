@@ -11,7 +11,7 @@ import sys
 import time
 import urllib.request
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import hypothesis
@@ -165,38 +165,41 @@ def environment(**more: str) -> dict[str, str]:
     return {name: text for name, text in os.environ.items() if not name.startswith("KVORUM_")} | more
 
 
-def _ours() -> dict[int, int]:
-    """The running processes that were started from this one, directly or indirectly, with their parents. A fork that
-    has changed its title shows no environment any more, so the children of ours are ours, too."""
-    mark = f"{MARK}={os.getpid()}".encode()
-    parents: dict[int, int] = {}
-    found: set[int] = set()
-    for entry in os.listdir("/proc"):
-        if not entry.isdecimal() or int(entry) == os.getpid():
-            continue
+def _pids() -> set[int]:
+    return {int(entry) for entry in os.listdir("/proc") if entry.isdecimal()}
+
+
+def _lineage(pid: int) -> Iterator[int]:
+    """A running process and its ancestors, up to but without this process."""
+    while pid not in (0, os.getpid()):
         try:
-            with open(f"/proc/{entry}/environ", "rb") as file:
-                environment = file.read().split(b"\0")
-            with open(f"/proc/{entry}/stat", encoding="utf-8", errors="replace") as file:
-                state, parent = file.read().rpartition(")")[2].split()[:2]
+            state, parent = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[:2]
         except OSError:
-            continue
-        if state != "Z":
-            parents[int(entry)] = int(parent)
-            if mark in environment:
-                found.add(int(entry))
-    while more := {pid for pid, parent in parents.items() if parent in found and pid not in found}:
-        found |= more
-    return {pid: parents[pid] for pid in found}
+            return
+        if state == b"Z":
+            return
+        yield pid
+        pid = int(parent)
 
 
-def _left_behind(before: Iterable[int]) -> set[int]:
-    """Our processes that were not there `before`, and may not be there now."""
-    after = _ours()
-    allowed = ({*before} | OUTLIVING) & after.keys()
-    while more := {pid for pid, parent in after.items() if parent in allowed and pid not in allowed}:
-        allowed |= more  # what a node of a wider fixture has started in place of what the test has killed
-    return after.keys() - allowed
+def _is_marked(pid: int) -> bool:
+    try:
+        return f"{MARK}={os.getpid()}".encode() in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+    except OSError:
+        return False
+
+
+def _left_behind(before: set[int]) -> set[int]:
+    """Our processes that were not there `before`, and may not be there now.
+
+    A fork that has changed its title shows no environment, so its ancestors decide. A node of a wider fixture may have
+    started processes in place of those that the test has killed."""
+    left = set()
+    for pid in _pids() - before:
+        ours = set(filter(_is_marked, _lineage(pid)))
+        if ours and not ours & (before | OUTLIVING):
+            left.add(pid)
+    return left
 
 
 ENDING_SECONDS = 3.0
@@ -209,7 +212,7 @@ def no_process_left_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     if not request.node.path.is_relative_to(Path(__file__).with_name("system")):
         yield
         return
-    before = _ours()
+    before = _pids()
     yield
     deadline = time.monotonic() + ENDING_SECONDS * slowness()
     while (left := _left_behind(before)) and time.monotonic() < deadline:
