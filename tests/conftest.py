@@ -11,7 +11,7 @@ import sys
 import time
 import urllib.request
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import hypothesis
@@ -47,10 +47,27 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(skips)
 
 
+@pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
     """For `-n auto`: three for each core, because a test of real processes mostly waits. At most 18, so that the port
     blocks suffice."""
     return min(3 * len(os.sched_getaffinity(0)), 18)
+
+
+def case_id(item: pytest.Item) -> str:
+    return item.name.partition("[")[2].removesuffix("]")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem(name: str) -> Generator[None, object, object]:
+    """Refuse a `sample` id that names no case: a rename would otherwise move the test to `make soak` unnoticed. This
+    hook sees all cases of a test, whichever the command line selects."""
+    made = yield
+    cases = made if isinstance(made, list) else []
+    wanted = {id for case in cases if (mark := case.get_closest_marker("sample")) for id in mark.args}
+    if unknown := wanted - set(map(case_id, cases)):
+        raise pytest.Collector.CollectError(f"{name}: `sample` names no case with {sorted(unknown, key=str)}")
+    return made
 
 
 def mark_unsampled_cases(items: list[pytest.Item]) -> None:
@@ -59,9 +76,9 @@ def mark_unsampled_cases(items: list[pytest.Item]) -> None:
     seen: Counter[str] = Counter()
     for item in items:
         if mark := item.get_closest_marker("sample"):
-            test, _, case = item.nodeid.partition("[")
+            test = item.nodeid.partition("[")[0]
             every = mark.kwargs.get("every")
-            chosen = seen[test] % every == 0 if every else case.removesuffix("]") in mark.args
+            chosen = seen[test] % every == 0 if every else case_id(item) in mark.args
             if not chosen:
                 item.add_marker(pytest.mark.soak)
             seen[test] += 1
