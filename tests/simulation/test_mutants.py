@@ -17,9 +17,13 @@ _CANNOT_RUN = ("AttributeError", "NameError", "TypeError", "ImportError")
 
 
 KNOWN = {
+    "DropsTheIndexOfAnEarlierLease": 3,
     "FeedsAnySession": 16,
+    "FoundsWithoutListening": 1,
     "InstallsBeforeTheLogBeginsThere": 27,
+    "PassesOnLateReplies": 3,
     "ReadsBeforeItsFirstCommit": 1,
+    "SkipsTheLogCheck": 1,
     "StaysAlone": 4,
     "TakesAnyCompletion": 1,
     "TakesEveryAnswerToItsAttach": 5,

@@ -20,8 +20,8 @@ from tests.simulation.plan import Focus
 from tests.simulation.run import Report
 from tests.soak_time import new_seeds
 
-FIXED = {Focus.GENERAL: 20, Focus.STORE: 6, Focus.GROWTH: 8, Focus.LEASES: 4, Focus.SESSIONS: 8}
-"""How many seeds of each focus `make test` runs: the first ones of SEEDS. `make soak` runs the others."""
+FIRST = (101, 115, 121, 131, 140, 151, 155, 161, 127, 133, 138, 104, 106, 166, 176)
+"""Seeds that together reach all rare states. They run first. An outdated entry only makes the test slower."""
 SEEDS = range(100, 400)
 GENERAL_STATES = (
     "batch committed again",
@@ -125,7 +125,7 @@ RARE = {
 
 
 def seeds_of(focus: Focus) -> list[int]:
-    return [seed for seed in SEEDS if Focus.of(seed) is focus]
+    return [seed for seed in dict.fromkeys((*FIRST, *SEEDS)) if Focus.of(seed) is focus]
 
 
 def keeps_its_promises(seed: int) -> Report:
@@ -133,6 +133,22 @@ def keeps_its_promises(seed: int) -> Report:
     assert not report.wrong, "\n".join([*report.wrong[:5], "replay: " + replay_command(seed)])
     assert not report.undecided, "the search for an order gave up; replay: " + replay_command(seed)
     return report
+
+
+def missing(focus: Focus, reports: list[Report]) -> list[str]:
+    """The states, faults and amounts that these runs have not reached."""
+    seen = sum((report.seen for report in reports), Counter[str]())
+    reached = {state: seen[state] > 0 for state in RARE[focus]}
+    operations = sum(report.operations for report in reports)
+    reached["answers"] = sum(report.answered + report.lease_answers for report in reports) > operations / 5
+    if focus is Focus.GENERAL:
+        faults = sum((Counter(report.faults) for report in reports), Counter[str]())
+        reached |= {f"fault {kind}": faults[kind] >= 10 for kind in (*Faults.kinds(), "at_election")}
+        reached["answers without leases"] = sum(report.answered for report in reports) > operations / 5
+        reached["elections"] = sum(report.elections for report in reports) > 3 * len(reports)
+        reached["unknown outcomes"] = sum(report.maybe for report in reports) > 15 * len(reports)
+        reached["events"] = sum(report.received for report in reports) > 15 * len(reports)
+    return [name for name, enough in reached.items() if not enough]
 
 
 @pytest.mark.long
@@ -143,25 +159,20 @@ def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focu
     syncs, full and slow disks, and clients that stop reading.
 
     Without faults, or without responses to the clients, every run would pass. So the runs must also reach each rare
-    state. If one is missing, make it more likely in plan.py."""
-    reports = [keeps_its_promises(seed) for seed in seeds_of(focus)[: FIXED[focus]]]
-    seen = sum((report.seen for report in reports), Counter[str]())
-    assert [state for state in RARE[focus] if not seen[state]] == [], "these states were never reached"
-    operations = sum(report.operations for report in reports)
-    assert sum(report.answered + report.lease_answers for report in reports) > operations / 5
-    if focus is Focus.GENERAL:
-        faults = sum((Counter(report.faults) for report in reports), Counter[str]())
-        assert [kind for kind in (*Faults.kinds(), "at_election") if faults[kind] < 10] == []
-        assert sum(report.answered for report in reports) > operations / 5
-        assert sum(report.elections for report in reports) > 3 * len(reports)
-        assert sum(report.maybe for report in reports) > 15 * len(reports)
-        assert sum(report.received for report in reports) > 15 * len(reports)
+    state, and the test takes seeds until they have. If one is missing, make it more likely in plan.py."""
+    reports = []
+    for seed in seeds_of(focus)[:30]:
+        reports.append(keeps_its_promises(seed))
+        if not missing(focus, reports):
+            break
+    assert missing(focus, reports) == []
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", sorted(seed for focus in Focus for seed in seeds_of(focus)[FIXED[focus] :]))
-def test_further_seeds_keep_the_promises(seed: int) -> None:
-    keeps_its_promises(seed)
+@pytest.mark.parametrize("first", SEEDS[::10])
+def test_all_fixed_seeds_keep_the_promises(first: int) -> None:
+    for seed in range(first, first + 10):
+        keeps_its_promises(seed)
 
 
 def test_the_same_seed_gives_the_same_run() -> None:
