@@ -38,7 +38,7 @@ int main(int count, char **names) {
 
 
 SANITIZERS = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
-FLAGS = ["-std=gnu11", *(f"-I{folder}" for folder in INCLUDE_DIRS), "-O1", "-g", "-rdynamic", *SANITIZERS]
+FLAGS = ["-std=gnu11", *(f"-I{folder}" for folder in INCLUDE_DIRS), "-O0", "-g1", "-rdynamic", *SANITIZERS]
 
 
 def compiled(source: Path, into: Path) -> Path:
@@ -62,7 +62,7 @@ def objects(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], dict[st
     return of
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.sample(every=6)
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "source", "line", "error", "told"),

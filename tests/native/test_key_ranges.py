@@ -24,19 +24,20 @@ def some_ranges(dice: Dice) -> Ranges:
     return Ranges([one() for _ in range(dice.random.choice([0, 1, 2, 8]))])
 
 
-@pytest.mark.parametrize("seed", range(50))
-def test_a_key_is_inside_or_not(seed: int) -> None:
-    dice = Dice(seed)
-    ranges = some_ranges(dice)
-    table = KeyRanges(ranges.pairs)
-    edges = [part for pair in ranges.pairs for part in pair if part is not None]
-    for key in [
-        *edges,
-        *(edge + b"\0" for edge in edges),
-        *(edge[:-1] for edge in edges),
-        *(dice.key() for _ in "1234"),
-    ]:
-        assert table.has(key) == ranges.has(key), (ranges.pairs, key)
+def test_a_key_is_inside_or_not() -> None:
+    for seed in range(50):
+        print("seed", seed)
+        dice = Dice(seed)
+        ranges = some_ranges(dice)
+        table = KeyRanges(ranges.pairs)
+        edges = [part for pair in ranges.pairs for part in pair if part is not None]
+        for key in [
+            *edges,
+            *(edge + b"\0" for edge in edges),
+            *(edge[:-1] for edge in edges),
+            *(dice.key() for _ in "1234"),
+        ]:
+            assert table.has(key) == ranges.has(key), (ranges.pairs, key)
 
 
 @pytest.mark.parametrize("seed", range(100))

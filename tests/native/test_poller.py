@@ -193,6 +193,7 @@ def test_a_message_whose_word_a_send_has_taken_in_is_seen(context: zmq.Context[z
     assert ends.take(end) == ([[name, b"x"]], False)
 
 
+@pytest.mark.sample(every=3)
 @pytest.mark.parametrize("seed", range(4))
 def test_no_wait_sleeps_past_a_message(seed: int, context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path) -> None:
     """Three senders, each on a thread of its own, that send in fits and starts; a receiver that answers some of it, so

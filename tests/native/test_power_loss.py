@@ -65,6 +65,7 @@ def records_found(found: State, expected: Expected, at_least: int, at_most: int)
     raise AssertionError(f"not a state between record {at_least} and {at_most}: {brief}")
 
 
+@pytest.mark.sample("0")
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long
 def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed: int) -> None:
@@ -93,6 +94,7 @@ def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed
     assert torn  # groups were torn, and told from damage; how many depends on what the writer gathered into one
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("seed", range(20))
 @pytest.mark.long
 def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int) -> None:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.native import builds
+
 ROOT = Path(__file__).parents[2]
 SOURCES = sorted((ROOT / "native/src/wal").glob("*.c"))
 BUILDS = {
@@ -18,14 +20,22 @@ BUILDS = {
 }
 
 
+each_level = pytest.mark.parametrize("level", ["O0", pytest.param("O2", marks=pytest.mark.soak)])
+"""With the sanitizers, optimization makes a build several times slower."""
+
+
 @pytest.mark.long
+@each_level
 @pytest.mark.parametrize("build", BUILDS)
-def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
+def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str, level: str) -> None:
     """The shipped code, with every warning an error: no sanitizer reports anything, and nothing is leaked."""
-    program = tmp_path / "wal_test"
-    flags = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
+    flags = ["-std=gnu11", f"-{level}", "-g1", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
     sources = ["tests/native/wal_test.c", *SOURCES]
-    subprocess.run(["gcc", *flags, "-o", program, *sources, "-pthread"], cwd=ROOT, check=True)
+
+    def make(folder: Path) -> None:
+        subprocess.run(["gcc", *flags, "-o", folder / "wal_test", *sources, "-pthread"], cwd=ROOT, check=True)
+
+    program = builds.kept(f"sanitized-wal-{build}-{level}", __file__, make) / "wal_test"
     environment = os.environ | {"ASAN_OPTIONS": "detect_leaks=1", "TSAN_OPTIONS": "halt_on_error=1"}
     done = subprocess.run([program, tmp_path, "7"], capture_output=True, text=True, env=environment, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "ok\n", "")
@@ -55,16 +65,34 @@ def runtime(name: str) -> str | None:
     return done.stdout.strip() if Path(done.stdout.strip()).is_absolute() else None
 
 
-def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
+def sanitized(part: str, level: str) -> Path:
+    """The file of the extension `part`, built with the sanitizers."""
+
+    def make(folder: Path) -> None:
+        shutil.copytree(ROOT / "native/src", folder / "native/src")
+        for name in ("__init__.py", "build.py"):
+            shutil.copy(ROOT / "native" / name, folder / "native")
+        flags = [f"-{level}", "-g1", "-Werror", "-fno-omit-frame-pointer", *BUILDS["memory"]]
+        build = f"from native import build; build.FLAGS += {flags}; build.BUILDERS = (build.{part}_ffi,); build.main()"
+        # build.FLAGS override $CFLAGS, which only replaces Python's own flags here.
+        environment = os.environ | {"CFLAGS": f"-{level}", "LDFLAGS": "-fsanitize=address,undefined"}
+        subprocess.run([sys.executable, "-c", build], cwd=folder, env=environment, check=True)
+
+    (module,) = builds.kept(f"sanitized-{part}-{level}", __file__, make).glob("native/*.so")
+    assert all(name in module.read_bytes() for name in (b"__asan_report", b"__ubsan_handle"))
+    return module
+
+
+def passes_its_tests(part: str, level: str, tests: list[str], tmp_path: Path) -> None:
     """The extension `part` built with the sanitizers, and these tests once more, in a copy of what they need.
 
     Leaks are looked for by the fuzzer's target: Python has too many of its own.
     """
-    leave_out = shutil.ignore_patterns("*.so", "__pycache__", f"_{part}.c")
+    leave_out = shutil.ignore_patterns("*.so", "*.c", "*.pyc.*")
     for name in ("native", "tests/native"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=leave_out)
     (tmp_path / "tests/system/harness").mkdir(parents=True)
-    needed = ("tests/__init__.py", "tests/conftest.py")
+    needed = ("tests/__init__.py", "tests/conftest.py", "tests/skips.py")
     for name in (
         *needed,
         "tests/system/__init__.py",
@@ -75,15 +103,13 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     for module in (ROOT / "native").glob("_*.so"):
         if not module.name.startswith(f"_{part}"):
             shutil.copy(module, tmp_path / "native")
-    flags = "-O1 -Werror -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer"
-    build = f"from native import build; build.BUILDERS = (build.{part}_ffi,); build.main()"
-    environment = os.environ | {"CFLAGS": flags, "LDFLAGS": "-fsanitize=address,undefined"}
-    subprocess.run([sys.executable, "-c", build], cwd=tmp_path, env=environment, check=True, capture_output=True)
+    shutil.copy(sanitized(part, level), tmp_path / "native")
     loaded = runtime("libasan.so")
     assert loaded, "gcc has no libasan"
     # Freed memory waits in a quarantine, 256 MiB unless told, which the tests that measure memory would count.
-    options = "detect_leaks=0:abort_on_error=0:quarantine_size_mb=16"
-    environment |= {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
+    options = "detect_leaks=0:abort_on_error=0:quarantine_size_mb=16:malloc_context_size=5"
+    environment = os.environ | {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
+    environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     paths = [f"tests/native/{name}" for name in tests]
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not soak", "-p", "no:cacheprovider"]
     command += ["--rootdir", str(tmp_path), *paths]
@@ -95,16 +121,18 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.sample("calls")
+@pytest.mark.sample("calls-O0")
+@each_level
 @pytest.mark.parametrize(
     ("part", "files"),
     [("edge", EDGE_TESTS[:4]), ("poller", POLLER_TESTS), ("edge", EDGE_TESTS[4:])],
     ids=["calls", "sockets", "hostile clients"],
 )
-def test_the_sockets_pass_their_tests_under_sanitizers(tmp_path: Path, part: str, files: list[str]) -> None:
-    passes_its_tests(part, files, tmp_path)
+def test_the_sockets_pass_their_tests_under_sanitizers(tmp_path: Path, part: str, files: list[str], level: str) -> None:
+    passes_its_tests(part, level, files, tmp_path)
 
 
 @pytest.mark.long
-def test_the_fast_path_passes_its_tests_under_sanitizers(tmp_path: Path) -> None:
-    passes_its_tests("fast_path", ["test_fast_path.py", "test_call_meter.py", "test_call_tracker.py"], tmp_path)
+@each_level
+def test_the_fast_path_passes_its_tests_under_sanitizers(tmp_path: Path, level: str) -> None:
+    passes_its_tests("fast_path", level, ["test_fast_path.py", "test_call_meter.py", "test_call_tracker.py"], tmp_path)

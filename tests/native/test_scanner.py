@@ -89,19 +89,20 @@ def op(request: Any) -> Any:
     return DELETE, request.key, b""
 
 
-@pytest.mark.parametrize("seed", range(200))
-def test_the_scanner_finds_what_protobuf_finds(seed: int) -> None:
+def test_the_scanner_finds_what_protobuf_finds() -> None:
     """Bytes that protobuf would not write, repeated fields, refused requests and replies included."""
-    batch = some_batch(seed)
-    scanned = Scanner().scan(batch)
-    assert scanned is not None
-    found, records = shown(batch, scanned[0]), wire.decode(batch)
-    assert [id for id, _ in found] == [record.id for record in records]
-    assert scanned[1] == sum(what is None for _, what in found)
-    for (_, what), record in zip(found, records, strict=True):
-        if what is not None:
-            assert record.kind == Kind.CALL
-            assert what == expected(record)
+    for seed in range(200):
+        print("seed", seed)
+        batch = some_batch(seed)
+        scanned = Scanner().scan(batch)
+        assert scanned is not None
+        found, records = shown(batch, scanned[0]), wire.decode(batch)
+        assert [id for id, _ in found] == [record.id for record in records]
+        assert scanned[1] == sum(what is None for _, what in found)
+        for (_, what), record in zip(found, records, strict=True):
+            if what is not None:
+                assert record.kind == Kind.CALL
+                assert what == expected(record)
 
 
 def test_usual_requests_are_recognised() -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from native.build import C_FILES, FLAGS, INCLUDE_DIRS, ROOT
 from tests import conda
+from tests.native import builds
 
 SOURCES = [ROOT / path for path in C_FILES.values() if path.suffix == ".c"]
 INCLUDES = [f"-I{ROOT / folder}" for folder in INCLUDE_DIRS]
@@ -43,9 +44,9 @@ def test_a_users_build_shows_warnings_but_does_not_fail_on_them() -> None:
 @pytest.mark.long
 @pytest.mark.sample("gcc")
 @pytest.mark.parametrize("compiler", ["gcc", "clang"])
-def test_the_systems_compiler_has_no_warning(tmp_path: Path, compiler: str) -> None:
+def test_the_systems_compiler_has_no_warning(compiler: str) -> None:
     assert shutil.which(compiler), f"{compiler} is not installed"
-    assert_no_warnings(tmp_path, compiler)
+    builds.kept(f"warnings-{compiler}", __file__, lambda folder: assert_no_warnings(folder, compiler), compiler)
 
 
 @pytest.mark.soak
