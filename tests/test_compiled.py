@@ -32,6 +32,12 @@ SAME = [
     *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
     *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/native/test_disk_failures.py"),
 ]
+SLOW = [
+    *("tests/raft/test_core.py", "tests/raft/test_message.py", "tests/raft/test_log.py"),
+    *("tests/storage/test_leases.py", "tests/storage/test_reads.py", "tests/storage/test_compaction.py"),
+    *("tests/storage/test_semantics.py", "tests/storage/test_key_cache.py", "tests/watch/test_range_index.py"),
+]
+"""The files of SAME that run compiled only in `make soak`."""
 SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
 """It replaces functions, which compiled code calls directly."""
 
@@ -54,11 +60,10 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(3))
-def test_the_same_tests_pass(first: int) -> None:
-    done = run(
-        "-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", "--deselect", SOURCE_ONLY, *SAME[first::3]
-    )
+@pytest.mark.sample("quick")
+@pytest.mark.parametrize("files", [[file for file in SAME if file not in SLOW], SLOW], ids=["quick", "slow"])
+def test_the_same_tests_pass(files: list[str]) -> None:
+    done = run("-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", "--deselect", SOURCE_ONLY, *files)
     assert done.returncode == 0, done.stdout[-5000:]
     assert " passed" in done.stdout
 
@@ -120,11 +125,12 @@ def names_of_two_types(function: ast.AST) -> list[str]:
     return [name for name, types in caught.items() if len(types) > 1]
 
 
-@pytest.mark.parametrize("module", MODULES)
-def test_a_function_uses_one_name_for_one_type_of_exception(module: str) -> None:
-    functions = ast.walk(ast.parse((ROOT / compile.source(module)).read_text()))
-    wrong = [one.name for one in functions if isinstance(one, ast.FunctionDef) and names_of_two_types(one)]
-    assert not wrong
+def test_a_function_uses_one_name_for_one_type_of_exception() -> None:
+    for module in MODULES:
+        source = (ROOT / compile.source(module)).read_text()
+        functions = ast.walk(ast.parse(source)) if source.count("except") > 1 else ()
+        wrong = [one.name for one in functions if isinstance(one, ast.FunctionDef) and names_of_two_types(one)]
+        assert not wrong, module
 
 
 def test_the_check_finds_a_name_with_two_types() -> None:

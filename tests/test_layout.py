@@ -118,9 +118,17 @@ def tree(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"), str(path))
 
 
+@cache
+def nodes(module: ast.Module) -> list[ast.AST]:
+    """The nodes that the rules look at."""
+    return [
+        node for node in ast.walk(module) if isinstance(node, (ast.Import, ast.ImportFrom, ast.Attribute, ast.Call))
+    ]
+
+
 def imported(module: ast.Module) -> Iterator[str]:
     """The full names of all imports of the module; `from a import b` is a.b."""
-    for node in ast.walk(module):
+    for node in nodes(module):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -144,6 +152,7 @@ def wrong_directions(package: str, module: ast.Module) -> list[str]:
     return wrong
 
 
+@cache
 def layer(name: str) -> int | None:
     """The index in LAYERS of the innermost layer that contains `name`."""
     containing = [each for each in LAYERS if is_within(name, each)]
@@ -177,7 +186,7 @@ def impurities(module: ast.Module) -> list[str]:
     found += [
         name for name in imported(module) if is_within(name, "random") and name not in ("random", "random.Random")
     ]
-    for node in ast.walk(module):
+    for node in nodes(module):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
             if node.value.id == "random" and node.attr != "Random":
                 found.append(f"random.{node.attr}")
@@ -196,7 +205,7 @@ def sockets_made(module: ast.Module) -> list[str]:
     module."""
     return [
         ast.unparse(node)
-        for node in ast.walk(module)
+        for node in nodes(module)
         if isinstance(node, ast.Call)
         and isinstance(node.func, ast.Attribute)
         and (node.func.attr == "Socket" or (node.func.attr == "socket" and ast.unparse(node.func.value) != "socket"))
@@ -207,7 +216,7 @@ def forks(module: ast.Module) -> list[str]:
     names = [name for name in imported(module) if is_within(name, "multiprocessing")]
     return names + [
         ast.unparse(node)
-        for node in ast.walk(module)
+        for node in nodes(module)
         if isinstance(node, ast.Attribute) and node.attr in ("fork", "forkpty")
     ]
 

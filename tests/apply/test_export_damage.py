@@ -29,6 +29,7 @@ def is_complete(store: Path, member: int) -> bool:
     return len(done.stdout) == SIZE_BYTES + int.from_bytes(done.stdout[:SIZE_BYTES], "little") + CHECKSUM_BYTES
 
 
+@pytest.mark.sample(".sst-backup", ".blob-member")
 @pytest.mark.parametrize("member", [0, 2], ids=["backup", "member"])
 @pytest.mark.parametrize("suffix", [".sst", ".blob"])
 def test_an_export_reports_a_damaged_file(tmp_path: Path, member: int, suffix: str) -> None:

@@ -73,6 +73,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "STEP_KEYS", 5)
 
 
+@pytest.mark.sample(every=7)
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("seed", range(50))
 @pytest.mark.long

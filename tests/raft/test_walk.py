@@ -111,8 +111,14 @@ SLOW_DISKS |= dict.fromkeys(("read", "settle", "lost", "late", "learners", "chan
 STALE_LEADERS = {"nodes": 5, "learners": 0, "read": 12, "part": 4, "crash": 1, "change": 0, "snapshot": 0}
 
 
+@pytest.mark.sample(
+    "CountsRepeatedVotes-habits0",
+    "CountsItselfAtOnce-habits4",
+    "ReadsWithoutAsking-habits7",
+    "LetsLearnersVote-habits12",
+    "CutsItsLogTooEarly-habits14",
+)
 @pytest.mark.long
-@pytest.mark.sample(every=4)
 @pytest.mark.parametrize(
     ("mutant", "habits"),
     [

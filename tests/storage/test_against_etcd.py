@@ -19,7 +19,7 @@ from tests.storage.comparable import bare, tamed
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import METHOD_OF, Store
 
-pytestmark = [pytest.mark.sample("0"), pytest.mark.long]
+pytestmark = pytest.mark.long
 
 PATHS = {
     Method.RANGE: "kv/range",
@@ -64,10 +64,11 @@ def etcd(tmp_path: Path) -> Iterator[Etcd]:
         yield Etcd(running.port)
 
 
-@pytest.mark.parametrize("seed", range(5))
-def test_the_store_answers_as_etcd_does(etcd: Etcd, seed: int) -> None:
+@pytest.mark.sample("0-500")
+@pytest.mark.parametrize(("seed", "requests"), [(0, 500), *((seed, 4000) for seed in range(5))])
+def test_the_store_answers_as_etcd_does(etcd: Etcd, seed: int, requests: int) -> None:
     dice, store = Dice(seed), Store()
-    for _ in range(4000):
+    for _ in range(requests):
         dice.revision = store.keyspace.revision
         request = tamed(dice.range() if dice.maybe(0.3) else dice.write())
         assert ours(store, request) == etcd.do(request), request

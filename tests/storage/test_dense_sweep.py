@@ -42,13 +42,15 @@ class DenseTrial(Trial):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [range(2000, 2008), pytest.param(range(2008, 2100), marks=pytest.mark.soak)])
-def test_the_store_answers_as_the_model_does(seeds, monkeypatch):
+@pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_the_store_answers_as_the_model_does(all_seeds, monkeypatch):
     reached = Counter()
-    for seed in seeds:
+    for seed in range(2000, 2100):
         trial = DenseTrial(seed, monkeypatch)
         trial.run()
         reached.update(trial.reached)
+        if not all_seeds and seed >= 2002 and len(+reached) == 6:
+            break
     assert len(+reached) == 6, reached
 
 

@@ -70,6 +70,7 @@ def digest(engine: Engine) -> str:
     return found.hexdigest()
 
 
+@pytest.mark.sample(every=5)
 @pytest.mark.parametrize("seed", range(4))
 def test_turns_and_sweeps_make_no_difference_to_the_bytes(
     engine: Engine, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -105,9 +106,9 @@ def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.sample("1")
-@pytest.mark.parametrize("seed", range(4))
-def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.sample("1-24")
+@pytest.mark.parametrize(("seed", "step"), [(1, 24), *((seed, 3) for seed in range(4))])
+def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, step: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever prefix survives, applying the log from the applied index on gives the same answers and the same bytes
     (docs/architecture.md, T1)."""
     if seed % 2:
@@ -121,7 +122,7 @@ def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, monkeypatch:
         turn = fresh.begin()
         starts.append(starts[-1] + len(turn.apply(turn.index + 1, 1, data).results))
         fresh.commit(turn)
-    for lost in range(0, 100, 3):
+    for lost in range(0, 100, step):
         engine = LossyEngine()
         keyspace = Keyspace(engine)
         replayed(keyspace, log[:200], random.Random(lost), sweeps=False)

@@ -16,6 +16,7 @@ from tests.storage.support import Store, contents, delete_op, entry, exists, put
 from tests.storage.test_determinism import a_log
 
 
+@pytest.mark.sample(every=4)
 @pytest.mark.parametrize("size", [8, 200, 5000])
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long

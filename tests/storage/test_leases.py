@@ -293,6 +293,7 @@ def lived() -> LossyEngine:
 # ---- answers of any size
 
 
+@pytest.mark.sample("rocks")
 def test_a_lease_with_many_keys_is_told_in_slices_and_as_it_was(store: Store) -> None:
     """And so are many leases: what is told is what there was when it was asked, whatever happens meanwhile."""
     store.grant(7)

@@ -28,8 +28,11 @@ SEEDS = 32
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("group", [0, *(pytest.param(group, marks=pytest.mark.soak) for group in range(1, 7))])
-def test_the_store_answers_as_the_model_does(group: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.sample("0-False")
+@pytest.mark.parametrize(("group", "all_seeds"), [(0, False), *((group, True) for group in range(7))])
+def test_the_store_answers_as_the_model_does(
+    group: int, all_seeds: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Every answer, error and event is etcd's, however far the background work is. Each group of seeds must reach every
     rare state."""
     seen: Counter[str] = Counter()
@@ -38,4 +41,6 @@ def test_the_store_answers_as_the_model_does(group: int, tmp_path: Path, monkeyp
             trial = Trial(engine, seed, monkeypatch)
             trial.run()
         seen += trial.seen
+        if not all_seeds and seed + 1 >= len(ENGINES) and all(seen[state] for state in RARE):
+            break
     assert [state for state in RARE if not seen[state]] == []

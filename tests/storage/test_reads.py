@@ -39,7 +39,7 @@ EVERYTHING = [
 ]
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.sample(every=9)
 @pytest.mark.parametrize("number", range(len(EVERYTHING)))
 @pytest.mark.parametrize("past", [False, True])
 def test_a_big_read_sees_one_moment(store: Store, number: int, past: bool) -> None:

@@ -103,14 +103,18 @@ class SharingTrial(Trial):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [range(1000, 1008), pytest.param(range(1008, 1100), marks=pytest.mark.soak)])
-def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_without(seeds, tmp_path, monkeypatch):
+@pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_without(
+    all_seeds, tmp_path, monkeypatch
+):
     reached = Counter()
-    for seed in seeds:
+    for seed in range(1000, 1100):
         with closing(RocksEngine(tmp_path / str(seed), value_cache_bytes=[0, 1000, 1 << 20][seed % 3])) as rocks:
             trial = SharingTrial(rocks, seed, monkeypatch)
             trial.run()
             reached.update(trial.reached)
+        if not all_seeds and seed >= 1002 and len(+reached) == 5:
+            break
     assert len(+reached) == 5, reached
 
 

@@ -57,6 +57,7 @@ def random_writes(store: Store, seed: int) -> None:
             store.put(key, b"%d" % number, lease=rng.choice((0, 0, *leases)))
 
 
+@pytest.mark.sample(every=9)
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("swept", [False, True])
 def test_a_restored_store_has_the_same_rows(store: Store, seed: int, swept: bool) -> None:
@@ -182,12 +183,13 @@ def test_a_cut_file_is_refused() -> None:
 
 
 @pytest.mark.long
-def test_a_flipped_bit_is_refused_or_changes_what_it_hit() -> None:
+@pytest.mark.parametrize("step", [7, pytest.param(1, marks=pytest.mark.soak)])
+def test_a_flipped_bit_is_refused_or_changes_what_it_hit(step: int) -> None:
     """Without the checksum a changed value can't be seen. Only Damaged is raised, and no walk is endless."""
     data = small()
     rng, refused = random.Random(1), 0
     places: Iterable[int] = (page + at for page in range(0, len(data), bolt.PAGE_BYTES) for at in range(0, 200, 3))
-    for at in (*places, *(rng.randrange(len(data)) for _ in range(500))):
+    for at in (*places, *(rng.randrange(len(data)) for _ in range(500)))[::step]:
         flipped = bytearray(data)
         flipped[at] ^= 1 << rng.randrange(8)
         engine = MemoryEngine()
@@ -198,7 +200,7 @@ def test_a_flipped_bit_is_refused_or_changes_what_it_hit() -> None:
             assert engine.get(row_keys.STATE) is None
         else:
             Keyspace(engine)
-    assert refused > 500
+    assert refused > 500 / step
 
 
 def test_pages_in_a_circle_end_in_an_error() -> None:

@@ -382,6 +382,7 @@ def expected(world: BroadcastWorld, watch: Watch, start: int) -> list[tuple[int,
     return found
 
 
+@pytest.mark.sample(every=7)
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.long
 def test_a_subscriber_gets_every_change_once_and_in_order_whatever_publications_are_lost(
