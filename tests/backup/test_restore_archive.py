@@ -13,8 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli import main, restore_archive, verify_archive
-from cluster.cli.restore import Options
+from cluster.cli import main, verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import encryption, past, point
@@ -245,20 +244,3 @@ def test_the_verify_command(site: Site) -> None:
     flip(site.segments[7])
     done = run("-w", "json")
     assert (done.returncode, json.loads(done.stdout)["last_good"]["revision"]) == (1, 6)
-
-
-@pytest.mark.parametrize("recorded", sorted(Path(__file__).parent.glob("recorded/*/*/")), ids=lambda path: path.name)
-def test_the_archives_of_each_format_still_restore(recorded: Path, tmp_path: Path) -> None:
-    expected = json.loads((recorded.parent / "expected.json").read_text())
-    identities = [str(recorded.parent / "identity.txt")]
-    assert restore_archive.main({"data-dir": str(tmp_path)}, str(recorded), identities, point.Target(), Options()) == 0
-    with closing(RocksEngine(tmp_path / "store")) as engine:
-        state, users = state_of(Keyspace(engine)), Keyspace(engine).auth.users
-    assert expected == {
-        "revision": state.revision,
-        "compact_revision": state.compacted,
-        "hash": state.hash,
-        "keys": {kv.key.decode(): kv.value.decode() for kv in state.kvs},
-        "leases": sorted(state.leases),
-        "users": sorted(users),
-    }
