@@ -185,6 +185,8 @@ def test_a_node_and_kvorumctl_take_etcds_variables(tmp_path: Path) -> None:
 
 def test_the_log_of_a_stopped_node_can_be_verified_and_dumped(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=1) as cluster:
+        # A node's very first write may lack the internal records that precede later ones in their entries.
+        cluster.request(0, wire.Method.PUT, pb.PutRequest(key=b"first"))
         cluster.request(0, wire.Method.PUT, pb.PutRequest(key=b"a key", value=b"a value"))
         assert cluster.stop(0) == 0
         log = str(cluster.data_dir(0))
