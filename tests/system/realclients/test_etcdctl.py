@@ -363,7 +363,7 @@ DEBIAN = Path("/usr/bin/etcdctl")
 """3.4, of the package etcd-client (ops/develop.sh)."""
 
 
-@pytest.fixture(scope="module", params=["3.5", "3.4"])
+@pytest.fixture(scope="module", params=["3.5", pytest.param("3.4", marks=pytest.mark.soak)])
 def begun(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Pair]]:
     """An etcdctl of this version, with new clusters."""
     program = binary("etcdctl") if request.param == "3.5" else str(DEBIAN)
@@ -396,7 +396,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-cluster", "3.5-auth", "3.5-compaction")  # they share a cluster
+@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-compaction")  # they share a cluster
 @pytest.mark.parametrize(
     "steps", [KEYS, LEASES, CLUSTER, AUTH, COMPACTION], ids=["keys", "leases", "cluster", "auth", "compaction"]
 )
@@ -404,36 +404,32 @@ def test_commands(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
     play(ctls, steps)
 
 
-def test_members(ctls: tuple[Ctl, Ctl]) -> None:
+@pytest.mark.sample("3.5-simple")
+@pytest.mark.parametrize("form", ["simple", "fields"])
+def test_members(ctls: tuple[Ctl, Ctl], form: str) -> None:
     """All members, in the order of their ids."""
     for ctl in ctls:
         for endpoint in ctl.endpoints:  # so that each member has applied everything
             assert not ctl.do(f"get a --endpoints={endpoint}").code
-    for form in ("simple", "fields"):
-        for command in (
-            "member list",
-            "endpoint status",
-            "endpoint status --cluster",
-            "endpoint health",
-            "defrag --cluster",
-        ):
+    commands = "member list", "endpoint status", "endpoint status --cluster", "endpoint health", "defrag --cluster"
+    for command in commands:
+        mine, real = (
+            ctl.do(f"{command} -w {form}", everywhere=command != "member list", ordered=False) for ctl in ctls
+        )
+        leaders = [[line.count("true") for line in received.lines] for received in (mine, real)]
+        if command.startswith("endpoint status") and form == "simple":
+            assert sum(map(sum, leaders)) == 2, (mine, real)
             mine, real = (
-                ctl.do(f"{command} -w {form}", everywhere=command != "member list", ordered=False) for ctl in ctls
+                received._replace(lines=sorted(line.replace("true", "false") for line in received.lines))
+                for received in (mine, real)
             )
-            leaders = [[line.count("true") for line in received.lines] for received in (mine, real)]
-            if command.startswith("endpoint status") and form == "simple":
-                assert sum(map(sum, leaders)) == 2, (mine, real)
-                mine, real = (
-                    received._replace(lines=sorted(line.replace("true", "false") for line in received.lines))
-                    for received in (mine, real)
-                )
-            if "Leader" in str(real):
-                mine, real = (
-                    received._replace(lines=[line for line in received.lines if not line.startswith('"Leader"')])
-                    for received in (mine, real)
-                )
-            assert mine == real
-            assert not real.code
+        if "Leader" in str(real):
+            mine, real = (
+                received._replace(lines=[line for line in received.lines if not line.startswith('"Leader"')])
+                for received in (mine, real)
+            )
+        assert mine == real
+        assert not real.code
 
 
 def test_members_hold_the_same(ctls: tuple[Ctl, Ctl]) -> None:
@@ -596,7 +592,7 @@ def checked(begun: tuple[str, Pair], kind: str, content: str) -> None:
         ctl = Ctl(program, endpoints)
         code, received = ctl.check(kind)
         if code and endpoints == both.etcd:
-            pytest.skip(f"a machine on which etcd doesn't pass tells nothing: {received}")
+            skips.lacking(f"the speed for etcd itself to pass: {received}")
         assert code == 0, received
         assert content in received, received
         assert ctl.do("get --prefix /etcdctl-check --keys-only").lines == []

@@ -20,7 +20,10 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> str:
     return go_programs.build(go_programs.SOURCE, tmp_path_factory.mktemp("goclient"))
 
 
-def test_the_go_client_gets_the_same_results(both: Pair, program: str) -> None:
+@pytest.mark.long
+def test_the_go_client_gets_the_same_results(program: str, both: Pair) -> None:
+    """`program` comes first, so that the clusters do not run during its build."""
+
     def walk(endpoints: list[str]) -> subprocess.CompletedProcess[str]:
         command = [program, ",".join(endpoints)]
         return subprocess.run(command, capture_output=True, text=True, timeout=SECONDS, env=environment())

@@ -36,6 +36,12 @@ SOURCE = go_programs.SOURCE / "history" / "main.go"
 
 
 @pytest.fixture
+def program(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    """Tests name it before `cluster`, so that no node runs during the build. Its parameter is the client's version."""
+    return go_programs.build(SOURCE, tmp_path, getattr(request, "param", "3.5"))
+
+
+@pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[PartitionedCluster]:
     try:
         network = Network(3)
@@ -152,9 +158,12 @@ def check(program: str, cluster: PartitionedCluster, partitions: list[Partition]
     assert len(late) >= 30, "too few writes were applied after their timeout, so a resend could go unnoticed"
 
 
-def test_the_history_is_linearizable_and_a_resend_is_detected(cluster: PartitionedCluster, tmp_path: Path) -> None:
-    program = go_programs.build(SOURCE, tmp_path)
+def test_the_history_is_linearizable(program: str, cluster: PartitionedCluster) -> None:
     check(program, cluster, PARTITIONS, seed=1)
+
+
+@pytest.mark.soak
+def test_a_resend_is_detected(program: str, cluster: PartitionedCluster) -> None:
     judge = Judge(cluster)
     with calling(program, cluster, "-prefix=twice", "-resend") as history:
         run(cluster, history, [isolate_a_follower, mute_the_leader], timeouts=10)
@@ -163,10 +172,10 @@ def test_the_history_is_linearizable_and_a_resend_is_detected(cluster: Partition
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(("version", "seed"), [("3.5", 2), ("3.7", 3)])
+@pytest.mark.parametrize(("program", "seed"), [("3.5", 2), ("3.7", 3)], indirect=["program"])
 def test_the_history_is_linearizable_under_many_partitions(
-    cluster: PartitionedCluster, tmp_path: Path, version: str, seed: int
+    program: str, cluster: PartitionedCluster, seed: int
 ) -> None:
     partitions = [*PARTITIONS, cut_the_leaders_input, mute_the_leader]
     random.Random(seed).shuffle(partitions)
-    check(go_programs.build(SOURCE, tmp_path, version), cluster, partitions, seed)
+    check(program, cluster, partitions, seed)

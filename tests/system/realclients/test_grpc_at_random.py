@@ -33,7 +33,7 @@ def clusters(both: Pair) -> Iterator[tuple[Members, Members]]:
     theirs.close()
 
 
-@pytest.mark.sample("0")
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", range(4))
 def test_answers_agree(clusters: tuple[Members, Members], seed: int) -> None:
     ours, theirs = clusters

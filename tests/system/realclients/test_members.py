@@ -16,6 +16,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
@@ -124,7 +125,8 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
     directory = tmp_path_factory.mktemp("members")
     with etcd(directory / "etcd") as theirs, Cluster(directory / "kvorum", shared=True) as ours:
         both = Clusters(ours, theirs)
-        real = both.ctls("3.5")[1]  # etcd lets its members change only when they have known each other for 5 seconds
+        real = both.ctls("3.5")[1]
+        time.sleep(4)  # etcd lets its members change only when they have known each other for 5 seconds
         trial = f"member add v --peer-urls=http://127.0.0.1:{next(PORTS)}"
         eventually(lambda: not told(real, trial).code, what="etcd takes changes")
         assert not told(real, "member remove {new}").code
@@ -133,20 +135,13 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
         yield both
 
 
-@pytest.fixture(params=["3.5", "3.4", "kvorumctl"])
-def client(request: pytest.FixtureRequest) -> str:
-    if request.param == "3.4" and not DEBIAN.exists():
-        skips.lacking("etcdctl 3.4: apt-get install etcd-client")
-    return str(request.param)
-
-
 def told(ctl: Ctl, command: str) -> Told:
     """Run a command. Then {new} is the member that has not started."""
     received = ctl.do(command)
-    listed = json.loads(ctl._run(["member", "list", "-w", "json"], "").stdout)["members"]
-    for member in listed:
-        if "name" not in member:
-            ctl.vocabulary["new"] = f"{member['ID']:x}"
+    if command.startswith("member add") and not received.code:
+        for member in json.loads(ctl._run(["member", "list", "-w", "json"], "").stdout)["members"]:
+            if "name" not in member:
+                ctl.vocabulary["new"] = f"{member['ID']:x}"
     return received._replace(lines=[line for line in map(ordered, received.lines) if line])
 
 
@@ -178,11 +173,19 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.sample("3.5-changes")
-@pytest.mark.parametrize("steps", [WRONG, BAD_URLS, CHANGES], ids=["wrong", "bad-urls", "changes"])
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("client", "steps"),
+    [
+        pytest.param(client, steps, id=f"{client}-{name}")
+        for client in ("3.5", "3.4", "kvorumctl")
+        for name, steps in (("wrong", WRONG), ("bad-urls", BAD_URLS), ("changes", CHANGES))
+        if (client, name) != ("kvorumctl", "bad-urls")  # it has texts of its own: tests/client/ctl/refused.txt
+    ],
+)
 def test_commands(clusters: Clusters, client: str, steps: list[Step]) -> None:
-    if client == "kvorumctl" and steps is BAD_URLS:
-        pytest.skip("it has texts of its own: tests/client/ctl/refused.txt")
+    if client == "3.4" and not DEBIAN.exists():
+        skips.lacking("etcdctl 3.4: apt-get install etcd-client")
     play(clusters.ctls(client), steps)
 
 

@@ -76,6 +76,7 @@ def told(channel: grpc.Channel, path: str, request: bytes, require: str = "true"
     return None
 
 
+@pytest.mark.sample("kvorum")
 @pytest.mark.parametrize("which", [kvorum, real])
 def test_without_a_quorum(
     tmp_path: Path, which: Callable[[Path], contextmanager[tuple[str, Callable[[], None]]]]

@@ -15,25 +15,22 @@ from tests.conftest import environment
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.commands import etcdctl
 from tests.system.realclients import installs
-from tests.system.realclients.pairs import Pair
+from tests.system.realclients.pairs import pair
 from tests.system.security.test_tls import etcd, kvorum
 
 NEEDS = {
-    "python_etcd3": [
-        *("etcd3==0.12.0", "protobuf==3.20.3", "grpcio>=1.60", "six", "tenacity<7"),
-        *("pytest", "mock", "hypothesis"),  # for its own tests: test_python_etcd3_suite.py
-    ],
+    "python_etcd3": ["etcd3==0.12.0", "protobuf==3.20.3", "grpcio>=1.60", "six", "tenacity<7"],
     "python_aetcd": ["aetcd==1.0.0"],
 }
 SECONDS = 240.0
 
 
-@pytest.mark.sample("python_etcd3")
-@pytest.mark.parametrize("client", NEEDS)
-def test_the_client_gets_the_same_results(both: Pair, client: str) -> None:
+@pytest.mark.sample("python_etcd3-1")
+@pytest.mark.parametrize(("client", "nodes"), [("python_etcd3", 1), *((client, 3) for client in NEEDS)])
+def test_the_client_gets_the_same_results(tmp_path: Path, client: str, nodes: int) -> None:
     python, program = installs.python_with(client, NEEDS[client]), Path(__file__).parent / f"{client}.py"
-
-    compare([[python, program, *endpoints[0].split(":")] for endpoints in both])
+    with pair(tmp_path, nodes) as both:
+        compare([[python, program, *endpoints[0].split(":")] for endpoints in both])
 
 
 @pytest.mark.soak

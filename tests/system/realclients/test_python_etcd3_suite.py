@@ -66,7 +66,7 @@ class Run(NamedTuple):
 @pytest.fixture(scope="module")
 def suite() -> tuple[str, Path]:
     """A Python interpreter with the needed packages, and the folder of the release."""
-    python = installs.python_with("python_etcd3", NEEDS["python_etcd3"])
+    python = installs.python_with("python_etcd3_with_pytest", [*NEEDS["python_etcd3"], "pytest", "mock", "hypothesis"])
 
     def download(home: Path) -> None:
         pip = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]

@@ -31,7 +31,6 @@ from tests.system.realclients.calls import Members, WatchStream, events_of
 from tests.system.realclients.pairs import pair
 
 CHOSEN = os.environ.get("KVORUM_SEQUENCES")
-SEQUENCES = range(200)
 PAIRS = 2
 """The number of pairs of clusters. Several run at once, because etcd delays a watch of the past by up to 100 ms."""
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -237,8 +236,10 @@ def chosen(otherwise: Iterable[int]) -> Iterable[int]:
 
 
 @pytest.mark.long
-def test_sequences(tmp_path: Path) -> None:
-    play_all(chosen(SEQUENCES), [tmp_path / str(i) for i in range(PAIRS)])
+@pytest.mark.sample("first")
+@pytest.mark.parametrize("seeds", [range(50), range(50, 200)], ids=["first", "further"])
+def test_sequences(tmp_path: Path, seeds: range) -> None:
+    play_all(chosen(seeds), [tmp_path])
 
 
 def test_a_compaction_right_after_a_watch_of_the_past_without_events(tmp_path: Path) -> None:
