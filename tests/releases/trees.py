@@ -8,8 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
+from tests import skips
 from tests.system.harness.cluster import ROOT, Cluster
 
 NEWEST = "c5716aa75f048b0c939b3d10b935dc2af08311a5"
@@ -35,7 +34,7 @@ def built(commit: str) -> Path:
     """The sources of the commit with their C modules, without mypyc. They are built once, and kept in build/releases/.
     Skips the test if the commit is missing."""
     if not _is_in_history(commit):
-        pytest.skip(f"this copy of the repository lacks commit {commit[:7]}: `git fetch --unshallow`")
+        skips.lacking(f"commit {commit[:7]} in its copy of the repository: `git fetch --unshallow`")
     tree = ROOT / "build" / "releases" / f"{commit[:7]}-{sys.implementation.cache_tag}"
     tree.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{tree}.lock", "w") as lock:

@@ -55,8 +55,10 @@ def is_accepted(put: Callable[[bytes], object], value: bytes) -> bool:
     return True
 
 
-def test_one_key_is_overwritten_with_ten_times_the_quota(tmp_path: Path) -> None:
-    with reclaiming(tmp_path) as cluster:
+@pytest.mark.sample("1 MiB")
+@pytest.mark.parametrize("quota", [1 << 20, QUOTA], ids=["1 MiB", "4 MiB"])
+def test_one_key_is_overwritten_with_ten_times_the_quota(tmp_path: Path, quota: int) -> None:
+    with reclaiming(tmp_path, quota) as cluster:
         with kvorum.client(cluster.endpoint(0), timeout=SECONDS) as client:
             client.add_user("root", "secret")
             client.add_role("root")
@@ -65,11 +67,11 @@ def test_one_key_is_overwritten_with_ten_times_the_quota(tmp_path: Path) -> None
         with kvorum.client(cluster.endpoint(0), user="root", password="secret", timeout=SECONDS) as client:
             client.put("kept", "live")
             watch, _ = client.watch_response("done")
-            overwrite(lambda value: client.put("k", value), 10 * QUOTA, 64 << 10)
+            overwrite(lambda value: client.put("k", value), 10 * quota, 64 << 10)
             eventually(lambda: is_accepted(lambda value: client.put("done", value), b"yes"))
             assert watch.get(SECONDS).events[0].value == b"yes"
             assert client.get("kept")[0] == b"live"
-        assert sum(cluster.metric(node, "kvorum_reclaim_freed_bytes_total") for node in range(3)) >= 8 * QUOTA
+        assert sum(cluster.metric(node, "kvorum_reclaim_freed_bytes_total") for node in range(3)) >= 8 * quota
         assert any("--auto-reclaim has compacted" in cluster.log(node) for node in range(3))
 
 

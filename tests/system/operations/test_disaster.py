@@ -194,7 +194,8 @@ def check_keys(site: Site, server: ApiServer, revision: int) -> None:
             assert sorted(root.get_lease_info(lease).keys) == sorted(key for key in found if found[key][1] == lease)
 
 
-@pytest.mark.parametrize("server_name", ["fake_s3", pytest.param("seaweed", marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("server_name", ["fake_s3", "seaweed"])
 def test_a_mistake_is_undone_and_a_lost_cluster_restored(
     server_name: str, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TypeVar
+from unittest import mock
 
 import grpc
 import pytest
@@ -18,6 +20,7 @@ from google.protobuf.message import Message
 
 import kvorum
 from cluster.cli import local
+from cluster.cli.main import main
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
@@ -43,8 +46,8 @@ def restore_node(cluster: Cluster, node: int, snapshot: Path, *flags: str) -> No
     names = ("name", "data-dir", "initial-cluster", "initial-advertise-peer-urls")
     given = local.arguments(cluster.places, cluster.places[node], {})
     settings = [flag for flag in given if flag.partition("=")[0].removeprefix("--") in names]
-    done = kvorum_restore(snapshot, *settings, *flags)
-    assert done.returncode == 0, done.stderr
+    with mock.patch.dict(os.environ, environment(), clear=True):
+        assert main(["snapshot", "restore", str(snapshot), *settings, *flags]) == 0
 
 
 def save(endpoint: str, target: Path) -> Path:

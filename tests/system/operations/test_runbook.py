@@ -207,12 +207,24 @@ class Members:
         shutil.rmtree(self.new.root / "var/lib/kvorum/data")
 
 
-def test_members_are_replaced_removed_and_added(machines: list[Machine]) -> None:
+@pytest.fixture
+def members(machines: list[Machine]) -> Members:
     for machine in machines[:3]:
         machine.run("systemctl start kvorum")
     for machine in machines[:3]:
         eventually(machine.healthy, what=f"{machine.address} healthy")
-    one, members = machines[0], Members(machines)
+    return Members(machines)
+
+
+def test_a_working_member_is_replaced(members: Members) -> None:
+    members.replace_working("n3")
+    with kvorum.client(f"{members.new.address}:2381", timeout=30) as client:
+        eventually(lambda: {member.name for member in client.members} == {"n1", "n2", "n4"}, what="n4 instead of n3")
+
+
+@pytest.mark.soak
+def test_members_are_replaced_removed_and_added(members: Members) -> None:
+    one = members.one
     members.replace_working("n3")
 
     add, remove = commands("Add or remove members")

@@ -109,9 +109,11 @@ def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> None:
+@pytest.mark.sample("1")
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path, nodes: int) -> None:
     """Every key at every revision that is not compacted, and every lease, from any node."""
-    with Cluster(tmp_path / "cluster", nodes=3) as cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
+    with Cluster(tmp_path / "cluster", nodes) as cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
         leases = [client.lease_grant(1000 + id, id).ID for id in (77, -77, 5)]
         for number in range(30):
             client.put(f"key{number % 7}", f"value {number}", lease=leases[number % 3] if number % 4 else None)
@@ -122,7 +124,7 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> No
         client.transaction([], [txn.delete("key1"), txn.put("both/a", "small again")])
         client.put("last", "v", lease=5)
         client.revoke_lease(-77)
-        for node, tool in enumerate(("etcdutl", "etcdctl")):
+        for node, tool in enumerate(("etcdutl", "etcdctl")[:nodes]):
             etcdctl_json(cluster.gateway(node), "get", "last")  # this node has applied everything now
             target = tmp_path / f"snapshot{node}.db"
             done = save(cluster, target, node)
@@ -148,15 +150,19 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path) -> No
                 assert etcdctl_json(etcd, "put", "after", "v")["header"]["revision"] == head + 1
 
 
-def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(tmp_path: Path) -> None:
+@pytest.mark.sample("1-0.02")
+@pytest.mark.parametrize(("nodes", "pause"), [(1, 0.02), (3, 0)])
+def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(
+    tmp_path: Path, nodes: int, pause: float
+) -> None:
     """It has all writes that were acknowledged before it began, whole transactions, and nothing else."""
     stop = threading.Event()
-    with Cluster(tmp_path / "cluster", nodes=3, settings={"max-txn-ops": "300"}) as cluster:
+    with Cluster(tmp_path / "cluster", nodes, settings={"max-txn-ops": "300"}) as cluster:
 
         def write(writer: int) -> None:
             with kvorum.client(cluster.endpoints, timeout=30) as client:
                 number = 0
-                while not stop.is_set():
+                while not stop.wait(pause):
                     number += 1
                     both = [txn.put(f"{writer}/{half}", str(number)) for half in "ab"]
                     client.transaction([], [*both, txn.put(f"{writer}/{number % 50}", os.urandom(1000))])
@@ -166,7 +172,7 @@ def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(tmp_path
             writer.start()
         try:
             found: list[tuple[int, Path]] = []
-            for turn in range(3):
+            for turn in range(nodes):
                 time.sleep(1.0)
                 shown, _ = pairs(cluster.gateway(turn), "--limit=1")
                 target = tmp_path / f"snapshot{turn}.db"

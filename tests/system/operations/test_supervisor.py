@@ -209,9 +209,7 @@ def test_when_the_supervisor_is_killed_its_children_die_with_it(node: Node) -> N
 def test_a_child_whose_parent_is_gone_before_it_could_ask_ends_itself(tmp_path: Path) -> None:
     """child.py: the parent may die before the child has requested its death signal."""
     script = "from cluster.runtime.child import die_with_parent; die_with_parent(); print('still here')"
-    environment = clean_environment(KVORUM_PARENT="1")
-    if os.getppid() == 1:
-        pytest.skip("run by process 1 itself")
+    environment = clean_environment(KVORUM_PARENT=str(os.getpid() + 1))
     done = subprocess.run(
         [sys.executable, "-c", script], env=environment, cwd=ROOT, capture_output=True, text=True, check=False
     )

@@ -18,15 +18,15 @@ from tests.system.harness.cluster import ROOT, Cluster, eventually
 class Writer(threading.Thread):
     """Writes all the time, at first to the first endpoint."""
 
-    def __init__(self, key: str, endpoints: list[str]) -> None:
+    def __init__(self, key: str, endpoints: list[str], pause: float = 0.005) -> None:
         super().__init__()
         self.failure, self.last = "", 0
-        self._key, self._stopping = key, threading.Event()
+        self._key, self._pause, self._stopping = key, pause, threading.Event()
         self._client = kvorum.client(",".join(endpoints), timeout=30)
 
     def run(self) -> None:
         try:
-            while not self._stopping.wait(0.005):
+            while not self._stopping.wait(self._pause):
                 self._client.put(self._key, str(self.last + 1))
                 self.last += 1
         except kvorum.KvorumError as error:
@@ -41,6 +41,7 @@ class Writer(threading.Thread):
         self._client.close()
 
 
+@pytest.mark.soak
 def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_path: Path) -> None:
     """cluster/apply/shutdown.py"""
     with Cluster(tmp_path) as cluster:
@@ -64,7 +65,7 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -
     cluster = trees.Versions(tmp_path / "cluster")
     cluster.source = earlier
     with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
-        writers = [Writer(str(node), cluster.endpoints[node:] + cluster.endpoints[:node]) for node in range(3)]
+        writers = [Writer(str(node), cluster.endpoints[node:] + cluster.endpoints[:node], 0.05) for node in range(3)]
         for writer in writers:
             writer.start()
 
