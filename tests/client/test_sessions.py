@@ -286,11 +286,15 @@ def test_a_forked_child_neither_uses_nor_closes_the_session(monkeypatch: pytest.
         client = kvorum.client(node.address)
         client.put("k", "v")
         sent: list[bytes] = []
+        sockets = []
         with monkeypatch.context() as child:
             child.setattr(os, "getpid", lambda: -1)
             child.setattr("kvorum.transport.Socket.send", lambda _, batch: sent.append(batch))
-            child.setattr("kvorum.transport.Socket.close", lambda socket: None)
+            child.setattr("kvorum.transport.Socket.close", lambda socket: sockets.append(socket))
             with pytest.raises(RuntimeError, match="forked"):
                 client.put("k", "v")
             client.close()
+        # If the garbage collector closed a monitor before its socket, this process's I/O thread could block for ever.
+        (socket,) = sockets
+        socket.close()
         assert sent == []
