@@ -19,7 +19,7 @@ from storage import formats
 from storage.log import wal
 from storage.migrations import detection
 
-PRINTED_BYTES = 64
+PRINTED_BYTES = 256
 """Maximum number of bytes of an entry's data that are printed."""
 
 
