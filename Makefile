@@ -55,9 +55,9 @@ down: dashboards-down
 check: lint
 	$(PYTEST) --ignore=tests/system -m "not soak and not long"
 
-# The tools come first, because only one apt-get can run at a time.
-test: binding-tools test-tools
-	@$(MAKE) --no-print-directory -j quick-build lint available-bindings collect -o test-tools
+# These tools come first, because only one apt-get can run at a time.
+test: binding-tools
+	@$(MAKE) --no-print-directory -j quick-build lint available-bindings collect
 	$(PYTEST)
 
 quick-build: test-tools

@@ -11,6 +11,7 @@ not make an installation fail.
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import shlex
@@ -43,6 +44,7 @@ def write_cold_header(path: Path) -> None:
 
 
 def main() -> None:
+    gc.disable()  # mypyc keeps nearly all its objects
     groups, work_dir, *arguments = sys.argv[1:]
     libraries = [(paths, name) for name, paths in json.loads(groups)]
     sources = [path for paths, _ in libraries for path in paths]
@@ -61,6 +63,7 @@ def main() -> None:
             flags += ["-include", str(cold_header), *LIBRARY_FLAGS]
         # $CFLAGS comes last, so that CFLAGS=-O0 gives a quick build.
         extension.extra_compile_args = [*flags, *shlex.split(os.environ.get("CFLAGS", ""))]
+    extensions.sort(key=lambda extension: -os.path.getsize(extension.sources[0]))  # so that all cores end together
     setup(name="compiled", packages=[], ext_modules=cast(list[Extension], extensions), script_args=arguments)
 
 
