@@ -96,6 +96,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: item.get_closest_marker("long") is None)
 
 
+def pytest_sessionstart() -> None:
+    gc.set_threshold(200_000)  # until the tests are collected
+
+
 def pytest_collection_finish() -> None:
     """Thousands of collected tests are no garbage. Looking through them again and again took a sixth of the time."""
     gc.collect()

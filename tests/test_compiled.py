@@ -35,7 +35,8 @@ SAME = [
 SLOW = [
     *("tests/raft/test_core.py", "tests/raft/test_message.py", "tests/raft/test_log.py"),
     *("tests/storage/test_leases.py", "tests/storage/test_reads.py", "tests/storage/test_compaction.py"),
-    *("tests/storage/test_semantics.py", "tests/storage/test_key_cache.py", "tests/watch/test_range_index.py"),
+    *("tests/storage/test_journal.py", "tests/storage/test_key_cache.py", "tests/watch/test_range_index.py"),
+    *("tests/storage/test_model.py", "tests/native/test_disk_failures.py"),
 ]
 """The files of SAME that run compiled only in `make soak`."""
 SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"

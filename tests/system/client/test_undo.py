@@ -232,7 +232,6 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert node.count("snap/") == 20
 
 
-@pytest.mark.soak
 def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     with subprocess.Popen(node.command(f"backup run {archive}"), cwd=ROOT) as agent:

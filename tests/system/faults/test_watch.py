@@ -101,6 +101,7 @@ def test_watchers_get_every_event_once_although_processes_die(shared: SharedClus
             load.served_after(node, since, 60.0)
 
 
+@pytest.mark.soak
 def test_a_watcher_of_one_node_comes_back_to_it(shared: SharedCluster) -> None:
     """W5 at the same member: the client knows no other node, so it waits for the restart."""
     cluster = shared.cluster

@@ -33,6 +33,7 @@ import zmq
 from google.protobuf.message import Message
 
 from cluster.cli import local
+from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from kvorum import wire
 from kvorum.errors import from_wire
 from tests.conftest import OUTLIVING, PortBlock, slowness
@@ -46,6 +47,7 @@ HEARTBEAT_MS, ELECTION_MS = 100, 500
 dozen nodes are idle at any moment."""
 REAL_SEGMENTS = {"TEST_KVORUM_SEGMENT_BYTES": ""}
 """The environment of a node whose disk fills up, or whose entries can exceed the tests' WAL segments of 4 MiB."""
+_RAFT_METRICS = RaftMetrics()
 
 T = TypeVar("T")
 
@@ -294,6 +296,16 @@ class Cluster:
                 return float(line.rpartition(" ")[2])
         raise AssertionError(f"no series {series}")
 
+    def raft_metric(self, node: int, name: str) -> float:
+        """An unlabelled metric of the raft process, from its shared memory. For polling: a scrape takes 25 ms."""
+        found = json.loads((self.data_dir(node) / "pids.json").read_text())
+        path = os.path.join(metrics_directory(found.get("run_dir", "")), "raft")
+        if found["supervisor"] != self._process(node).pid or not alive(found["supervisor"]):
+            raise ProcessLookupError(f"node {node} is not running")
+        cells = _RAFT_METRICS.read(path)
+        (series,) = (series for series in _RAFT_METRICS.series if series.name == name)
+        return self.metric(node, name) if cells is None else cells[series.at]  # another release has another layout
+
     def healthy(self, node: int) -> bool:
         return self.http(node, "/health")[0] == 200
 
@@ -302,7 +314,7 @@ class Cluster:
 
         def ask() -> int | None:
             for node, process in enumerate(self._processes):
-                if process is not None and self.metric(node, "etcd_server_is_leader") == 1:
+                if process is not None and self.raft_metric(node, "etcd_server_is_leader") == 1:
                     return node + 1
             return None
 

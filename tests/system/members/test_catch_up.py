@@ -40,13 +40,13 @@ def shorten_logs(cluster: Cluster, *nodes: int) -> None:
     them. So all stores are flushed before any log can be short."""
     committed = {}
     for node in nodes:
-        committed[node] = cluster.metric(node, "etcd_server_proposals_committed_total")
+        committed[node] = cluster.raft_metric(node, "etcd_server_proposals_committed_total")
         with kvorum.client([cluster.endpoint(node)], discover=False, timeout=30.0) as client:
             client.snapshot(io.BytesIO())
     for node in nodes:
         released = committed[node] - int(SETTINGS["snapshot-catchup-entries"])
         eventually(
-            lambda node=node, released=released: cluster.metric(node, "kvorum_raft_log_first_index") > released,
+            lambda node=node, released=released: cluster.raft_metric(node, "kvorum_raft_log_first_index") > released,
             what="a shorter log",
         )
 
@@ -87,6 +87,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluste
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_a_member_that_was_away_for_long_gets_a_snapshot(shared: FailpointCluster) -> None:
     """Its watches miss nothing."""
     cluster = shared
@@ -235,6 +236,7 @@ POINTS = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared

@@ -55,7 +55,7 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.sample(FIRST, *WITH_SESSIONS)
+@pytest.mark.sample(*WITH_SESSIONS)
 @pytest.mark.parametrize("release", RELEASES)
 def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
     with recorded(release, "killed", tmp_path) as cluster, cluster:

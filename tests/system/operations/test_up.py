@@ -77,6 +77,10 @@ def test_up_starts_and_shows_a_cluster_and_down_stops_it_and_keeps_the_data(
     assert not any(alive(n) for n in pids if isinstance(n, int))
     assert "no cluster of this clone is running" in up("down").stdout
 
+
+@pytest.mark.soak
+def test_a_cluster_on_other_ports_gets_its_own_data(up: Up, ports: PortBlock) -> None:
+    assert up("up", f"--base-port={ports.base}").returncode == up("down").returncode == 0
     moved = up("up", f"--base-port={ports.base + 100}")
     assert moved.returncode == 0, moved.stdout + moved.stderr
     assert f"their data is in .kvorum/data-{ports.base + 100}/" in moved.stdout

@@ -209,6 +209,7 @@ JSON = [
 ]
 
 
+@pytest.mark.soak
 def test_json(clusters: Clusters) -> None:
     """/v3/cluster/member/*."""
     received = []
