@@ -63,7 +63,7 @@ def main() -> None:
             flags += ["-include", str(cold_header), *LIBRARY_FLAGS]
         # $CFLAGS comes last, so that CFLAGS=-O0 gives a quick build.
         extension.extra_compile_args = [*flags, *shlex.split(os.environ.get("CFLAGS", ""))]
-    extensions.sort(key=lambda extension: -os.path.getsize(extension.sources[0]))  # so that all cores end together
+    extensions.sort(key=lambda each: -sum(map(os.path.getsize, each.sources)))  # so that all cores end together
     setup(name="compiled", packages=[], ext_modules=cast(list[Extension], extensions), script_args=arguments)
 
 
