@@ -49,12 +49,12 @@ class Overlay:
                 return
             some = missing[at : at + FETCH_KEYS]
             for key, kv in zip(some, self._below.get_many(some), strict=True):
-                self._keep(key, None if self._cleared and self._is_cleared(key, len(self._cleared)) else kv)
+                self._keep(key, None if self._cleared and self._is_cleared(key) else kv)
 
     def get(self, key: bytes) -> bytes | None:
         if key in self.kvs:
             return self.kvs[key]
-        kv = self.stored(key, len(self._cleared)) if self._cleared else self._below.get(key)
+        kv = None if self._cleared and self._is_cleared(key) else self._below.get(key)
         if self._bytes_left > 0:
             self._keep(key, kv)
         return kv
@@ -89,18 +89,9 @@ class Overlay:
             if kv is not None and is_ended(self._ending, kv):
                 self.kvs[key] = None
 
-    @property
-    def cleared(self) -> int:
-        """How many ranges were cleared."""
-        return len(self._cleared)
-
-    def stored(self, key: bytes, cleared: int) -> bytes | None:
-        """The committed KeyValue, or None if one of the first `cleared` cleared ranges contains the key."""
-        return None if self._is_cleared(key, cleared) else self._below.get(key)
-
-    def _is_cleared(self, key: bytes, first: int) -> bool:
+    def _is_cleared(self, key: bytes) -> bool:
         row = b"k" + key
-        return any(start <= row < end for start, end in self._cleared[:first])
+        return any(start <= row < end for start, end in self._cleared)
 
     def changed(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes | None]]:
         """The pairs of `kvs` with a key in [start, end), in order."""

@@ -135,7 +135,7 @@ class Changes:
         self._sub = 0  # changes that the current record has made
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
         self._first: dict[bytes, bytes] = {}  # each changed key's KeyValue before the record, b"" if it was absent
-        self._cleared: int | None = None  # ranges cleared before this record; set once it clears one itself
+        self._before: State | None = None  # the keys before this record, once a put after a range tombstone needs them
 
     # ---- users
 
@@ -211,6 +211,10 @@ class Changes:
     def past(self, revision: int) -> State:
         if revision <= self._base:
             return HistoricalState(self._engine, self._stored, revision)  # unaffected by this transaction
+        return self._replayed(revision)
+
+    def _replayed(self, revision: int) -> Overlay:
+        """The keys at the revision of the last commit, or at a later one."""
         then = Overlay(self._engine, self._stored.ending)
         for change in self.changes:
             if change.revision <= revision and protobuf.is_range_tombstone(change.event):
@@ -227,7 +231,9 @@ class Changes:
     def recount(self, request: pb.DeleteRangeRequest, revision: int) -> Steps[bytes]:
         """The response of a deletion without prev_kv that was applied at `revision`, after the compaction revision."""
         end = row_keys.exclusive_end(request.key, request.range_end)
-        return _counted(self.past(revision - 1).entries(request.key, end))
+        if revision - 1 <= self._base:
+            return _counted(self.past(revision - 1).entries(request.key, end))
+        return _counted(self._replayed(revision - 1).items(request.key, end))  # the steps run after the commit
 
     # ---- writing
 
@@ -359,21 +365,25 @@ class Changes:
         if self.responds:
             overlay = self.overlay
             response = _listed(overlay.lasting_entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
-            if self.tombstones and self.tombstones[-1].main > self.revision:  # not the record's first tombstone
+            if self._has_tombstone:
                 response = _start_steps(response)
-        if self.with_prev:
-            for gone, kv in self.overlay.changed(key, end):
-                self._first.setdefault(gone, kv or b"")
-            if self._cleared is None:
-                self._cleared = self.overlay.cleared
         self.overlay.clear(key, end)
         self.batch.delete_range(b"k" + key, row_keys.LATEST_END if end is None else b"k" + end)
         self._add(RangeTombstone(self.revision + 1, self._sub, key, end))
         return response
 
+    @property
+    def _has_tombstone(self) -> bool:
+        """Whether the current record has created a range tombstone."""
+        return bool(self.tombstones) and self.tombstones[-1].main > self.revision
+
     def _before_deletion(self, key: bytes) -> bytes:
-        """The KeyValue that a now missing key had before this record cleared a range, or b""."""
-        return b"" if self._cleared is None else self.overlay.stored(key, self._cleared) or b""
+        """The KeyValue that a missing key had before this record, which may have deleted it by a range tombstone."""
+        if not self._has_tombstone:
+            return b""
+        if self._before is None:
+            self._before = self._replayed(self.revision)
+        return self._before.get(key) or b""
 
     def _add(self, tombstone: RangeTombstone) -> None:
         self.cache.clear()
@@ -459,7 +469,7 @@ class Changes:
             self.revision += 1
             self._sub = self._deleted_bytes = 0
             self._first.clear()
-            self._cleared = None
+            self._before = None
 
 
 def _removal_cost(key: bytes) -> int:

@@ -123,3 +123,18 @@ def test_the_corruption_check_covers_the_sessions(monkeypatch: pytest.MonkeyPatc
     trial.apply(record(pb.SessionCreate(session=bytes(16))))
     after = run_steps(trial.proposer.keyspace.state_hashes())
     assert after != before == after._replace(sessions=before.sessions)
+
+
+@pytest.mark.parametrize("lease_ends", ["in an earlier batch", "in the same batch"])
+def test_mass_deletion_resent_in_the_same_batch_repeats_its_count(lease_ends, monkeypatch) -> None:
+    """The count is made after the commit, and skips the rows of a large lease that are not cleaned up yet."""
+    trial, name = Trial(0, monkeypatch), bytes(16)
+    trial.apply(record(pb.SessionCreate(session=name)) + record(pb.LeaseGrantRequest(ID=7, TTL=60)))
+    trial.apply(b"".join(record(pb.PutRequest(key=b"k%d" % at, lease=at % 2 * 7)) for at in range(10)))
+    before = record(pb.LeaseRevokeRequest(ID=7))
+    if lease_ends == "in an earlier batch":
+        trial.apply(before)
+        before = record(pb.PutRequest(key=b"other"))
+    deletion = record(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), 1)
+    results, _ = trial.apply(before + session_writes.in_session(name, 0) + deletion * 2)
+    assert [pb.DeleteRangeResponse.FromString(result.body).deleted for result in results[1:]] == [5, 5]

@@ -13,7 +13,7 @@ from storage.keyspace import Keyspace
 from storage.snapshot import restore
 from storage.snapshot.export import snapshot
 from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import Store, delete_op, entry, put_op
+from tests.storage.support import Store, delete_op, entry, exists, put_op, range_op
 from tests.storage.test_bolt import written
 
 KEYS = 60
@@ -122,3 +122,24 @@ def test_the_answer_takes_slices_and_is_made_only_for_its_caller(engine: Engine)
     response = pb.DeleteRangeResponse.FromString(result.body)
     assert (response.deleted, len(response.prev_kvs), result.revision) == (5000, 5000, 5002)
     assert not list(engine.scan(b"k", b"l"))
+
+
+@pytest.mark.parametrize("earlier", ["deletion", "put and deletion", "read between two range tombstones"])
+def test_previous_value_of_a_key_that_is_put_after_a_range_tombstone(earlier, monkeypatch):
+    """It is the key's state before the request, not that of the last commit or of a cached lookup."""
+    monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", 0)
+    store = Store()
+    for key in (b"a", b"m", b"z"):
+        store.put(key, b"committed")
+    stored = store.range(b"z").kvs[0].SerializeToString()
+    last = pb.TxnRequest(success=[delete_op(b"a", b"b"), put_op(b"z")])
+    twice = [delete_op(b"m", b"\0"), range_op(b"z"), delete_op(b"a", b"\0"), put_op(b"z")]
+    requests, prev = {
+        "deletion": ([pb.DeleteRangeRequest(key=b"z"), last], b""),
+        "put and deletion": ([pb.PutRequest(key=b"z"), pb.DeleteRangeRequest(key=b"z"), last], b""),
+        "read between two range tombstones": (
+            [pb.TxnRequest(compare=[exists(b"missing")], failure=twice)],  # the keys of `failure` are not prefetched
+            stored,
+        ),
+    }[earlier]
+    assert store.outcome(*requests)[1][-1].prev == prev
