@@ -37,8 +37,9 @@ They hold across
                        session until it has every revision that was ever visible on this node
   a change of leader   commits are delayed; what is committed stays
   a compaction         a watcher whose next revision is compacted is cancelled, with the compaction revision; it never
-                       sees a gap. Compacted changes that are still in the ring are sent. Apply reports a compaction to
-                       this process before it responds to the client that requested it
+                       sees a gap. Compacted changes that are still in the ring are sent, and apply keeps those of
+                       watchers whose clients keep up. Apply reports a compaction to this process before it responds to
+                       the client that requested it
 
 While changes are frequent, this process pauses between turns and delivers them in batches (cluster/entry/watch.py). A
 client's request ends the pause. Without watch streams and subscribers there is no session with apply.

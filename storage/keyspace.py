@@ -105,8 +105,8 @@ class Keyspace:
         """The last applied (epoch, number) of each member that has made a proposal."""
         self.page_counts = PageCounts()
         self.journal = journal.stored(engine)
-        self.sweep_limit: int | None = None
-        """If set, the sweep keeps every event from this revision on, although it may be compacted."""
+        self.sweep_limits: dict[str, int] = {}
+        """By reader of events. The sweep keeps every event from these revisions on, although it may be compacted."""
         self.sweep_share = 1.0
         """The size of the sweep's next steps, as a share of the largest."""
         self.read_operations = Operations()
@@ -166,13 +166,13 @@ class Keyspace:
 
     @property
     def sweep_held(self) -> bool:
-        """Whether the next step of `sweep` must wait for a higher `sweep_limit`."""
+        """Whether the next step of `sweep` must wait for higher `sweep_limits`."""
         sweep = self._sweep
         return self._sweep_goal <= sweep.done == sweep.target < self.state.compacted and not self.tombstones.unclean
 
     @property
     def _sweep_goal(self) -> int:
-        return self.state.compacted if self.sweep_limit is None else min(self.sweep_limit, self.state.compacted)
+        return min([self.state.compacted, *self.sweep_limits.values()])
 
     @property
     def times(self) -> Times:
@@ -326,17 +326,23 @@ class Keyspace:
         """Compute, in slices, checksums of the state that reads see at the last commit."""
         return hashes.state_hashes(self.engine, self.tombstones, self.key_counts, self.revision, Meter())
 
-    def history(self, first: int, last: int, max_bytes: int) -> list[Change]:
+    def history(self, first: int, last: int, max_bytes: int, *, unswept: bool = False) -> list[Change]:
         """The changes of revisions `first` to `last` inclusive: whole revisions up to about `max_bytes`, and at least
-        one. Raises Compacted if `first` is below the compaction revision. A range tombstone counts as one change;
-        `revision_changes` expands it."""
+        one. A range tombstone counts as one change; `revision_changes` expands it.
+
+        Raises Compacted if `first` is below the compaction revision or, with `unswept`, once the sweep has reached it.
+        """
+        self._require_events(first, unswept)
         return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, self.compacted)
 
-    def revision_changes(self, revision: int, *, prev: bool = True) -> Iterator[list[Change]]:
-        """All changes of a revision, with a deletion for each key, in slices. Raises Compacted."""
-        if revision < self.compacted:
-            raise errors.Compacted
+    def revision_changes(self, revision: int, *, prev: bool = True, unswept: bool = False) -> Iterator[list[Change]]:
+        """All changes of a revision, with a deletion for each key, in slices. Raises like `history`."""
+        self._require_events(revision, unswept)
         return revision_changes(self.engine, self.tombstones, revision, self.compacted, prev=prev)
+
+    def _require_events(self, revision: int, unswept: bool) -> None:
+        if revision < (self._sweep.target if unswept else self.compacted):
+            raise errors.Compacted
 
     def save_counts(self) -> None:
         """Write a checkpoint of the key counts for the next start. No WriteTxn may be open."""

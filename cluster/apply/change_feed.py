@@ -31,6 +31,7 @@ FOLLOWERS_MAX: Final = 100
 REQUEST_BYTES_MAX: Final = 128 << 10
 REVISIONS_MAX: Final = 10_000
 SLICE_REVISIONS: Final = 50
+_READER: Final = "backup"
 
 
 class ChangeFeedCalls:
@@ -106,7 +107,10 @@ class ChangeFeedCalls:
             self._overdue = compactions.popleft()[1]
         self._followers = {client: last for client, last in self._followers.items() if now - last[0] < HOLD_SECONDS}
         needed = [revision for _, revision in self._followers.values()]
-        keyspace.sweep_limit = max(min(needed), self._overdue) if needed else None
+        if needed:
+            keyspace.sweep_limits[_READER] = max(min(needed), self._overdue)
+        else:
+            keyspace.sweep_limits.pop(_READER, None)
 
     # ---- RevisionTime
 

@@ -13,7 +13,12 @@ If auth is enabled, the watch process receives the users and roles as the first 
 they change. These messages are numbered like changes, so a lost one is detected.
 
 A deletion of very many keys is one change (storage/mvcc/range_tombstones.py). If a watcher needs the individual
-deletions, the watch process requests the revision and receives it in slices. Pure.
+deletions, the watch process requests the revision and receives it in slices.
+
+So even a watcher that keeps up can need the history, and a compaction must not take it away. Compacted events are
+therefore served until the sweep reaches them, and the sweep stops before the oldest revision that the watch process
+needs for such watchers. The watch process reports that revision when it learns of a compaction, and at every tick while
+it delays the sweep. If it is silent for HOLD_TICKS, the sweep continues. Pure.
 """
 
 from __future__ import annotations
@@ -42,6 +47,8 @@ from storage.keyspace import Change, Commit, Keyspace
 from storage.state import auth
 
 WINDOW_BYTES: Final = 32 << 20
+HOLD_TICKS: Final = 50
+_READER: Final = "watch"
 
 
 class Feed:
@@ -58,6 +65,7 @@ class Feed:
         """For Progress. The caller sets it before each tick."""
         self._guarded = False  # the watch process has received users and roles
         self._epoch = 0
+        self._silent_ticks = 0  # for which the sweep has waited without a report from the watch process
         self._sequence = 0
         self._unacknowledged: deque[tuple[int, int]] = deque()  # (sequence, bytes)
         self._unacknowledged_bytes = 0
@@ -74,9 +82,12 @@ class Feed:
                 self._send(WatchLost(message.session))
         elif isinstance(message, WatchDetach):
             self._open, self._revision = False, None
+            self._keyspace.sweep_limits.pop(_READER, None)
         elif isinstance(message, RevisionRequest):
             self._send(self._part(message))
         elif isinstance(message, WatchAck):
+            if message.needed:
+                self._keyspace.sweep_limits[_READER], self._silent_ticks = message.needed, 0
             while self._unacknowledged and self._unacknowledged[0][0] <= message.sequence:
                 self._unacknowledged_bytes -= self._unacknowledged.popleft()[1]
         else:
@@ -93,6 +104,7 @@ class Feed:
         self._unacknowledged.clear()
         self._unacknowledged_bytes = 0
         keyspace = self._keyspace
+        keyspace.sweep_limits.setdefault(_READER, keyspace.revision + 1)
         self._guarded = keyspace.auth.on
         state = (keyspace.revision, keyspace.compacted, term)
         self._send(WatchAttached(self._session, *state, self._guarded, self._prev))
@@ -158,8 +170,14 @@ class Feed:
 
     def tick(self, term: int) -> None:
         """Send the state of the store."""
+        keyspace = self._keyspace
+        if keyspace.sweep_limits.get(_READER, keyspace.compacted) < keyspace.compacted:
+            self._silent_ticks += 1
+            if self._silent_ticks > HOLD_TICKS:
+                del keyspace.sweep_limits[_READER]
+                self._silent_ticks = 0
         if self._open:
-            keyspace, self._term = self._keyspace, term
+            self._term = term
             state = (keyspace.revision, keyspace.compacted, term)
             self._send(Progress(self._session, self._sequence, *state, self.out_of_touch))
 
@@ -167,7 +185,7 @@ class Feed:
         keyspace, first = self._keyspace, request.first
         head = keyspace.revision
         try:
-            changes = keyspace.history(first, head, request.bytes_max) if first <= head else []
+            changes = keyspace.history(first, head, request.bytes_max, unswept=True) if first <= head else []
         except errors.Compacted:
             return History(request.session, request.id, first, first - 1, keyspace.compacted, [])
         covered = changes[-1].revision if changes else head
@@ -177,7 +195,7 @@ class Feed:
         keyspace = self._keyspace
         if self._revision is None or self._revision[0] != request.id:
             try:
-                slices = keyspace.revision_changes(request.revision, prev=self._prev)
+                slices = keyspace.revision_changes(request.revision, prev=self._prev, unswept=True)
             except errors.Compacted:
                 return RevisionPart(*request, 0, keyspace.compacted, [])
             self._revision = (request.id, slices)

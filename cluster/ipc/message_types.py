@@ -401,10 +401,12 @@ class WatchAttach(NamedTuple):
 
 
 class WatchAck(NamedTuple):
-    """The watch process has received all changes up to `sequence`. Sent at least every tick."""
+    """The watch process has received all changes up to `sequence`. Sent at least every tick. `needed` is the oldest
+    revision that a current watcher might still be sent, or 0 if no compaction has raised that question yet."""
 
     session: int
     sequence: int
+    needed: int
 
 
 class WatchDetach(NamedTuple):
@@ -508,8 +510,8 @@ class Progress(NamedTuple):
 
 
 class History(NamedTuple):
-    """The response to HistoryRequest: all changes in the revisions [first, covered]. There are none if `first` is
-    compacted."""
+    """The response to HistoryRequest: all changes in the revisions [first, covered]. There are none if the sweep
+    has reached `first`."""
 
     session: int
     id: int

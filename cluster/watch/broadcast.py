@@ -13,6 +13,8 @@ events so far, from any source, can continue with the next publication.
 An empty publication covers revisions without an event of the group. It is sent when a group has had no event for some
 time, so that clients also notice a gap at the end, or a publisher that is gone. Events that exceed
 PUBLICATION_BYTES_MAX together are not published. The subscribers see a gap instead, and fetch the events from streams.
+Such a gap is this process's doing, so it is remembered for GAP_TICKS, and a subscriber who comes to repair it counts as
+current: a compaction does not cancel its watch.
 
 Access: a client can subscribe to a group only if it knows the topic, 16 random bytes that are sent only in the response
 to a WatchCreateRequest, to a client that is authorized to read the whole range. A subscription to anything else
@@ -36,6 +38,7 @@ Pure: the caller supplies the random topics.
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -55,6 +58,7 @@ GROUPS_MAX = 10_000
 PUBLICATION_BYTES_MAX = 1 << 20
 """libzmq limits the queue of a subscriber only in messages, so this limits the memory that a stopped one holds."""
 GRACE_TICKS = 100
+GAP_TICKS = 20
 IDLE_TICKS = 10
 """A group gets an empty publication when it is behind `head` and has published nothing for this many ticks."""
 HEARTBEAT_TICKS = 30
@@ -110,20 +114,30 @@ class WatchSpec(NamedTuple):
         return start <= self.key if self.end is None else not self.end or start < self.end
 
 
+class Gap(NamedTuple):
+    """Events from revision `first` on were not published. The group had none from `quiet_since` up to there."""
+
+    quiet_since: int
+    first: int
+    tick: int
+
+
 class Group:
     """The watchers of one WatchSpec.
 
     last_event: the group has no event after this revision, as far as this process knows.
     covered: the last revision that a publication has covered.
     readers: the users who were given the topic.
+    gaps: those of the last GAP_TICKS, in order.
     """
 
-    __slots__ = ("covered", "last_event", "published_at", "readers", "spec", "subscribed", "topic", "wanted_at")
+    __slots__ = ("covered", "gaps", "last_event", "published_at", "readers", "spec", "subscribed", "topic", "wanted_at")
 
     def __init__(self, spec: WatchSpec, topic: bytes, head: int, now: int) -> None:
         self.spec, self.topic = spec, topic
         self.last_event = self.covered = head
         self.readers: set[Reader] = set()
+        self.gaps: deque[Gap] = deque()
         self.subscribed = False
         self.wanted_at = now  # tick at which a client was last given the topic, or the last subscriber left
         self.published_at = now
@@ -147,6 +161,8 @@ class Groups:
         self._by_topic: dict[bytes, Group] = {}
         self._ranges: RangeIndex[Group] = RangeIndex()
         self._due: dict[int, list[Group]] = {}  # by the tick at which they are checked next
+        self._gaps: deque[tuple[Gap, Group]] = deque()  # of all groups, in order
+        self._now = 0
 
     def __len__(self) -> int:
         return len(self._by_spec)
@@ -197,10 +213,30 @@ class Groups:
         had_subscribers, group.subscribed, group.wanted_at = group.subscribed, False, now
         return [HEAD.pack(topic, ENDED, ENDED)] if had_subscribers else []
 
-    def restart(self, head: int) -> None:
-        """This process has missed changes up to `head`: subscribers must see a gap there."""
+    def restart(self, first: int, head: int) -> None:
+        """This process has missed the changes from `first` to `head`: subscribers must see a gap there."""
         for group in self._by_topic.values():
-            group.last_event = head
+            self._omit(group, first, head)
+
+    def _omit(self, group: Group, first: int, last: int) -> None:
+        """The group's events from revision `first` to `last` are not published."""
+        if group.subscribed:
+            group.gaps.append(Gap(group.last_event + 1, first, self._now))
+            self._gaps.append((group.gaps[-1], group))
+        group.last_event = last
+
+    def gaps(self) -> list[int]:
+        """The revisions from which subscribers might be about to repair a gap."""
+        return [gap.first for gap, _ in self._gaps]
+
+    def repair_from(self, spec: WatchSpec, revision: int) -> int:
+        """Where a subscriber must continue who has everything before `revision` and has just seen a gap. 0 if this
+        process has left no such gap."""
+        group = self._by_spec.get(spec)
+        for gap in reversed(group.gaps) if group is not None else ():
+            if gap.quiet_since <= revision:
+                return max(gap.first, revision)
+        return 0
 
     def subscribe(self, topic: bytes, head: int, now: int) -> bytes | None:
         """Record a subscriber. Returns the publication that confirms it; None if there is no such topic."""
@@ -240,8 +276,7 @@ class Groups:
         for tombstone in tombstones:
             for group in self._by_spec.values():
                 if DELETE not in group.spec.filters and group.spec.overlaps(tombstone.start, tombstone.end):
-                    found.pop(group, None)
-                    group.last_event = last
+                    self._omit(group, min([tombstone.main, *[one.revision for one in found.pop(group, [])]]), last)
                     if group.subscribed:
                         yield group.publication(last, b"", now)
         for group, events in found.items():
@@ -250,12 +285,15 @@ class Groups:
                 if sum([len(field) for field in fields]) <= PUBLICATION_BYTES_MAX:
                     yield group.publication(last, b"".join([header, *fields]), now)
                 else:
-                    group.last_event = events[-1].revision
+                    self._omit(group, events[0].revision, events[-1].revision)
                     yield group.publication(last, b"", now)
             group.last_event = events[-1].revision
 
     def tick(self, head: int, now: int) -> list[bytes]:
         """Returns the empty publications that are due, and forgets groups that have been unused for GRACE_TICKS."""
+        self._now = now
+        while self._gaps and now - self._gaps[0][0].tick > GAP_TICKS:
+            self._gaps.popleft()[1].gaps.popleft()
         publications: list[bytes] = []
         kept = []
         checked = [group for tick in sorted(self._due) if tick <= now for group in self._due.pop(tick)]

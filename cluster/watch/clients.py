@@ -32,6 +32,8 @@ from kvorum.wire import Kind, Method
 STREAMS_MAX = 200_000
 PROBE_TICKS = 100
 """How often an idle client is sent an empty batch."""
+PATIENCE_TICKS = 20
+"""A watcher that falls behind counts as current until it has waited for its client for this many ticks in total."""
 UNSENT_MAX, ALL_UNSENT_MAX = 50_000, 250_000
 """Limits for unsent responses to requests: per stream, and in total."""
 CLOSES_MAX = 2 * STREAMS_MAX
@@ -56,8 +58,11 @@ class WatchClients:
         self.ranges: RangeIndex[Watcher] = RangeIndex()
         self.watcher_count = 0
         self.progress_watchers: dict[Watcher, None] = {}  # those with progress_notify
-        # Indexes of Watcher.state, as ordered sets. Only `set_state` writes them.
+        # Indexes of Watcher.state, in order of arrival. `set_state` maintains them.
         self.behind: dict[Watcher, None] = {}
+        self.current: dict[Watcher, int] = {}
+        """The watchers that are behind although their clients keep up, for example because their events must first be
+        fetched. A compaction does not cancel them. Each has the rest of its PATIENCE_TICKS."""
         self.catching_up: dict[Watcher, None] = {}
         self.awaiting_history: dict[Watcher, None] = {}
         self._stalled: dict[Watcher, None] = {}
@@ -122,6 +127,8 @@ class WatchClients:
         if watcher.state is state or watcher.state is WatcherState.CLOSED:
             return
         old, new = self._index_of(watcher.state), self._index_of(state)
+        if watcher.state is WatcherState.SYNCED:
+            self.current[watcher] = PATIENCE_TICKS
         watcher.state = state
         if old is not None:
             del old[watcher]
@@ -129,6 +136,7 @@ class WatchClients:
             new[watcher] = None
         if state is WatcherState.SYNCED or state is WatcherState.CLOSED:
             self.behind.pop(watcher, None)
+            self.current.pop(watcher, None)
         else:
             self.behind[watcher] = None
 
@@ -163,9 +171,11 @@ class WatchClients:
 
         Once the first has been sent the others count as sent: if the queue fills up in between, they wait in `unsent`.
         """
+        stream.blocked = True
         if stream.paused or stream.unsent:
             return False
         sent = self._send(stream.key.identity, _record(stream, responses[0]))
+        stream.blocked = not sent
         if sent is None:
             self.remove_client(stream.key.identity)
         elif sent and len(responses) > 1:
@@ -279,6 +289,11 @@ class WatchClients:
 
     def tick(self, now: int) -> None:
         """Probe the clients that are due, and retry stalled watchers and unsent records. `now` counts ticks."""
+        for watcher, patience in list(self.current.items()):
+            if watcher.stream.blocked or watcher.stream.paused:
+                self.current[watcher] = patience - 1
+                if patience == 1:
+                    del self.current[watcher]
         for watcher in list(self._stalled):
             self.set_state(watcher, WatcherState.CATCHING_UP)
         for identity in list(self._probes[now % PROBE_TICKS]):

@@ -81,7 +81,7 @@ class Delivery:
         them from history."""
         after_old_head = self.head + 1
         if self.head != head:
-            self.groups.restart(head)
+            self.groups.restart(after_old_head, head)
         if self.head != head or not keep_ring:
             self.ring.restart(head)
         self.head, self.compacted, self.term = head, compacted, term
@@ -169,13 +169,20 @@ class Delivery:
         """The first revision that must be fetched from apply; 0 if there is none."""
         return min((watcher.next for watcher in self.clients.awaiting_history), default=0)
 
+    def oldest_needed(self) -> int:
+        """The first revision that a current watcher, or a subscriber who is repairing a gap, has not been sent."""
+        return min([self.head + 1, *self.groups.gaps(), *[watcher.next for watcher in self.clients.current]])
+
     def on_history(self, item: History) -> None:
-        """Send a slice of apply's history to the watchers that need it; cancel those whose next revision is
-        compacted."""
-        if item.covered < item.first:  # compacted
+        """Send a slice of apply's history to the watchers that need it. Cancel those whose next revision is compacted,
+        but a current one only if apply no longer has that revision."""
+        clients, swept = self.clients, item.covered < item.first
+        if item.first < item.compacted:
             self.compacted = item.compacted
-            for watcher in [w for w in self.clients.behind if w.next < item.compacted]:
-                self.cancel_compacted(watcher)
+            for watcher in [w for w in clients.awaiting_history if w.next < item.compacted]:
+                if watcher not in clients.current or (swept and watcher.next <= item.first):
+                    self.cancel_compacted(watcher)
+        if swept:
             return
         tombstones: list[RangeTombstone] = []
         changes = self.without_compacted_prev(parse_changes(item.changes, tombstones))

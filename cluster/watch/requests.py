@@ -22,7 +22,7 @@ from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import Guard
 from cluster.watch.session import ApplySession
-from cluster.watch.streams import ACCEPTS_SHARED, Stream, StreamKey, Watcher
+from cluster.watch.streams import ACCEPTS_SHARED, Stream, StreamKey, Watcher, WatcherState
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -240,7 +240,12 @@ class RequestHandler:
         self._clients.respond(stream, created)
         if stream.key not in self._clients.streams:
             return  # sending the response showed that the client is gone
-        if watcher.next < self._delivery.compacted:
+        repair_from = self._groups.repair_from(watcher.spec, watcher.next) if request.broadcast else 0
+        if repair_from:
+            watcher.next = repair_from
+            self._clients.set_state(watcher, WatcherState.SYNCED)  # as it was on its topic, so that it stays current
+            self._delivery.update_state(watcher)
+        elif watcher.next < self._delivery.compacted:
             self._delivery.cancel_compacted(watcher)
         else:
             self._delivery.update_state(watcher)

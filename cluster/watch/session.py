@@ -66,6 +66,7 @@ class ApplySession:
         self._has_prev = False  # the changes of this session include the keys' previous state
         self._sequence = self._acknowledged = 0
         self._unacknowledged_bytes = 0
+        self._needed = 0  # see WatchAck
         self._apply_ticked = False  # since the last tick
         self._undelivered: list[Change] = []
         self._undelivered_bytes = self._undelivered_revision = 0
@@ -86,7 +87,7 @@ class ApplySession:
 
     def on_attached(self, item: WatchAttached) -> None:
         self.id, self.attaching = item.session, False
-        self._sequence = self._acknowledged = 0
+        self._sequence = self._acknowledged = self._needed = 0
         self._history_requested = False
         keep_ring = self._has_prev == bool(item.prev)  # else the ring's changes have the wrong form
         self._has_prev = bool(item.prev)  # not `wants_prev`: several attach requests can be in flight, and differ in it
@@ -120,6 +121,9 @@ class ApplySession:
     def on_progress(self, compacted: int, term: int) -> None:
         self._apply_ticked = True
         self._delivery.compacted, self._delivery.term = compacted, term
+        if compacted > self._needed:  # the sweep waits for this report
+            self._needed = self._delivery.oldest_needed()
+            self._acknowledge()
 
     def tick(self) -> None:
         """Acknowledge new messages, or probe a silent apply: a restarted one responds with WatchLost."""
@@ -129,7 +133,7 @@ class ApplySession:
 
     def _acknowledge(self) -> None:
         self._acknowledged, self._unacknowledged_bytes = self._sequence, 0
-        self._to_apply(WatchAck(self.id, self._sequence))
+        self._to_apply(WatchAck(self.id, self._sequence, self._needed))
 
     def identify(self, number: int, token: bytes) -> None:
         """Ask apply for the user of a token."""

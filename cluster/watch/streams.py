@@ -95,13 +95,24 @@ class Watcher:
 class Stream:
     """One watch stream of a client: its watchers by id, and the records that did not fit into the client's queue."""
 
-    __slots__ = ("accepts_shared", "key", "login", "next_id", "paused", "unsent", "unsent_responses", "watchers")
+    __slots__ = (
+        "accepts_shared",
+        "blocked",
+        "key",
+        "login",
+        "next_id",
+        "paused",
+        "unsent",
+        "unsent_responses",
+        "watchers",
+    )
 
     def __init__(self, key: StreamKey, accepts_shared: bool = False, login: Login | None = None) -> None:
         self.key, self.accepts_shared, self.login = key, accepts_shared, login
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.paused = False  # by the client: nothing is sent until it resumes the stream
+        self.blocked = False  # the last attempt to send events failed
         self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
         self.unsent_responses = 0  # responses to requests since `unsent` was last empty
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from kvorum import errors
 from storage import protobuf, row_keys
 from storage.engine.base import Engine, is_step_full
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered, tombstone_of
@@ -134,11 +133,9 @@ def events(
     engine: Engine, tombstones: RangeTombstones, first: int, last: int, max_bytes: int, compacted: int
 ) -> list[Change]:
     """The changes of revisions `first` to `last` inclusive: as many whole revisions as fit into `max_bytes`, and at
-    least one. Raises Compacted if `first` is below the compaction revision, which is itself readable, including its
-    deletions. A range tombstone is one change. A revision above REVISION_BYTES_MAX is also returned as one change: an
-    unbounded tombstone that starts at WHOLE_REVISION. `revision_changes` expands both."""
-    if first < compacted:
-        raise errors.Compacted
+    least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision above
+    REVISION_BYTES_MAX is also returned as one change: an unbounded tombstone that starts at WHOLE_REVISION.
+    `revision_changes` expands both."""
     found: list[Change] = []
     whole, size, current = 0, 0, -1  # `whole` counts the changes of complete revisions in `found`
     for row, event in engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0)):

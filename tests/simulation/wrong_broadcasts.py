@@ -35,7 +35,7 @@ class NamesAFirstThatIsTooLow(WithMutantPart):
 
 
 class _GoesOn(Groups):
-    def restart(self, head: int) -> None:
+    def restart(self, first: int, head: int) -> None:
         pass
 
 

@@ -182,7 +182,7 @@ class Trial:
         member = self.chance.choice([self.leader, self.follower])
         if self.chance.random() < 0.3:
             member.keyspace = Keyspace(member.keyspace.engine)
-        member.keyspace.sweep_limit = self.position.revision + 1 if self.chance.random() < 0.6 else None
+        member.keyspace.sweep_limits = {"backup": self.position.revision + 1} if self.chance.random() < 0.6 else {}
         for _ in range(self.chance.randrange(16)):
             member.keyspace.sweep()
 
@@ -257,9 +257,9 @@ def test_a_delayed_sweep_leaves_the_same_store() -> None:
     chance, delayed = random.Random(1), Member()
     for _ in range(300):
         delayed.write(pb.ActFor(node=True), random_request(chance, delayed.keyspace))
-        delayed.keyspace.sweep_limit = delayed.keyspace.compacted - chance.randrange(4)
+        delayed.keyspace.sweep_limits["backup"] = delayed.keyspace.compacted - chance.randrange(4)
         delayed.keyspace.sweep()
-    delayed.keyspace.sweep_limit, other = None, delayed.copy()
+    delayed.keyspace.sweep_limits, other = {}, delayed.copy()
     for member in (delayed, other):
         while member.keyspace.sweep():
             pass

@@ -132,7 +132,7 @@ def test_changes_without_a_subscriber_are_a_gap_for_the_next_one() -> None:
     all.unsubscribe(group.topic, 1)
     assert list(all.publications([seen(7, b"a")], 7, b"", 1)) == []
     assert told([all.subscribe(group.topic, 9, 2) or b""]) == [(1, 8, 9, b"")]
-    all.restart(20)
+    all.restart(8, 20)
     assert told(list(all.publications([seen(21, b"a")], 21, b"", 3)))[0][1:3] == (21, 21)
 
 

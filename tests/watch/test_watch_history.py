@@ -10,6 +10,7 @@ import pytest
 
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Tick
+from cluster.watch.clients import PATIENCE_TICKS
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -55,7 +56,7 @@ def progress(world: World, client: bytes) -> list[int]:
 
 
 def sweep(world: World) -> None:
-    while world.keyspace.sweep():
+    while not world.keyspace.sweep_held and world.keyspace.sweep():
         pass
 
 
@@ -163,6 +164,7 @@ def test_a_watcher_overtaken_by_a_compaction_is_cancelled_and_gets_nothing_more(
     for number in range(2, 6):
         world.put(b"k", b"%d" % number)
         world.settle(2)
+    world.settle(PATIENCE_TICKS)
     world.compact(5)
     sweep(world)
     world.put(b"k", b"6")

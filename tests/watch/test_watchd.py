@@ -477,7 +477,7 @@ def test_changes_are_acknowledged_by_their_size_and_at_a_tick(world: World) -> N
     world.feed.tick(1)
     world.to_watch.append(Tick())
     world.watchd.turn()
-    assert list(world.to_apply) == [WatchAck(1, 3), WatchAck(1, 4)]
+    assert list(world.to_apply) == [WatchAck(1, 3, 0), WatchAck(1, 4, 0)]
 
 
 @pytest.mark.parametrize("lost", [False, True])

@@ -91,7 +91,7 @@ def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkey
             world.delete(b"a", rng.choice([b"", b"c", b"z"]))
         elif what < 0.60 and world.keyspace.revision > world.keyspace.compacted + 8:
             world.compact(world.keyspace.revision - rng.randint(1, 6))
-            while world.keyspace.sweep():
+            while not world.keyspace.sweep_held and world.keyspace.sweep():
                 pass
         elif what < 0.70 and len(clients) < 8:
             clients.append(Client(len(clients), rng, world))

@@ -39,7 +39,7 @@ class Sweeper:
         self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
-        """Writes are about to be refused for lack of space, so there are no pauses, and no backup delays the sweep."""
+        """Writes are about to be refused for lack of space, so there are no pauses, and no reader delays the sweep."""
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
         self._share = 1.0  # of a whole step, which fits into STEP_SECONDS
@@ -55,7 +55,7 @@ class Sweeper:
 
     @property
     def paused(self) -> bool:
-        """Whether the sweep is in a pause between two steps, or waits for a backup."""
+        """Whether the sweep is in a pause between two steps, or waits for a backup or a watcher."""
         return self.sweeping and not self.busy
 
     def on_commit(self, commit: Commit) -> None:
@@ -88,7 +88,7 @@ class Sweeper:
     def _step(self) -> None:
         hit("applyBeforeSweep")
         if self.urgent:
-            self._keyspace.sweep_limit = None
+            self._keyspace.sweep_limits.clear()
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
         began = self._clock()
         self.sweeping = self._keyspace.sweep()
