@@ -38,6 +38,7 @@ from cluster.apply.calls.builder import CallOptions, build_calls
 from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
+from cluster.apply.damaged_history import DamagedHistory
 from cluster.apply.feed import Feed
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
@@ -56,6 +57,7 @@ from cluster.ipc.message_types import (
     AuditLines,
     ChangeRefused,
     Committed,
+    Damaged,
     Discard,
     Fenced,
     Fetch,
@@ -81,6 +83,7 @@ from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
 from storage.keyspace import Change, Commit, Keyspace, Outcome
 from storage.log.entry import Entry
@@ -147,13 +150,14 @@ class Applyd:
         self._timeout_ticks, self._clock, self._audit = options.session.timeout_ticks, clock, options.calls.audit
         self._unreported = 0  # bytes applied since the last report to raft
         self._backlog: list[Committed] = []  # entries that did not fit into the last turn
+        self.health = health = options.snapshots.health
         link.set_visible_revision(keyspace.revision)
 
         session = build_session(options.session, keyspace, node, metrics, link.to_raft)
         calls = build_calls(options.calls, session, link.reply, self._on_disconnect, self._on_stream_failure)
         auth = build_auth(options.auth, session, calls, self._propose_prepared)
-        reads = build_reads(session, calls, auth.guard.check_read)
-        space = build_space(options.space, session, calls, self._on_sweep_step)
+        reads = build_reads(session, calls, auth.guard.check_read, health)
+        space = build_space(options.space, session, calls, health, self._on_sweep_step)
         snapshots, catch_up = build_snapshots(options.snapshots, session, calls, space.flushes, options.calls.address)
         lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
 
@@ -162,8 +166,9 @@ class Applyd:
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
         self.feed = Feed(keyspace, link.to_watch, first_session=raft.epoch << 32)
+        self._history = DamagedHistory(self.feed, health, link.to_watch, raft.election_ticks)
         self.shutdown = Shutdown(keyspace, raft, reads.pending, calls.outbox)
-        self._corruption = CorruptionCheck(keyspace, raft, *member.corruption_check, clock)
+        self._corruption = CorruptionCheck(keyspace, raft, health, *member.corruption_check, clock)
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies)
@@ -297,8 +302,10 @@ class Applyd:
                     raise Superseded(f"apply process {self.raft.epoch} was replaced by {epoch}")
                 if session:
                     self.raft.attach(self._catch_up.ready)
-            case WatchAttach() | WatchAck() | WatchDetach() | HistoryRequest() | RevisionRequest():
+            case WatchAttach() | WatchAck() | WatchDetach():
                 self.feed.handle(item, self.raft.high_water.term)
+            case HistoryRequest() | RevisionRequest():
+                self._history.handle(item, self.raft.high_water.term)
             case Identify():
                 self._auth_sharing.identify(item)
             case AuditLines():
@@ -339,12 +346,15 @@ class Applyd:
     def _apply(self, committed: list[Committed]) -> list[Change]:
         """Apply the entries and respond to this member's own callers. Returns the changes. After a full store batch,
         the remaining entries wait for the next turn, so that responses and changes are sent before more are
-        produced."""
+        produced. A stalled store drops the entries: the log keeps them for its replacement."""
+        if self.health.stalled:
+            self._backlog = []
+            return []
         raft, before, waiting = self.raft, self.keyspace.state.applied, self._backlog + committed
         entries = [entry for message in waiting if message.session == raft.session for entry in message.entries]
         commit = self._apply_batch(entries, len(committed))
         changes = commit.changes
-        while (done := commit.state.applied - before) < len(entries) and not commit.full:
+        while (done := commit.state.applied - before) < len(entries) and not (commit.full or self.health.stalled):
             commit = self._apply_batch(entries[done:], 0)
             changes += commit.changes
         self._backlog = [Committed(raft.session, entries[done:])] if done < len(entries) else []
@@ -367,7 +377,12 @@ class Applyd:
                 continue
             origin, epoch, number = origin_of(entry.data)
             is_own = proposals.is_own(origin, epoch)
-            outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
+            try:
+                outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
+            except StoreDamaged as found:  # the transaction has a part of this entry, so it is discarded
+                self.health.found(found)
+                self.health.stalled = True
+                return self._apply_batch(entries[: entry.index - entries[0].index], messages)
             if is_own and not outcome.skipped:
                 own.append((number, outcome))
             if txn.checks or txn.full:
@@ -446,6 +461,8 @@ class Applyd:
         raft.ticks += 1
         if raft.session:
             self._report()
+            if self.health.damage:
+                raft.send(Damaged(raft.session, int(self.health.stalled)))
         else:
             raft.attach(self._catch_up.ready)
         self._auth.logins.tick()
@@ -467,6 +484,7 @@ class Applyd:
         self.space.flushes.tick(raft.ticks)
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
+        self._history.tick(replacing=self._catch_up.receiving)
         self._reads.ranges.tick()
         self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)

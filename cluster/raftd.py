@@ -39,6 +39,7 @@ from cluster.ipc.message_types import (
     Attached,
     ChangeMembership,
     ChangeRefused,
+    Damaged,
     DurableIndex,
     Fenced,
     ForwardedRequest,
@@ -151,7 +152,7 @@ class Raftd:
         session: int = 0,
         strict_reconfig: bool = True,
         members_unknown: bool = False,
-        had_other_voters: bool = False,
+        has_damaged_store: bool = False,
         tick_seconds: float = 0.1,
         listening: Listening | None = None,
     ) -> None:
@@ -159,7 +160,7 @@ class Raftd:
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
         # The store lacks entries that precede the log, so its membership may be outdated. This member must not lead.
         self._members_unknown = members_unknown
-        self._had_other_voters = had_other_voters  # according to the damaged store that is being replaced
+        self._has_damaged_store = has_damaged_store
         self._election_ticks, self._listening = election_ticks, listening
         self._store_indexes = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
@@ -191,7 +192,7 @@ class Raftd:
         self._retention = LogRetention(core.config.id, catch_up_entries)
         self._released = 0
         self._newest_segment = 0
-        self._snapshots = Snapshots(self, link)
+        self._snapshots = Snapshots(self, link, self._peers)
         self._handover = Handover(core, self._peers, hang_ticks=2 * election_ticks)
         self._handover_log = logger.RateLimited()
         self._ticks = 0
@@ -288,6 +289,9 @@ class Raftd:
                     if is_upgraded:
                         self.link.require_sessions()
                     self._applied(index, durable)
+            case Damaged(session, stalled):
+                if self._check_session(session):
+                    self._snapshots.on_damaged(stalled=bool(stalled))
             case Tick():
                 self._tick()
             case DurableIndex(sender, index, can_lead):
@@ -385,6 +389,8 @@ class Raftd:
             self._ids = RequestIds(epoch)
         self._epoch, self._attached, self._silent_ticks = epoch, True, 0
         self._feed.begin(self._session, applied)
+        self._snapshots.attached()
+        self._retention.rewind(applied)
         self._changes.attached(applied)
         self.link.reply(Attached(self._session))
         self._status = Status(self._session, 0, 0, 0)
@@ -396,10 +402,10 @@ class Raftd:
     def _check_log(self) -> None:
         """Raise LogLost if the log does not continue the store. A lost store has only the initial membership. If that
         is this member alone, the cluster may have grown since and have a snapshot for it, so the member listens for
-        others before it gives up. If the store was set aside as damaged, other members are known to exist, and it waits
-        for them."""
+        others before it gives up. If the store is damaged, it waits for them: apply exits if that store had no other
+        members."""
         log, listening = self.core.log, self._listening
-        listens = self._had_other_voters or (listening is not None and not listening.is_over(self._ticks, 0))
+        listens = self._has_damaged_store or (listening is not None and not listening.is_over(self._ticks, 0))
         alone = self._peers.newest.voters == {self.core.id} and not (self._members_unknown and listens)
         check_log(log.first_index, log.last_index, self._store_indexes[0], self._store_indexes[1], alone=alone)
 
@@ -412,6 +418,11 @@ class Raftd:
     def store_has_gap(self) -> bool:
         """Whether there is a gap between the store's applied index and the first entry of the log."""
         return self._feed.store_has_gap
+
+    def active_peers(self) -> list[int]:
+        """The other members that were recently active, those with the highest durable index first."""
+        active = [id for id in self._peers.urls if self._peers.reachable(id, self._ticks)]
+        return sorted(active, key=self._retention.durable, reverse=True)
 
     # ---- membership
 
@@ -458,10 +469,10 @@ class Raftd:
     def _release(self) -> None:
         """Release the entries that this member's store has applied durably, but none above the commit index, which can
         lag after a restart. On a nearly full disk, free space matters more than keeping entries for other members."""
-        active = [id for id in self._peers.urls if self._peers.reachable(id, self._ticks)]
+        active = self.active_peers()
         bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= HANDOVER_BYTES else 0
-        up_to = self._retention.up_to(active=active, excess=self.wal.excess(bytes_max))
-        up_to = min(up_to, self.core.applicable)
+        up_to = self._retention.up_to(active=active, excess=self.wal.excess(bytes_max), keep=self._snapshots.damaged)
+        up_to = min(up_to, self.core.applicable, self._snapshots.installing)
         if up_to > self._released:
             self._released = up_to
             self.core.release(up_to)
@@ -504,7 +515,7 @@ class Raftd:
         patience = REPORT_TICKS - 1 + self._election_ticks * (1 + self._feed.largest_bytes // LARGE_BYTES)
         has_changed = handover.update_eligibility(
             participates=self._participation.participates,
-            serves=self._attached and self._silent_ticks <= patience and not self.store_has_gap,
+            serves=self._attached and self._silent_ticks <= patience and self._snapshots.store_applies,
             write_ticks=self._ticks - self._syncing[0][1] if self._syncing else 0,
             free_bytes=self.wal.free_bytes(),
         )

@@ -31,9 +31,11 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.session.store_health import StoreHealth
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Commit, Keyspace, Scan
 from storage.log.configuration import members
 from storage.mvcc.reads import Steps
@@ -87,9 +89,15 @@ class CorruptionCheck:
     """
 
     def __init__(
-        self, keyspace: Keyspace, raft: RaftClient, seconds: int, initial: bool, clock: Callable[[], float]
+        self,
+        keyspace: Keyspace,
+        raft: RaftClient,
+        health: StoreHealth,
+        seconds: int,
+        initial: bool,
+        clock: Callable[[], float],
     ) -> None:
-        self._keyspace, self._raft = keyspace, raft
+        self._keyspace, self._raft, self._health = keyspace, raft, health
         self._seconds, self._initial, self._clock = seconds, initial, clock
         self._next_at = clock() + seconds
         self._revision = self._entry = 0  # of the current check
@@ -138,6 +146,9 @@ class CorruptionCheck:
             try:
                 next(self._steps)
             except StopIteration:
+                self._steps = None
+            except StoreDamaged as found:  # this member sends no hash
+                self._health.found(found)
                 self._steps = None
 
     def _hash_and_report(self, revision: int, entry: int) -> Steps[None]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,17 +19,18 @@ from cluster.apply.measurements import Measurements
 from cluster.apply.reporter import StoreWrites
 from cluster.apply.session.builder import SessionOptions
 from cluster.apply.session.high_water import open_high_water
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.snapshots.builder import SnapshotOptions
-from cluster.apply.snapshots.catch_up import Replaced
+from cluster.apply.snapshots.catch_up import Replaced, Replayed
 from cluster.apply.snapshots.exporter import Exporter
 from cluster.apply.snapshots.fetcher import FetcherProcess
-from cluster.apply.snapshots.store_repair import StoreRepair
+from cluster.apply.snapshots.store_repair import StoreRepair, Stranded
 from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
 from cluster.apply.space.reserve_file import ReserveFile
 from cluster.applyd import Applyd, MemberOptions, Options, Superseded
 from cluster.config import tokens
-from cluster.config.identity import Node, first_members
+from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.ipc.transport import ApplyLink
 from cluster.runtime import log
@@ -42,9 +43,7 @@ from kvorum._files import free_bytes
 from native import compile
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
-from storage.engine.write_buffer import WriteBuffer
 from storage.keyspace import Keyspace
-from storage.migrations.detection import note_store_format
 from storage.snapshot import damage, replacement
 from storage.state.requests import Limits
 from storage.store_state import UnknownFormat
@@ -56,11 +55,12 @@ CHECK_MS = 500
 """How often the store is checked for errors from its background work or from an export."""
 
 
-def _replace(process: Process, engine: RocksEngine, store: Path) -> int:
-    """Install the received store, which the next apply process will open. Returns the exit code."""
-    engine.close()
+def _replace(process: Process, engine: RocksEngine, store: Path, replace: Callable[[Path], None]) -> int:
+    """Close the store and `replace` it. The next apply process opens the new one. Returns the exit code."""
+    with suppress(StoreDamaged):  # a damaged store can refuse its last flush
+        engine.close()
     try:
-        replacement.install(store)
+        replace(store)
     except OSError as error:
         return process.fatal(exit_for(error), f"cannot replace the store in {store}: {error}")
     return 0
@@ -83,27 +83,23 @@ def main(argv: Sequence[str]) -> int:
     metrics = ApplyMetrics()
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
     metrics.compiled.set(not compile.why_interpreted)
-    store = Path(config.store_dir)
-    repair, reserve = StoreRepair(config, process, metrics), ReserveFile(config.data_dir)
-    engine: RocksEngine | None = None
+    repair, reserve = StoreRepair(config, metrics), ReserveFile(config.data_dir)
     keyspace: Keyspace | None = None
     try:
-        replacement.recover(store)
-        damage.verify(store)
-        engine = RocksEngine(store, cache_bytes=config.cache_bytes, value_cache_bytes=config.value_cache_bytes)
+        engine, keyspace = repair.open()
         engine.on_write = StoreWrites(metrics, config.warning_apply_ms / 1000).written
         engine.on_flush = metrics.flush_seconds.observe
-        keyspace = Keyspace(WriteBuffer(engine), first_members(config))
-        with suppress(OSError):  # the disk can be full, and this record only speeds up the next start
-            note_store_format(store)
-        return _serve(process, config, epoch, metrics, engine, keyspace, repair, reserve)
-    except UnknownFormat as unknown:
-        return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
-    except StoreDamaged as found:
-        if engine is not None:
+        try:
+            return _serve(process, config, epoch, metrics, engine, keyspace, repair, reserve)
+        except StoreDamaged as found:
+            repair.interrupted(found)
             with suppress(OSError):  # a damaged store refuses its last flush, and the log has those entries
                 engine.close()
-        return repair.damaged(found, keyspace)
+            return 0
+    except UnknownFormat as unknown:
+        return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
+    except Stranded as stranded:
+        return process.fatal(Exit.DAMAGED, str(stranded))
     except OSError as error:
         if exit_for(error) == Exit.NO_SPACE:
             reserve.release()
@@ -123,6 +119,7 @@ def _options(
     exporter: Exporter,
     jwt: JwtTokens | None,
     audit: Audit | None,
+    health: StoreHealth,
 ) -> Options:
     transfers = Transfers(metrics, time.monotonic, keyspace)
     return Options(
@@ -154,7 +151,7 @@ def _options(
             rewriting_bytes=engine.rewriting_bytes,
             reserve=reserve,
         ),
-        SnapshotOptions(export=exporter.start, fetcher=FetcherProcess(config, transfers), transfers=transfers),
+        SnapshotOptions(exporter.start, FetcherProcess(config, transfers), transfers, health),
         MemberOptions(
             limits=Limits(config.max_txn_ops, config.max_request_bytes),
             lease_seconds_min=-(-3 * config.election_ms // 2000),
@@ -176,7 +173,7 @@ def _serve(
     repair: StoreRepair,
     reserve: ReserveFile,
 ) -> int:
-    """Run the loop on the open store. Returns the exit code. Raises the store's OSError."""
+    """Run the loop on the open store. Returns the exit code. Raises Stranded, or the store's OSError."""
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:
@@ -188,7 +185,7 @@ def _serve(
         return process.fatal(Exit.USAGE, f"--auth-token: {unusable}")
     audit_file, audit = _audit_log(config, metrics)
     exporter = Exporter(config.store_dir, link.wake_on)
-    options = _options(config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit)
+    options = _options(config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health)
     applyd = Applyd(keyspace, link, Node(config), metrics, options)
     process.freeze_heap()
     heap, release_at, check_at, tick = Heap(), 0, 0, -1
@@ -210,7 +207,8 @@ def _serve(
             if applyd.raft.ticks != tick:
                 tick = applyd.raft.ticks
                 applyd.activity.tick(link.tracker)
-                engine.fit_compactions(free_bytes(config.store_dir))
+                if repair.may_compact:
+                    engine.fit_compactions(free_bytes(config.store_dir))
             if applyd.raft.ticks >= check_at:
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
                 if engine.check():
@@ -224,7 +222,14 @@ def _serve(
     except Replaced as replaced:
         log.info(str(replaced))
         metrics.installing_snapshot.set(1)  # the supervisor resets it when this process has ended
-        return _replace(process, engine, Path(config.store_dir))
+        return _replace(process, engine, Path(config.store_dir), replacement.install)
+    except Replayed as replayed:
+        log.info(str(replayed))
+        return _replace(process, engine, Path(config.store_dir), damage.set_aside)
+    except Stranded:
+        with suppress(OSError):  # the flush only brings the store closer to its log, for an export
+            keyspace.engine.close()
+        raise
     if audit_file is not None:
         audit_file.close()
     return 0

@@ -30,7 +30,7 @@ from storage.disk_space import WAL_RESERVE_BYTES
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
-from storage.snapshot.damage import aside
+from storage.snapshot.damage import aside, reported
 
 
 def _first_attach(process: Process, link: RaftLink) -> Attach | None:
@@ -89,7 +89,7 @@ def build(
         catch_up_entries=node.snapshot_catchup_entries,
         strict_reconfig=node.strict_reconfig_check,
         members_unknown=applied < first - 1,
-        had_other_voters=aside(Path(node.store_dir)).exists(),
+        has_damaged_store=bool(reported(Path(node.store_dir))) or aside(Path(node.store_dir)).exists(),
         tick_seconds=node.heartbeat_ms / 1000,
         listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
     )

@@ -1,7 +1,7 @@
 """The messages between the processes of a node, and the control messages between raft processes.
 
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, ForwardResponse,
-                      MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay
+                      MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
                       ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, RevisionRequest, Identify, AuditLines
@@ -65,7 +65,7 @@ class Introduced(NamedTuple):
 
 class SnapshotNeeded(NamedTuple):
     """Between raft processes: the receiver needs a snapshot that contains entry `index`, and `sources` have one. From a
-    member to the leader, without sources: `sender` needs one."""
+    member of release 0.2.0 or earlier to the leader, without sources: `sender` needs one."""
 
     sender: int
     index: int  # type: ignore[assignment]  # hides tuple.index
@@ -200,6 +200,13 @@ class Applied(NamedTuple):
     durable: int
     has_old_members: int = 0
     is_upgraded: int = 0
+
+
+class Damaged(NamedTuple):
+    """The store is damaged, and needs a replacement. `stalled` is 1 if it applies no more entries. Sent every tick."""
+
+    session: int
+    stalled: int
 
 
 class MoveLeader(NamedTuple):
@@ -369,7 +376,7 @@ class SnapshotWanted(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """The log lacks entries that this store has not applied. Fetch a snapshot that contains `index`."""
+    """The store is damaged, or needs entries that the log lacks. Fetch a snapshot that contains `index`."""
 
     session: int
     index: int  # type: ignore[assignment]
@@ -377,7 +384,7 @@ class Fetch(NamedTuple):
 
 
 class Install(NamedTuple):
-    """The log now durably begins after entry `index`, so the snapshot at `index` must replace the store."""
+    """The log durably continues the snapshot at `index`, which must replace the store. Index 0 is the empty store."""
 
     session: int
     index: int  # type: ignore[assignment]
@@ -538,5 +545,5 @@ Message = (
     | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
-    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines
+    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines | Damaged
 )  # fmt: skip

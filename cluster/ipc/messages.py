@@ -36,6 +36,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     40: (types.SnapshotWanted, struct.Struct("<QQQQ")),
     42: (types.Install, struct.Struct("<QQ")),
     43: (types.Discard, struct.Struct("<QQ")),
+    46: (types.Damaged, struct.Struct("<QB")),
     20: (types.WatchAttach, struct.Struct("<QB")),
     21: (types.WatchAck, struct.Struct("<QQ")),
     23: (types.WatchDetach, struct.Struct("<Q")),

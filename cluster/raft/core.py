@@ -315,6 +315,15 @@ class Raft(Elections):
             self._hold(Message(MessageType.APPEND_REPLY, self.leader, self.id, self.term, index=self.log.committed))
         return taken
 
+    def announce_log_start(self, to: int) -> None:
+        """Tell a member that the entry before this member's log is committed. Without a leader, that member may have
+        the entry and not know this, so its store could not become a snapshot that this log continues."""
+        index = self.log.first_index - 1
+        if index:
+            self._send(
+                Message(MessageType.COMMITTED, to, self.id, self.term, index=index, log_term=self.log.term(index))
+            )
+
     def release(self, index: int) -> None:
         """Compact the log up to `index`. This member's store must have applied these entries durably.
 

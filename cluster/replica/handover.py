@@ -47,7 +47,7 @@ class Handover:
         """
         before = self.problem
         if not serves:
-            self.problem = "its apply process does not respond, or its store lacks entries"
+            self.problem = "its apply process does not respond, or its store lacks entries or cannot apply them"
         elif write_ticks > self._hang_ticks:
             self.problem = "a write to its WAL has been pending for too long"
         else:

@@ -30,13 +30,18 @@ class LogRetention:
         self._durable[member] = index
         return True
 
-    def up_to(self, *, active: Collection[int], excess: int) -> int:
+    def rewind(self, applied: int) -> None:
+        """This member's store has applied only `applied`. A replacement can be older than the store before it."""
+        self._durable[self._own] = min(self.durable(self._own), applied)
+
+    def up_to(self, *, active: Collection[int], excess: int, keep: bool = False) -> int:
         """The highest index that can be released.
 
         Args:
           active: the other members that were recently active.
           excess: the index up to which entries must be released to meet the size limit; 0 if it is met.
+          keep: release only the excess, because this member's store may be replaced by an older one.
         """
         durable = self.durable(self._own)
-        kept_for_others = min([durable - self._catch_up, *map(self.durable, active)])
+        kept_for_others = 0 if keep else min([durable - self._catch_up, *map(self.durable, active)])
         return min(durable, max(kept_for_others, excess))

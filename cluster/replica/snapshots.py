@@ -8,28 +8,31 @@ Any of these messages can get lost. The leader repeats its request after REPEAT_
 beginning of the log, and apply (cluster/apply/snapshots/catch_up.py) repeats SnapshotReady until it gets Install or
 Discard. So no other state has to survive the restart of a process.
 
-There can also be a gap between a member's store and its own log: after a crash between the last two steps, or if the
-store was lost. Then raft sends apply no entries. If apply has a snapshot that the log continues, that snapshot replaces
-the store at once. Otherwise this member requests one from the leader. Pure.
+A member also needs a new store if its own is damaged, or if there is a gap between the store and its own log: after a
+crash between the last two steps, or if the store was lost. It then needs no leader, which may not exist until it has
+recovered. Any member's store holds only committed entries, so it fetches from all active peers in turn, and installs a
+snapshot that its log continues, even one that is older than its store. A log that begins at entry 1 continues the empty
+store. The log loses nothing by this, so the member keeps every promise that it has made in Raft.
+
+The old store stays until Install. From then until the new store attaches, the log releases nothing that it needs. Pure.
 """
 
 from __future__ import annotations
 
 from typing import Protocol
 
+from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotNeeded, SnapshotReady, SnapshotWanted
 from cluster.raft.core import Append, Raft, Role, SnapshotMetadata
+from cluster.raft.membership import NEVER
+from cluster.replica.peers import Peers
+from cluster.replica.snapshot_sources import Source, encode_sources
 
 REPEAT_TICKS = 10
 
 
 class Link(Protocol):
     def to_apply(self, message: Message) -> None: ...
-
-    def send_snapshot_needed(self, to: int, index: int, sources: bytes) -> None:
-        """Notify `to` that it needs a snapshot that contains entry `index`. Without `sources`, request one for this
-        member."""
-        ...
 
 
 class Host(Protocol):
@@ -47,10 +50,17 @@ class Host(Protocol):
         """Whether there is a gap between the store's applied index and the first entry of the log."""
         ...
 
+    def active_peers(self) -> list[int]:
+        """The other members that were recently active, those with the highest durable index first."""
+        ...
+
 
 class Snapshots:
-    def __init__(self, host: Host, link: Link) -> None:
-        self._host, self._link = host, link
+    def __init__(self, host: Host, link: Link, peers: Peers) -> None:
+        self._host, self._link, self._peers = host, link, peers
+        self.damaged = self._stalled = False
+        self.installing = NEVER
+        """The index of the snapshot that apply was told to install in this session."""
         self._requested: dict[int, int] = {}  # members that need a snapshot, and the tick of the request
         self._restoring = False  # the restart of the log is being written
         self._ticks = 0
@@ -62,9 +72,47 @@ class Snapshots:
             if self._ticks - tick >= REPEAT_TICKS:
                 del self._requested[member]
                 core.snapshot_ended(member)
-        lacks = self._host.store_has_gap and not self._restoring
-        if lacks and self._ticks % REPEAT_TICKS == 0 and core.leader not in (0, core.id):
-            self._link.send_snapshot_needed(core.leader, core.log.first_index - 1, b"")
+        if self._needs_store and not self._restoring and self._ticks % REPEAT_TICKS == 0:
+            self._find_store()
+
+    # ---- this member's store
+
+    def attached(self) -> None:
+        """A session with apply has begun, perhaps with another store."""
+        self.damaged = self._stalled = False
+        self.installing = NEVER
+
+    def on_damaged(self, *, stalled: bool) -> None:
+        self.damaged, self._stalled = True, stalled
+
+    @property
+    def store_applies(self) -> bool:
+        """Whether the store can apply the entries of the log."""
+        return not (self._stalled or self._host.store_has_gap)
+
+    @property
+    def _needs_store(self) -> bool:
+        return self.damaged or self._host.store_has_gap
+
+    def _find_store(self) -> None:
+        core, peers = self._host.core, self._peers
+        index = core.log.first_index - 1
+        if not index and core.log.last_index and peers.urls:
+            self._install(0)
+            return
+        members = sorted(self._host.active_peers(), key=lambda member: member == core.leader)
+        if not core.leader:
+            for member in members:
+                core.announce_log_start(member)
+        if peers.newest.base > core.log.last_index:  # a snapshot that restarts the log must have the current membership
+            index = peers.newest.base
+        sources = [Source(id, peer_address(url)) for id in members for url in peers.urls[id].split(",")]
+        if sources:
+            self._link.to_apply(Fetch(self._host.session, index, encode_sources(sources)))
+
+    def _install(self, index: int) -> None:
+        self.installing = min(self.installing, index)
+        self._link.to_apply(Install(self._host.session, index))
 
     # ---- the leader
 
@@ -96,10 +144,10 @@ class Snapshots:
         if core.restore(snapshot):
             self._restoring = True
             core.eligible = False  # until the snapshot has replaced the store
-        elif not self._host.store_has_gap or not core.log.matches(snapshot.index, snapshot.term):
+        elif not self._needs_store or not core.log.matches(snapshot.index, snapshot.term):
             self._link.to_apply(Discard(message.session, snapshot.index))
-        elif snapshot.index <= core.log.stable_index:  # the store must not be ahead of the log on disk
-            self._link.to_apply(Install(message.session, snapshot.index))
+        elif snapshot.index <= core.log.durably_committed:  # the store must not be ahead of the log on disk
+            self._install(snapshot.index)
 
     def durable(self, append: Append) -> None:
         """Handle a completed WAL write."""
@@ -107,4 +155,4 @@ class Snapshots:
             return
         self._restoring = False
         if self._host.session:
-            self._link.to_apply(Install(self._host.session, append.snapshot.index))
+            self._install(append.snapshot.index)

@@ -172,7 +172,7 @@ class ApplyMetrics(MemberMetricSet):
             "kvorum_store_damages_total", "Times that corruption was detected in this member's store."
         )
         self.store_rebuilding = self.gauge(
-            "kvorum_store_rebuilding", "1 while a corrupt store is being replaced, else 0."
+            "kvorum_store_rebuilding", "1 from the detection of damage in the store until it is replaced, else 0."
         )
         self.db_size_bytes = self.gauge(
             "etcd_mvcc_db_total_size_in_bytes",

@@ -12,7 +12,8 @@ marked as committed, the next start appends another.
 While another member is running, this one refuses to start: the cluster may still work, and there must not be two. A
 flag that was left in the settings therefore does no harm after the cluster has gained new members.
 
-If a crash interrupted the installation of a snapshot, the installation is completed first.
+If a crash interrupted the installation of a snapshot, the installation is completed first. A damaged store
+that opens is used as it is, and the node keeps reporting the damage.
 
 The supervisor runs this module before the node's processes start, in a separate process because it opens the store.
 """
@@ -35,12 +36,14 @@ from cluster.startup.join import is_running
 from cluster.startup.own_log import OwnLog
 from kvorum import etcd_pb2 as pb
 from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import Entry, EntryKind, HardState
 from storage.log.wal import Damaged, Recovered, WriteAheadLog
 from storage.snapshot import damage, replacement
-from storage.state.membership import Membership, after
+from storage.snapshot.checkpoint import inspect
+from storage.state.membership import Contents, Membership, after
 from storage.store_state import UnknownFormat
 
 SLICE_BYTES = 1 << 20
@@ -72,23 +75,41 @@ def forced_entry(own: pb.Member, memberships: Sequence[Membership], found: Recov
     return HardState(term, own.ID, index), Entry(term, index, EntryKind.CONFIG, data)
 
 
-def open_store(store: Path, begin: int) -> RocksEngine:
-    """Open the store, first installing a pending snapshot if the log begins right after it. Raises OSError."""
+def open_store(store: Path, found: Recovered) -> RocksEngine:
+    """Open the best store that the log continues: a received snapshot, else the member's own, even if it is damaged.
+    Raises OSError."""
     replacement.recover(store)
     snapshot = replacement.ready(store)
-    if snapshot is not None and snapshot.index == begin:
+    if snapshot is not None and _is_needed(store, snapshot, found):
         replacement.install(store)
+    elif found.prev[0] and damage.put_back(store):
+        log.warn(f"--force-new-cluster: {damage.aside(store)} is moved back to {store}, because nothing replaced it")
     damage.verify(store)
     return RocksEngine(store)
+
+
+def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
+    """Whether the log continues the snapshot, and the store is damaged or precedes the log."""
+    terms = [found.prev[1], *(term for first, term in found.terms if first <= snapshot.index)]
+    if not found.prev[0] <= snapshot.index <= found.last_index or terms[-1] != snapshot.term:
+        return False
+    if snapshot.index == found.prev[0] or damage.reported(store) or not (store / "CURRENT").exists():
+        return True
+    try:
+        return inspect(store)[0].index < found.prev[0]
+    except StoreDamaged:
+        return True
 
 
 def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, keyspace: Keyspace) -> int:
     """Make this member the only one, or log why it can't be. Returns the exit code."""
     own, applied = config.member_id, keyspace.applied[0]
     if not found.prev[0] <= applied <= found.last_index:
+        kept = damage.aside(Path(config.store_dir))
         log.error(
             f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} "
             f"to {found.last_index}: one of the two is incomplete, so this member can't continue alone"
+            + (f". Its earlier store is in {kept}: put that in its place, and try again" if kept.exists() else "")
         )
         return Exit.DAMAGED
     memberships = open_memberships(wal, found, keyspace)
@@ -118,11 +139,15 @@ def main(argv: list[str]) -> int:
     config = NodeConfig.load(argv[0])
     try:
         wal, found = WriteAheadLog.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
-        with closing(wal), closing(open_store(Path(config.store_dir), found.prev[0])) as engine:
+        with closing(wal), closing(open_store(Path(config.store_dir), found)) as engine:
             OwnLog(config.data_dir, wal.log_id, is_new=not found.last_index)  # raises if the log was refused
             return force(config, wal, found, Keyspace(engine, first_members(config)))
     except (Damaged, UnknownFormat, UnusableDataDir) as unusable:
         log.error(str(unusable))
+        return Exit.DAMAGED
+    except StoreDamaged as found_damage:
+        what = f"the store in {config.store_dir} is damaged: {found_damage}"
+        log.error(f"--force-new-cluster: {what}. {damage.remedy(config.data_dir)}")
         return Exit.DAMAGED
     except OSError as error:
         log.error(f"--force-new-cluster: {error}")

@@ -37,6 +37,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_other_clusters(survey),
         *_quorum(survey),
         *_silent(survey),
+        *_damage(survey),
         *_alarms(survey),
         *_reads(survey),
         *_behind(survey),
@@ -110,6 +111,23 @@ def _silent(survey: Survey) -> Iterator[Problem]:
             yield Problem(one.name, f"It does not answer: {one.error}.", remedy)
 
 
+_DAMAGED = "kvorum: this member's store is damaged: "
+
+
+def _damage(survey: Survey) -> Iterator[Problem]:
+    for one, status in survey.answering:
+        found = [text.removeprefix(_DAMAGED) for text in status.errors if text.startswith(_DAMAGED)]
+        if found:
+            remedy = (
+                "It replaces the store by itself once it reaches a member with an intact one. If there is none, "
+                f'restore a backup or use `kvorum export --salvage`: see "Repair a damaged store" in {RUNBOOK}.'
+            )
+            yield Problem(one.name, f"Its store is damaged: {found[0]}.", remedy)
+        elif one.metrics.get("kvorum_store_rebuilding"):
+            remedy = "Wait until it has finished, and check the machine's disk and memory."
+            yield Problem(one.name, "Its store was damaged, and is being rebuilt.", remedy)
+
+
 def _alarms(survey: Survey) -> Iterator[Problem]:
     names = {one.id: one.name for one in survey.members}
     found = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
@@ -148,7 +166,7 @@ def _reads(survey: Survey) -> Iterator[Problem]:
             remedy = "Check its log. If this persists, restart it."
             yield Problem(one.name, f"It answers, but a read failed: {one.read_error}.", remedy)
         for text in status.errors:
-            if text.startswith("kvorum: ") and not text.startswith(_NO_SPACE):
+            if text.startswith("kvorum: ") and not text.startswith((_NO_SPACE, _DAMAGED)):
                 yield Problem(one.name, f"It reports: {text.removeprefix('kvorum: ')}.", "Wait until it has finished.")
 
 

@@ -1,39 +1,46 @@
 """What a member keeps on disk so that it can detect a damaged store and replace it.
 
-    store/NOTE        the last flushed entry, and the number of other voters: readable when the store is not
-    store/DAMAGED     a damage report from a process that only reads the store, such as an export, for the store's owner
-    store.damaged/    a damaged store, kept until its replacement has flushed the entry in its NOTE
+    store/NOTE        the last flushed entry, and the number of other members: readable when the store is not
+    store/DAMAGED     the description of damage that any process has found. It goes away with the store
+    store.damaged/    a damaged store while the log is replayed into a new one, until that has flushed the entry in NOTE
 
 RocksDB mistakes a truncated MANIFEST for one that a crash has torn: it opens an older version of the store, and deletes
 the newer tables. `verify` prevents that with a read-only view. A note is written after the flush that it records, so an
 old or lost note only weakens the check, and it needs no sync.
 
-`set_aside` commits by one rename. A crash before it leaves the damaged store, whose damage is found again. After it
-the member has no store, which its log or a snapshot rebuilds (cluster/replica/snapshots.py).
+A report needs no sync either: without it, the damage is found again. `set_aside` and `put_back` each commit by one
+rename, so after a crash the damaged store is complete under one of its two names.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
 from kvorum._files import sync_dir
+from kvorum._manual import locate
 from storage import row_keys, store_state
+from storage.engine import blob_files, rocks_tables
+from storage.engine.copies import data_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot import replacement, store_dir
+from storage.snapshot.checkpoint import inspect
 from storage.snapshot.store_dir import auxiliary
+
+_FILE = re.compile(r"\d+\.(?:sst|blob)\b|CURRENT|MANIFEST")
 
 
 class Note(NamedTuple):
     flushed: int
     """The store on disk has applied at least this entry."""
-    other_voters: int
-    """How many voters the cluster has besides this member."""
+    other_members: int
+    """How many members the cluster has besides this member."""
 
 
 def write_note(store: Path, note: Note) -> None:
@@ -44,8 +51,8 @@ def write_note(store: Path, note: Note) -> None:
 def read_note(store: Path) -> Note | None:
     """None if the store has none, or a power loss has left it incomplete."""
     try:
-        flushed, voters = json.loads((store / "NOTE").read_bytes())
-        return Note(int(flushed), int(voters))
+        flushed, members = json.loads((store / "NOTE").read_bytes())
+        return Note(int(flushed), int(members))
     except (FileNotFoundError, ValueError, TypeError):
         return None
 
@@ -68,18 +75,42 @@ def verify(store: Path) -> None:
 
 
 def report(store: Path, damage: StoreDamaged) -> None:
-    """Report damage to the process that owns the store. Raises OSError."""
+    """Mark the store as damaged. Raises OSError."""
     _replace(store / "DAMAGED", str(damage))
 
 
-def raise_reported(store: Path) -> None:
-    """Raises StoreDamaged, once for each report."""
+def reported(store: Path) -> str:
+    """The description of the store's damage; "" if none was reported."""
     try:
-        text = (store / "DAMAGED").read_text()
+        return (store / "DAMAGED").read_text(errors="replace") or "its description was lost"
     except FileNotFoundError:
-        return
+        return ""
+
+
+def withdraw_if_intact(store: Path) -> bool:
+    """Remove the report if the store no longer has the damaged file that it names, because an operator has restored the
+    file or the error was transient. Returns whether it did. No process may have the store open. Raises OSError."""
+    named = _FILE.search(reported(store))
+    if named is None:
+        return False
+    path = store / named[0]
+    try:
+        verify(store)
+        if path.suffix and path.exists():
+            with open(path, "rb") as file:
+                (blob_files if path.suffix == ".blob" else rocks_tables).verify(path, file.fileno())
+    except OSError:
+        return False
     (store / "DAMAGED").unlink()
-    raise StoreDamaged(text)
+    return True
+
+
+def remedy(data_dir: str) -> str:
+    """What an operator can do if no member has an intact store."""
+    return (
+        f"Restore a backup, or save all readable data with `kvorum export --salvage {data_dir} FILE` and restore that "
+        f"({locate('docs/backup.md')}#salvage-a-damaged-store)"
+    )
 
 
 def aside(store: Path) -> Path:
@@ -88,7 +119,9 @@ def aside(store: Path) -> Path:
 
 
 def set_aside(store: Path) -> None:
-    """Move the damaged store aside, which leaves the member without a store. Raises OSError."""
+    """Move the damaged store aside, which leaves the member without a store. Call it only if the log begins at entry 1,
+    and so can rebuild all of it. Raises OSError."""
+    (store / "REPLAYED").touch()  # if a crash loses this, the store is put back and set aside again
     replacement.remove_old(store)  # `recover` would put it in the place of a missing store
     shutil.rmtree(auxiliary(store, "next"), ignore_errors=True)  # it has links to the damaged tables
     if store_dir.is_anchored(store):
@@ -99,6 +132,38 @@ def set_aside(store: Path) -> None:
     else:
         store.rename(aside(store))
     sync_dir(store.parent)
+
+
+def is_replayed(store: Path) -> bool:
+    """Whether store.damaged was set aside for a replay of the log. Release 0.2.0 also did so without a replacement."""
+    return (aside(store) / "REPLAYED").exists()
+
+
+def put_back(store: Path) -> bool:
+    """Put store.damaged in place of a store without data. Returns whether it did. Call `replacement.recover` first.
+
+    Only an empty store is deleted, and a missing one counts as empty, so a crash at any point is harmless. Raises
+    OSError."""
+    kept = aside(store)
+    if not kept.exists() or not _is_empty(store):
+        return False
+    if not reported(kept):
+        report(kept, StoreDamaged("an earlier release has found damage; its log names the file"))
+    if store_dir.is_anchored(store):
+        store_dir.replace_files(store, kept)
+    else:
+        _remove(store)
+        kept.rename(store)
+        sync_dir(store.parent)
+    return True
+
+
+def _is_empty(store: Path) -> bool:
+    """Whether the store has applied no entry. It can have a table nevertheless, with a checkpoint of its key counts."""
+    try:
+        return not data_files(store) or not inspect(store)[0].index
+    except StoreDamaged:
+        return False
 
 
 def _set_files_aside(store: Path) -> None:

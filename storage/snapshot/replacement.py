@@ -55,19 +55,16 @@ class Rejected(Exception):
 
 
 class Incoming:
-    """The store that is being received for `store`."""
+    """The store that is being received for `store`. If that `is_damaged`, none of its files is reused."""
 
-    def __init__(self, store: Path) -> None:
+    def __init__(self, store: Path, *, is_damaged: bool = False) -> None:
         self._store, self._next = store, auxiliary(store, "next")
         self._next.mkdir(0o700, exist_ok=True)
         for path in self._next.iterdir():
-            if not _LABEL.fullmatch(path.name):
+            if not _LABEL.fullmatch(path.name) or (is_damaged and _is_same_file(path, store / path.stem)):
                 path.unlink()
-        tags = Tags(store)
-        for path in data_files(store):
-            # A file can be linked already, or be deleted by its owner.
-            with contextlib.suppress(FileExistsError, FileNotFoundError), open(path, "rb") as file:
-                os.link(path, self._next / f"{path.name}.{tags.of(path.name, file.fileno())}")
+        if not is_damaged:
+            _link_labeled(store, self._next)
 
     @property
     def have(self) -> list[str]:
@@ -163,6 +160,22 @@ class Incoming:
         return contents
 
 
+def _link_labeled(source: Path, target: Path) -> None:
+    """Link the data files of the store in `source` into `target`, under their labels."""
+    tags = Tags(source)
+    for path in data_files(source):
+        # A file can be linked already, or be deleted by its owner.
+        with contextlib.suppress(FileExistsError, FileNotFoundError), open(path, "rb") as file:
+            os.link(path, target / f"{path.name}.{tags.of(path.name, file.fileno())}")
+
+
+def _is_same_file(one: Path, other: Path) -> bool:
+    try:
+        return one.samefile(other)
+    except FileNotFoundError:
+        return False
+
+
 def ready(store: Path) -> Contents | None:
     """The snapshot that waits in store.ready."""
     try:
@@ -198,8 +211,12 @@ def recover(store: Path) -> None:
     remove_old(store)
 
 
-def discard(store: Path) -> None:
-    """Discard store.ready. `recover` or `remove_old` removes the files."""
+def discard(store: Path, *, reuse: bool = False) -> None:
+    """Discard store.ready. `recover` or `remove_old` removes the files. With `reuse`, the next transfer begins with its
+    data files. They are complete and durable, so store.next is valid with any subset of the links."""
+    if reuse:
+        auxiliary(store, "next").mkdir(0o700, exist_ok=True)
+        _link_labeled(auxiliary(store, "ready"), auxiliary(store, "next"))
     remove_old(store)
     auxiliary(store, "ready").rename(auxiliary(store, "old"))
 

@@ -11,12 +11,14 @@ from cluster.apply.auth.passwords import Job
 from cluster.apply.calls.builder import CallOptions
 from cluster.apply.session.builder import SessionOptions
 from cluster.apply.session.high_water import HighWater
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.snapshots.builder import SnapshotOptions
-from cluster.apply.snapshots.catch_up import Progress, Source
+from cluster.apply.snapshots.catch_up import Progress
 from cluster.apply.snapshots.sender import Export, ExportOptions
 from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
 from cluster.applyd import MemberOptions, Options
+from cluster.replica.snapshot_sources import Source
 from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents
@@ -86,6 +88,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "export": _no_export,
         "fetcher": NoFetcher(),
         "transfers": Transfers(metrics, clock, keyspace),
+        "health": StoreHealth(str),
         "limits": Limits(),
         "lease_seconds_min": 2,
         "strict_reconfig": True,

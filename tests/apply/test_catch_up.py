@@ -9,11 +9,9 @@ from cluster.apply.snapshots.catch_up import (
     CatchUp,
     Progress,
     Replaced,
-    Source,
-    decode_sources,
-    encode_sources,
 )
 from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted, Status
+from cluster.replica.snapshot_sources import Source, decode_sources, encode_sources
 from kvorum import etcd_pb2 as pb
 from storage.state.membership import Contents, first, pack
 from tests.apply.harness import MEMBERS, ApplydHarness
@@ -57,7 +55,7 @@ class Member:
         self.fetcher.found = found
         self.harness = ApplydHarness()
         apply = self.harness.apply
-        self.catch_up = apply._catch_up = CatchUp(apply.keyspace, apply.node, apply.raft, self.fetcher)
+        self.catch_up = apply._catch_up = CatchUp(apply.keyspace, apply.node, apply.raft, self.fetcher, apply.health)
         self.harness.attach()
         self.session = self.harness.session
 

@@ -13,6 +13,7 @@ import pytest
 from cluster.apply.snapshots.sender import SIZE_BYTES
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from storage.engine import blob_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
@@ -24,9 +25,12 @@ from tests.storage.blob_support import upgraded
 
 def is_complete(store: Path, member: int) -> bool:
     command = [sys.executable, "-m", "cluster.apply.snapshots.exporter", str(store), "1", "1", str(member)]
-    done = subprocess.run(command, capture_output=True, cwd=Path(__file__).parents[2], timeout=120)
-    assert not done.stderr
-    return len(done.stdout) == SIZE_BYTES + int.from_bytes(done.stdout[:SIZE_BYTES], "little") + CHECKSUM_BYTES
+    pipe, root = subprocess.PIPE, Path(__file__).parents[2]
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, cwd=root) as process:
+        output = process.stdout.read()
+        process.kill()  # as apply does at the end of the pipe
+        assert not process.stderr.read()
+    return len(output) == SIZE_BYTES + int.from_bytes(output[:SIZE_BYTES], "little") + CHECKSUM_BYTES
 
 
 @pytest.mark.sample(".sst-backup", ".blob-member")
@@ -42,9 +46,8 @@ def test_an_export_reports_a_damaged_file(tmp_path: Path, member: int, suffix: s
         turn.apply(1, 1, pack_proposal(1, 1, 1, batch))
         keyspace.commit(turn)
     assert is_complete(store, member)
-    damage.raise_reported(store)
+    assert not damage.reported(store)
     (table,) = store.glob(f"*{suffix}")
     table.write_bytes(table.read_bytes().replace(b"<30>", b"<31>"))
     assert not is_complete(store, member)
-    with pytest.raises(StoreDamaged, match=table.name):
-        damage.raise_reported(store)
+    assert table.name in str(blob_files.located(store, StoreDamaged(damage.reported(store))))

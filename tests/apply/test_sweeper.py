@@ -8,6 +8,7 @@ from typing import cast
 import pytest
 
 from cluster.apply.session.callers import Caller
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.space.sweeper import PAUSE, STEP_SECONDS, Sweeper
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -33,7 +34,7 @@ class Bench:
         self.steps, self.seconds = steps, seconds
         self.now, self.sweep_held = 100.0, False
         self.answered: list[tuple[Caller, int]] = []
-        self.sweeper = Sweeper(self, self, lambda: self.now, lambda began, ended: None)  # type: ignore[arg-type]
+        self.sweeper = Sweeper(self, self, StoreHealth(str), lambda: self.now, lambda began, ended: None)  # type: ignore[arg-type]
 
     def sweep(self) -> bool:
         self.now += self.seconds
@@ -128,7 +129,7 @@ def test_a_compaction_is_answered_when_all_is_deleted() -> None:
 
 def test_a_store_does_not_grow_under_large_transactions_and_regular_compactions():
     keyspace = Keyspace(MemoryEngine())
-    sweeper, sizes = Sweeper(keyspace, None, lambda: 0.0, lambda began, ended: None), []
+    sweeper, sizes = Sweeper(keyspace, None, StoreHealth(str), lambda: 0.0, lambda began, ended: None), []
     puts = [pb.TxnRequest(success=[put_op(b"%d.%d" % (group, n)) for n in range(100)]) for group in range(16)]
     for index in range(1, 21):
         compaction = [pb.CompactionRequest(revision=keyspace.revision)] if index % 4 == 0 else []

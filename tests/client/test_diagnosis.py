@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.apply.session.store_health import DAMAGED
 from kvorum import etcd_pb2 as pb
 from kvorum.overview.diagnosis import Problem, problems
 from kvorum.overview.survey import Seen, Survey
@@ -133,3 +134,11 @@ def test_a_clock_that_differs() -> None:
 
 def test_an_even_number_of_voters() -> None:
     assert only(*(seen(id) for id in (1, 2, 3, 4))).what.startswith("There are 4 voting members, an even number")
+
+
+def test_a_damaged_store_is_reported_once_with_its_file_and_a_remedy() -> None:
+    rebuilding = {"kvorum_store_rebuilding": 1.0}
+    problem = only(seen(1), seen(2), seen(3, errors=[f"{DAMAGED}: 000008.sst"], metrics=rebuilding))
+    assert (problem.member, problem.what) == ("n3", "Its store is damaged: 000008.sst.")
+    assert "kvorum export --salvage" in problem.remedy
+    assert "being rebuilt" in only(seen(1, metrics=rebuilding)).what

@@ -200,7 +200,7 @@ def test_single_founder_whose_damaged_store_had_other_voters_waits_for_them() ->
     """After a power loss they may start much later."""
     harness = RaftdHarness(1, [1, 1, 1], HardState(1, 1, 3), listens=True)
     harness.core.log.release(2)
-    harness.raft._members_unknown = harness.raft._had_other_voters = True
+    harness.raft._members_unknown = harness.raft._has_damaged_store = True
     harness.turn(attach(harness, 0))
     harness.tick(3 * LISTEN_MAX)
     harness.turn(Members(2, 2, membership((1, 2, 3))))

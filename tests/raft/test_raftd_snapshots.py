@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc.message_types import (
+    Applied,
     Committed,
+    Damaged,
     Discard,
+    DurableIndex,
     Fetch,
     Install,
     SnapshotNeeded,
@@ -18,6 +21,7 @@ from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
 from cluster.raftd import MembersFound
+from cluster.replica.snapshot_sources import decode_sources
 from cluster.replica.snapshots import REPEAT_TICKS
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState
@@ -80,14 +84,52 @@ def test_after_a_crash_between_the_log_and_the_store_the_snapshot_still_replaces
     assert harness.sent_to_apply(Install) == [Install(session, 3)]
 
 
-def test_a_member_that_lost_its_store_asks_the_leader_for_a_snapshot() -> None:
-    harness, _ = behind()
+def test_a_member_that_lost_its_store_fetches_from_its_active_peers_without_a_leader() -> None:
+    harness = RaftdHarness(terms=(1, 1, 1), hard_state=HardState(1, 0, 3))
     harness.core.log.release(2)
-    session = harness.attach(0, epoch=2)
+    session = harness.attach(0)
+    harness.turn(DurableIndex(3, 1))
     harness.tick(REPEAT_TICKS)
-    assert harness.aside == [("snapshot", 2, 2, b"")]
-    harness.turn(SnapshotNeeded(2, 2, b"there"))
-    assert harness.sent_to_apply(Fetch) == [Fetch(session, 2, b"there")]
+    (fetch,) = harness.sent_to_apply(Fetch)
+    assert (fetch.session, fetch.index, [one.member for one in decode_sources(fetch.sources)]) == (session, 2, [3])
+    assert peer.Message(MessageType.COMMITTED, 3, 1, 1, index=2, log_term=1) in harness.peer_messages
+
+
+def test_a_leader_still_names_sources_to_a_member_of_an_earlier_release() -> None:
+    harness = RaftdHarness(terms=(1,) * 9, hard_state=HardState(1, 0, 9))
+    session = harness.make_leader()
+    harness.turn(SnapshotNeeded(2, 5, b""))
+    assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, 1)]
+
+
+def test_a_damaged_store_is_replaced_only_by_a_snapshot_that_the_log_continues() -> None:
+    harness, session = behind()
+    harness.core.log.release(2)
+    harness.turn(Damaged(session, 0), SnapshotReady(session, 1, 1, MEMBERS))
+    harness.tick(REPEAT_TICKS)
+    assert (harness.sent_to_apply(Discard), harness.sent_to_apply(Install)) == ([Discard(session, 1)], [])
+    harness.turn(SnapshotReady(session, 2, 1, MEMBERS))
+    assert harness.sent_to_apply(Install) == [Install(session, 2)]
+
+
+def test_a_whole_log_replaces_a_damaged_store_and_is_kept_for_the_new_one() -> None:
+    harness, session = behind()
+    harness.wal.excess = lambda bytes_max: 3
+    harness.turn(Damaged(session, 0))
+    harness.tick(REPEAT_TICKS)
+    assert harness.sent_to_apply(Install) == [Install(session, 0)]
+    harness.turn(Applied(session, 3, 3))
+    harness.attach(0, epoch=2)
+    harness.tick(REPEAT_TICKS)
+    assert harness.core.log.first_index == 1
+
+
+@pytest.mark.parametrize("stalled", [0, 1])
+def test_a_member_with_a_damaged_store_can_lead_while_it_applies_entries(stalled: int) -> None:
+    harness, session = behind()
+    harness.turn(Damaged(session, stalled))
+    harness.tick(1)
+    assert harness.core.eligible != stalled
 
 
 def test_a_process_that_does_not_know_the_members_begins_anew_when_the_store_does() -> None:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from cluster.startup.force_new_cluster import open_store
 from storage import failpoint
-from storage.snapshot import replacement
+from storage.engine.rocks_errors import StoreDamaged
+from storage.snapshot import damage, replacement
 from storage.snapshot.replacement import Incoming
 from tests.storage.test_checkpoint import Crash, Owner, applied, crash_at, owner, receive, store, stream
 
@@ -28,7 +30,7 @@ def test_the_store_that_the_log_continues_is_opened(
     with pytest.raises(Crash):
         replacement.install(store)
     monkeypatch.setattr(replacement, "hit", failpoint.hit)
-    with closing(open_store(store, owner.index)):
+    with closing(open_store(store, log(owner.index, owner.index))):
         pass
     assert applied(store) == owner.index
 
@@ -36,6 +38,30 @@ def test_the_store_that_the_log_continues_is_opened(
 def test_a_snapshot_that_the_log_does_not_begin_with_changes_nothing(owner: Owner, store: Path) -> None:
     incoming = Incoming(store)
     receive(incoming, stream(owner, incoming))
-    with closing(open_store(store, 0)):
+    with closing(open_store(store, log(0, owner.index))):
+        pass
+    assert applied(store) == 1
+
+
+def log(prev: int, last: int) -> SimpleNamespace:
+    """A recovered log whose entries all have the term of the snapshots."""
+    return SimpleNamespace(prev=(prev, 3 * bool(prev)), terms=[(prev + 1, 3)] if last > prev else [], last_index=last)
+
+
+@pytest.mark.parametrize("is_continued", [True, False])
+def test_a_damaged_store_is_replaced_only_by_a_snapshot_that_the_log_continues(
+    owner: Owner, store: Path, is_continued: bool
+) -> None:
+    damage.report(store, StoreDamaged("000008.sst"))
+    incoming = Incoming(store)
+    receive(incoming, stream(owner, incoming))
+    with closing(open_store(store, log(1, owner.index - (not is_continued)))):
+        pass
+    assert (applied(store), bool(damage.reported(store))) == ((owner.index, False) if is_continued else (1, True))
+
+
+def test_a_store_that_was_set_aside_without_a_replacement_is_used(store: Path) -> None:
+    store.rename(damage.aside(store))
+    with closing(open_store(store, log(1, 5))):
         pass
     assert applied(store) == 1

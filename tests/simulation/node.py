@@ -12,11 +12,12 @@ perhaps none or all. An Observer checks raft and apply after every turn, and get
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from cluster.apply.session.high_water import HighWater
-from cluster.apply.snapshots.catch_up import Replaced
+from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.snapshots.catch_up import Replaced, Replayed
 from cluster.applyd import Applyd
 from cluster.config.identity import Node as Identity
 from cluster.config.identity import first_members
@@ -32,6 +33,7 @@ from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.watch.broadcast import TOPIC_BYTES
 from cluster.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Change, Commit, Keyspace, WriteTxn
 from storage.log.entry import Entry, EntryKind
 from storage.state.membership import Membership, unpack
@@ -120,6 +122,27 @@ class Sizes:
 class Store(LossyEngine):
     """Computes its size from the number of keys, because this is needed at every tick."""
 
+    unreadable: tuple[bytes, bytes] | None = None
+    """A range of rows that is damaged (damage.py). It fails only while `in_turn`, so that the checks can read it."""
+    in_turn = False
+    report = ""
+    """The file DAMAGED (storage/snapshot/damage.py)."""
+
+    def _check(self, start: bytes, end: bytes) -> None:
+        if self.unreadable and self.in_turn and start < self.unreadable[1] and self.unreadable[0] < end:
+            raise StoreDamaged("checksum mismatch")
+
+    def get(self, key: bytes) -> bytes | None:
+        self._check(key, key + b"\0")
+        return super().get(key)
+
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [self.get(key) for key in keys]
+
+    def _keys(self, start: bytes, end: bytes, reverse: bool = False) -> Iterator[bytes]:
+        self._check(start, end)
+        return super()._keys(start, end, reverse)
+
     def size_bytes(self) -> int:
         return 100 * len(self._map)
 
@@ -161,6 +184,8 @@ class Node:
         self.engine = Store()
         self.snapshot: Store | None = None
         """On disk, beside the store (snapshots.py)."""
+        self.kept: Store | None = None
+        """A store that does not open. `engine` is then its stand-in (cluster/apply/snapshots/store_repair.py)."""
         self.others: dict[int, Node] = {}
         self.flush_min, self.flush_max = 5 * MILLISECOND, 200 * MILLISECOND
         self._flushing = False
@@ -206,6 +231,21 @@ class Node:
         self._rate = rate
         for actor in self.actors:
             actor.rate = rate
+
+    @property
+    def is_damaged(self) -> bool:
+        return self.kept is not None or self.engine.unreadable is not None
+
+    def report(self, found: StoreDamaged) -> None:
+        """An export has found damage."""
+        self.engine.report = str(found)
+        if self.applyd is not None:
+            self.applyd.health.found(found)
+
+    def _record(self, found: StoreDamaged) -> str:
+        self.world.seen["damage found in a turn"] += self.engine.in_turn
+        self.engine.report = str(found)
+        return self.engine.report
 
     # ---- starting
 
@@ -281,6 +321,8 @@ class Node:
         keyspace = self._shells.keyspace(self.engine, first_members(self.config))
         self._report_commits(keyspace)
         self.pace.follow(keyspace)
+        health = StoreHealth(self._record)
+        health.damage, health.stalled = (self.engine.report, False) if self.kept is None else ("truncated", True)
         options = apply_options(
             keyspace,
             metrics,
@@ -292,6 +334,7 @@ class Node:
             clock=Clock(self.world, self.rate, since),
             rng=random.Random(f"{self.world.seed}/{self.id}/{actor.runs}"),
             fetcher=Fetcher(self),
+            health=health,
             high_water=HighWater(memoryview(self.mark), self.boot),
         )
         self.applyd = self._shells.applyd(keyspace, ApplyLink(self), Identity(self.config), metrics, options)
@@ -325,9 +368,11 @@ class Node:
         commit = keyspace.commit
 
         def commit_and_report(txn: WriteTxn) -> Commit:
+            self.engine.in_turn = False
             self.observer.committing(self, txn)
             done = commit(txn)
             self.observer.changed(self, singles(keyspace, done.changes), keyspace.revision)
+            self.engine.in_turn = True
             return done
 
         keyspace.commit = commit_and_report  # type: ignore[method-assign]
@@ -375,7 +420,7 @@ class Node:
         """Kill all processes, and delete everything that the node has stored."""
         self.lose_power()
         self.disk.replace()
-        self.engine, self.snapshot = Store(), None
+        self.engine, self.snapshot, self.kept = Store(), None, None
         self.mark, self._mark_on_disk = bytearray(EMPTY_MARK), EMPTY_MARK
         self.observer.wiped(self)
 
@@ -455,14 +500,26 @@ class Node:
         shell = self.applyd
         assert shell is not None
         self.world.turning = self
+        engine = self.engine
+        engine.in_turn = True
         try:
             shell.turn()
         except Killed as why:
             self._ends(self.apply, str(why))
             return
-        except Replaced:
-            self._replace_store()
+        except StoreDamaged as found:
+            self._record(found)
+            self.kill(self.apply)
             return
+        except Replaced:
+            self._replace_store(self.snapshot)
+            return
+        except Replayed:
+            self._replace_store(Store())
+            return
+        finally:
+            engine.in_turn = False
+        self.world.seen["store stalled by an entry"] += shell.health.stalled and self.kept is None
         self.observer.apply_turned(self)
         if self.pace.pause_after_step(shell):
             self.observer.swept(self)
@@ -470,12 +527,23 @@ class Node:
         if not shell.idle:
             self.apply.wake()
 
-    def _replace_store(self) -> None:
+    def _replace_store(self, new: Store | None) -> None:
         """A crash may come before it."""
+        assert self.applyd is not None
+        before, has_leader = self.applyd.keyspace.applied[0], self.applyd.raft.status.leader
         self.kill(self.apply)
-        if self.snapshot is not None and not self.world.happens(0.3):
-            self.world.seen["store replaced"] += 1
-            self.engine, self.snapshot = self.snapshot, None
+        if new is None or self.world.happens(0.3):
+            return
+        seen, index, start = self.world.seen, applied(new).index, max(self.disk.synced.prev[0], self.disk.released)
+        assert index >= start, f"member {self.id} gives up its store for one at {index}; its log begins after {start}"
+        seen["store replaced"] += 1
+        if self.is_damaged:
+            seen["damaged store replaced" if index else "damaged store rebuilt from the log"] += 1
+            seen["damaged store replaced by an older one"] += 0 < index < before
+            seen["damaged store replaced without a leader"] += index > 0 and not has_leader
+        self.engine, self.kept = new, None
+        if new is self.snapshot:
+            self.snapshot = None
 
     def _watch_turn(self) -> None:
         assert self.watchd is not None

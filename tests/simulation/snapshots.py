@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.apply.snapshots.catch_up import Progress, Source
+from cluster.apply.snapshots.catch_up import Progress
+from cluster.replica.snapshot_sources import Source
 from storage import row_keys, store_state
+from storage.engine.rocks_errors import StoreDamaged
 from storage.state import membership
 from storage.state.membership import Contents
 from tests.simulation.world import MILLISECOND, SECOND
@@ -39,7 +41,10 @@ class Fetcher:
             return
         self._running = False
         sender = node.others[source]
-        if sender.apply.alive and not sender.apply.paused and applied(sender.engine).index >= index:
+        if sender.is_damaged:
+            node.world.seen["snapshot of a damaged store refused"] += 1
+            sender.report(StoreDamaged("a snapshot has failed"))
+        elif sender.apply.alive and not sender.apply.paused and applied(sender.engine).index >= index:
             node.world.seen["snapshot received"] += 1
             assert sender.applyd is not None
             node.world.seen["snapshot of an unfinished sweep"] += sender.applyd.keyspace.sweeping

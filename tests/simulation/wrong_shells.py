@@ -261,7 +261,37 @@ class InstallsBeforeTheLogBeginsThere(Raftd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._snapshots = _InstallsTooEarly(self, self.link)
+        self._snapshots = _InstallsTooEarly(self, self.link, self._peers)
+
+
+class _WaitsForALeader(Snapshots):
+    def _find_store(self) -> None:
+        if self._host.core.leader:
+            super()._find_store()
+
+
+class RepairsOnlyUnderALeader(Raftd):
+    """Waits for a leader before it replaces its store, although none can be elected until then."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._snapshots = _WaitsForALeader(self, self.link, self._peers)
+
+
+class _GivesUp(Snapshots):
+    def _find_store(self) -> None:
+        if self.damaged:
+            self._install(0)
+        else:
+            super()._find_store()
+
+
+class GivesUpItsDamagedStore(Raftd):
+    """Begins with an empty store as soon as damage is found, in the hope of a snapshot."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._snapshots = _GivesUp(self, self.link, self._peers)
 
 
 class _Careless(Participation):

@@ -192,6 +192,21 @@ def test_tables_that_both_stores_have_are_not_sent(owner: Owner, store: Path) ->
     assert applied(store) == owner.index
 
 
+def test_no_file_of_a_damaged_store_is_reused(store: Path) -> None:
+    assert Incoming(store).have
+    assert not Incoming(store, is_damaged=True).have
+
+
+def test_the_files_of_an_outdated_snapshot_begin_the_next_transfer(owner: Owner, store: Path) -> None:
+    incoming = Incoming(store, is_damaged=True)
+    receive(incoming, stream(owner, incoming))
+    replacement.discard(store, reuse=True)
+    replacement.remove_old(store)
+    incoming = Incoming(store, is_damaged=True)
+    assert {Path(label).stem for label in incoming.have} == {path.name for path in owner.path.glob("*.sst")}
+    assert receive(incoming, stream(owner, incoming)).index == owner.index
+
+
 def test_tables_of_two_stores_with_the_same_writes_are_not_taken_for_each_other(owner: Owner, store: Path) -> None:
     """They have the same names, and the same sizes."""
     shutil.rmtree(store)

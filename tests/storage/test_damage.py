@@ -174,11 +174,28 @@ def test_a_failure_of_the_system_is_not_damage(text: str) -> None:
     assert type(translated(Exception(text))) is OSError
 
 
-def test_a_report_is_raised_once(store: Path) -> None:
-    damage.report(store, StoreDamaged("000008.sst"))
-    with pytest.raises(StoreDamaged, match=r"000008\.sst"):
-        damage.raise_reported(store)
-    damage.raise_reported(store)
+def test_a_report_stays_until_the_file_is_intact_again(store: Path) -> None:
+    path = table(store)
+    intact = path.read_bytes()
+    path.write_bytes(intact[:100] + bytes(8) + intact[108:])
+    damage.report(store, StoreDamaged(f"checksum mismatch in {path}"))
+    assert not damage.withdraw_if_intact(store)
+    assert path.name in damage.reported(store)
+    path.write_bytes(intact)
+    assert damage.withdraw_if_intact(store)
+    assert not damage.reported(store)
+
+
+@pytest.mark.parametrize("successor", ["none", "empty", "with data"])
+def test_a_store_that_release_0_2_has_set_aside_is_put_back_only_over_an_empty_one(store: Path, successor: str) -> None:
+    store.rename(damage.aside(store))
+    if successor != "none":
+        with closing(RocksEngine(store)) as engine:
+            write(engine, int(successor == "with data"), [])
+    assert not damage.is_replayed(store)
+    is_back = successor != "with data"
+    assert damage.put_back(store) == bool(damage.reported(store)) == (not damage.aside(store).exists()) == is_back
+    assert damage.read_note(store) == (Note(2, 1) if is_back else None)
 
 
 def test_the_first_damaged_store_is_kept_until_it_is_removed(store: Path) -> None:

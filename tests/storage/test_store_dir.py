@@ -79,6 +79,15 @@ def test_a_damaged_store_is_set_aside_inside(store: Path) -> None:
         assert_in_place(copy)
 
 
+def test_an_interrupted_return_of_a_damaged_store_is_finished(store: Path) -> None:
+    damage.set_aside(store)
+    for copy in interrupted(store, damage.put_back):
+        replacement.recover(copy)
+        assert (applied(copy), damage.aside(copy).exists()) == (1, False)
+        assert damage.reported(copy)
+        assert_in_place(copy)
+
+
 def test_a_snapshot_that_an_older_release_has_put_beside_a_link_is_installed(store: Path) -> None:
     (store / "store.ready").rename(store.with_name("store.ready"))
     replacement.install(store)

@@ -28,6 +28,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage import protobuf, tags
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace, Result, Scan
 from storage.mvcc.reads import Page
 from storage.state import methods
@@ -197,7 +198,10 @@ class RangeStreams:
                     self.on_disconnect(identity)
 
     def _step(self, stream: _Stream) -> None:
-        result = stream.work.step() if stream.work is not None else self._read(stream)
+        try:
+            result = stream.work.step() if stream.work is not None else self._read(stream)
+        except StoreDamaged as found:
+            result = error_result(self._reader.health.found(found), stream.revision)
         if result is None or isinstance(result, Scan):
             stream.work = result or stream.work
             return

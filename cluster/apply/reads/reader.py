@@ -21,11 +21,14 @@ from cluster.apply.reads.long_responses import LongResponses
 from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
+from cluster.apply.session.store_health import StoreHealth
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Result, Scan
 from storage.state.alarms import CORRUPT
+from storage.state.results import error_result
 
 READS_MAX: Final = 100_000
 READS_BYTES_MAX: Final = 64 << 20
@@ -38,7 +41,10 @@ _HASHES = (Method.HASH, Method.HASH_KV)
 class Reader:
     """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
 
-    def __init__(self, session: Session, calls: Calls, pending: PendingReads, guard: CallHandler) -> None:
+    def __init__(
+        self, session: Session, calls: Calls, pending: PendingReads, guard: CallHandler, health: StoreHealth
+    ) -> None:
+        self.health = health
         self._keyspace, self._raft, self._pending = session.keyspace, session.raft, pending
         self._outbox, self._replies, self._metrics = calls.outbox, calls.replies, calls.request_metrics
         self._origins, self._routes, self.guard = calls.origins, calls.routes, guard
@@ -101,6 +107,9 @@ class Reader:
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
             return
+        except StoreDamaged as found:
+            self._replies.fail(caller, self.health.found(found))
+            return
         if isinstance(result, Scan):
             self._scans.append((caller, result, began))
             if caller.method in _HASHES:
@@ -134,7 +143,7 @@ class Reader:
                 self.read(caller, payload, admitted=True)
         for _ in range(min(SCANS_PER_TURN, len(self._scans))):
             caller, scan, began = self._scans.popleft()
-            result = scan.step()
+            result = self._step(scan)
             if result is None:
                 self._scans.append((caller, scan, began))
                 continue
@@ -145,6 +154,14 @@ class Reader:
             if caller.method in _HASHES:
                 self._next_hash()
         self._long.turn()
+
+    def _step(self, scan: Scan) -> Result | None:
+        try:
+            return scan.step()
+        except StoreDamaged as found:
+            error = self.health.found(found)
+            # A write was applied, so its error must not invite a retry.
+            return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
 
     def read_hash(self, caller: Caller, payload: bytes) -> Result | Scan | None:
         """Start a hash, or queue it until the running one is done."""

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.session.builder import Session
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.snapshots.catch_up import CatchUp, Fetcher
 from cluster.apply.snapshots.sender import Export, ExportOptions, Snapshots
 from cluster.apply.snapshots.transfers import TimedExport, Transfers
@@ -18,6 +19,7 @@ class SnapshotOptions(NamedTuple):
     """Starts an export of the store."""
     fetcher: Fetcher
     transfers: Transfers
+    health: StoreHealth
 
 
 def build_snapshots(
@@ -34,4 +36,4 @@ def build_snapshots(
         epoch=raft.epoch,
         election_ticks=raft.election_ticks,
     )
-    return sender, CatchUp(session.keyspace, session.node, raft, options.fetcher)
+    return sender, CatchUp(session.keyspace, session.node, raft, options.fetcher, options.health)

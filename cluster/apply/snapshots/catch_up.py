@@ -12,13 +12,14 @@ On the leader, this module also lists the sources of a snapshot, because the mem
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.session.store_health import DAMAGED, StoreHealth
 from cluster.config.identity import Node
 from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted
+from cluster.replica.snapshot_sources import Source, decode_sources, encode_sources
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents, unpack
 
@@ -26,13 +27,9 @@ REPEAT_TICKS = 10
 UNNEEDED_TICKS = 10 * REPEAT_TICKS
 """A leader repeats every REPEAT_TICKS that a member needs a snapshot. After this many ticks without that message, the
 member is catching up from a log, so the files of an interrupted transfer are removed."""
-
-
-class Source(NamedTuple):
-    """A member that might have the snapshot, and its peer address."""
-
-    member: int
-    url: str
+PAUSE_TICKS_MAX, STALLED_PAUSE_TICKS_MAX = 30 * REPEAT_TICKS, 3 * REPEAT_TICKS
+"""When all sources fail to repair a damaged store, they may be damaged too, and every attempt costs each of them a
+process and the transfer of a file. So the pause before the same sources are tried again doubles, up to this limit."""
 
 
 class Progress(NamedTuple):
@@ -70,9 +67,16 @@ class Replaced(Exception):
     """A snapshot must replace the store: this process must close the store, install the snapshot and exit."""
 
 
+class Replayed(Exception):
+    """The whole log replaces the damaged store: this process must close the store, set it aside and exit."""
+
+
 class CatchUp:
-    def __init__(self, keyspace: Keyspace, node: Node, raft: RaftClient, fetcher: Fetcher) -> None:
+    def __init__(self, keyspace: Keyspace, node: Node, raft: RaftClient, fetcher: Fetcher, health: StoreHealth) -> None:
         self._keyspace, self._node, self._raft, self._fetcher = keyspace, node, raft, fetcher
+        self.health = health
+        self._tried: set[Source] = set()  # the sources of the last attempt
+        self._pause_ticks = self._paused_until = 0
         self._sources: list[Source] = []  # those not tried yet
         self._index = 0
         self._fetching = False
@@ -81,7 +85,7 @@ class CatchUp:
         self._unneeded_ticks = 0
 
     def handle(self, message: SnapshotWanted | Fetch | Install | Discard) -> None:
-        """Handle a snapshot message from raft. Raises Replaced."""
+        """Handle a snapshot message from raft. Raises Replaced, or Replayed."""
         if message.session != self._raft.session:
             return
         match message:
@@ -91,10 +95,11 @@ class CatchUp:
             case Fetch(_, index, sources):
                 self._unneeded_ticks = 0
                 if not self._fetching and self._ready is None:
-                    self._index, self._sources = index, decode_sources(sources)
-                    self._start()
+                    self._fetch(index, decode_sources(sources))
             case Install(_, index):
-                if self._ready is not None and self._ready.index == index > self._keyspace.applied[0]:
+                if not index and self.health.damage:
+                    raise Replayed("the log begins at entry 1: it is replayed into a new store")
+                if self.ready == index > (0 if self.health.damage else self._keyspace.applied[0]):
                     raise Replaced(f"the snapshot at entry {index} replaces the store")
             case Discard(_, index):
                 if self._ready is not None and self._ready.index == index:
@@ -105,6 +110,11 @@ class CatchUp:
     def ready(self) -> int:
         """The last entry of the snapshot that is ready beside the store; 0 for none."""
         return 0 if self._ready is None else self._ready.index
+
+    @property
+    def receiving(self) -> bool:
+        """Whether a snapshot is being received, or waits for its installation."""
+        return self._fetching or self._ready is not None
 
     def tick(self) -> None:
         self._ticks += 1
@@ -122,17 +132,30 @@ class CatchUp:
             self._report_ready()
 
     def status(self) -> list[str]:
-        """The progress of a running transfer, as messages for Maintenance.Status."""
+        """The damage of the store and the progress of a running transfer, as messages for Maintenance.Status."""
+        damage = [f"{DAMAGED}: {self.health.damage}"] if self.health.damage else []
         if not self._fetching:
-            return []
+            return damage
         done, total = self._fetcher.progress
         how_far = f"{100 * done // total} % of {total} bytes" if total else "waiting for its source"
-        return [f"kvorum: this member is behind and is receiving a snapshot of the store: {how_far}"]
+        return [*damage, f"kvorum: this member is behind and is receiving a snapshot of the store: {how_far}"]
+
+    def _fetch(self, index: int, sources: list[Source]) -> None:
+        if not self._tried.issuperset(sources):
+            self._pause_ticks = 0
+        elif self._ticks < self._paused_until:
+            return
+        self._index, self._sources, self._tried = index, sources, set(sources)
+        self._start()
 
     def _start(self) -> None:
         if self._sources:
             self._fetching = True
             self._fetcher.start(self._sources.pop(0), self._index)
+        elif self.health.damage:
+            limit = STALLED_PAUSE_TICKS_MAX if self.health.stalled else PAUSE_TICKS_MAX
+            self._pause_ticks = min(2 * self._pause_ticks or REPEAT_TICKS, limit)
+            self._paused_until = self._ticks + self._pause_ticks
 
     def _report_ready(self) -> None:
         if self._ready is not None and self._raft.session:
@@ -146,17 +169,3 @@ class CatchUp:
         wanted = dict.fromkeys((best, self._node.member_id))
         others = [id for id in wanted if id in members and id != member]
         return [Source(id, peer_address(url)) for id in others for url in members[id].peerURLs]
-
-
-def encode_sources(sources: Sequence[Source]) -> bytes:
-    return "\n".join(f"{source.member:x} {source.url}" for source in sources).encode()
-
-
-def decode_sources(text: bytes) -> list[Source]:
-    """The well-formed lines. Others are skipped, because a peer sent the text."""
-    found = []
-    for line in text.decode("ascii", "replace").splitlines():
-        member, _, url = line.partition(" ")
-        if url.startswith(("tcp://", "tls://")) and member and not set(member) - set("0123456789abcdef"):
-            found.append(Source(int(member, 16), url))
-    return found

@@ -23,12 +23,12 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import BinaryIO
 
 from cluster.apply.snapshots.sender import HAVE_MAX, NO_SIZE, SIZE_BYTES, ExportOptions
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.process_manager import spawn
-from storage.engine import blob_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
@@ -135,26 +135,38 @@ def main(argv: Sequence[str]) -> int:
     try:
         with open(pipe, "wb", WRITE_BYTES) as out:
             try:
-                hit("export.begin")
-                size, pieces = _files(store, mark, argv[4:]) if int(argv[3]) else _database(store, mark)
-            except StoreDamaged:
-                raise
-            except OSError as error:
-                log.warn(f"cannot export the store: {error}")
-                out.write(NO_SIZE.to_bytes(SIZE_BYTES, "little") + f"could not be started: {error}".encode())
+                return _export(store, mark, argv[4:] if int(argv[3]) else None, out)
+            except StoreDamaged as found:
+                # Before the pipe is closed, because apply then kills this process. Apply locates and logs the damage.
+                if not damage.reported(store):
+                    damage.report(store, found)
                 return 1
-            out.write(size.to_bytes(SIZE_BYTES, "little"))
-            out.flush()
-            for piece in pieces:
-                hit("export.piece")
-                out.write(piece)
     except BrokenPipeError:  # the apply process has closed the pipe
         return 0
-    except StoreDamaged as found:
-        damage.report(store, blob_files.located(store, found))  # apply logs it, and has the store replaced
-        return 1
     except OSError as error:
         log.warn(f"cannot export the store: {error}")
+        return 1
+
+
+def _export(store: Path, mark: int, have: Sequence[str] | None, out: BinaryIO) -> int:
+    """Write a database, or the files that a member does not `have`. Returns the exit code. Raises StoreDamaged, or
+    BrokenPipeError."""
+    has_begun = False
+    try:
+        hit("export.begin")
+        size, pieces = _database(store, mark) if have is None else _files(store, mark, have)
+        has_begun = True
+        out.write(size.to_bytes(SIZE_BYTES, "little"))
+        out.flush()
+        for piece in pieces:
+            hit("export.piece")
+            out.write(piece)
+    except (StoreDamaged, BrokenPipeError):
+        raise
+    except OSError as error:
+        log.warn(f"cannot export the store: {error}")
+        if not has_begun:
+            out.write(NO_SIZE.to_bytes(SIZE_BYTES, "little") + f"could not be started: {error}".encode())
         return 1
     return 0
 

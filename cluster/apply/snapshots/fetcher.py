@@ -20,13 +20,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from cluster.apply.snapshots.catch_up import Progress, Source
+from cluster.apply.snapshots.catch_up import Progress
 from cluster.apply.snapshots.sender import HAVE_MAX
 from cluster.apply.snapshots.transfers import Transfers, count_sync
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import FETCH, HEAD, VERSION
 from cluster.replica.snapshot_relay import make_ticket
+from cluster.replica.snapshot_sources import Source
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import describe
@@ -36,7 +37,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Poller
 from storage.failpoint import hit
-from storage.snapshot import replacement
+from storage.snapshot import damage, replacement
 from storage.snapshot.checkpoint import copy_path, remove_copies
 from storage.snapshot.replacement import Incoming, Rejected
 from storage.snapshot.store_dir import auxiliary
@@ -111,8 +112,9 @@ class FetcherProcess:
         return replacement.ready(self._store)
 
     def discard(self) -> None:
-        """The files are removed in a thread, because that takes long for large ones."""
-        replacement.discard(self._store)
+        """The files are removed in a thread, because that takes long for large ones. A damaged store still needs a
+        snapshot: the log has overtaken this one, so the next transfer must be shorter."""
+        replacement.discard(self._store, reuse=bool(damage.reported(self._store)))
         threading.Thread(target=replacement.remove_old, args=(self._store,), daemon=True).start()
 
     def abandon(self) -> None:
@@ -234,7 +236,8 @@ def request_for(config: NodeConfig, index: int, have: Sequence[str]) -> pb.Snaps
 
 def fetch(config: NodeConfig, source: Source, index: int, report: ProgressReporter) -> Contents:
     """Fetch a snapshot that contains entry `index`. Raises SourceFailed, Rejected, or OSError."""
-    incoming = Incoming(Path(config.store_dir))
+    store = Path(config.store_dir)
+    incoming = Incoming(store, is_damaged=bool(damage.reported(store)))
     request = request_for(config, index, incoming.have)
     reader = Reader(config, source, request)
 

@@ -1,92 +1,172 @@
-"""Replaces a damaged store with a copy from the other members, or stops the node if there is no other voter.
+"""Opens the store, records its damage, and keeps a damaged store until a better copy is at hand.
 
-    open, read, compaction or export ──StoreDamaged──▶ one line in the log ──no other voter──▶ exit 65, files untouched
-                                                             ▼
-    the damaged store is deleted ◀── flushed as far ◀── the next apply process ◀── the store is set aside
-                                     as it was          begins with no store       (storage/snapshot/damage.py)
+    any finder ──▶ store/DAMAGED, one line in the log, the metrics ──▶ the store stays, and serves what it can
+                                                                         ├─ a peer's snapshot is durable: installed
+                                                                         └─ the log begins at entry 1: replayed
 
-The Raft log is not touched, so the member keeps its votes and acknowledgements. Raft gives an empty store the whole
-log, or has it fetch a snapshot (cluster/replica/snapshots.py). Reads wait for that (cluster/apply/reads/recovery.py).
+cluster/apply/session/store_health.py has the states of a damaged store, and cluster/replica/snapshots.py chooses its
+replacement. The Raft log is not touched, so the member keeps its votes and acknowledgements.
+
+A store that does not open stays where it is, too. The process then runs on an empty *stand-in*, which applies nothing
+and serves no data, so that the member can vote and fetch a snapshot. Every start of the node tries the store again. A
+member without peers exits with code 65 once its store cannot apply entries, because no replacement can arrive.
+
+Damage that stops RocksDB, such as a table that a compaction cannot read, ends the process. Its successor avoids that
+work. If it fails too within RELAPSE_SECONDS, the store is treated like one that does not open.
 """
 
 from __future__ import annotations
 
 import threading
+import time
+from contextlib import suppress
 from pathlib import Path
 
+from cluster.apply.session.store_health import StoreHealth
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
-from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import ApplyMetrics
-from cluster.runtime.process import Process, exit_for
 from storage.engine import blob_files
+from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
+from storage.engine.rocks_options import store_options
+from storage.engine.write_buffer import WriteBuffer
 from storage.keyspace import Keyspace
-from storage.snapshot import damage
+from storage.migrations.detection import note_store_format
+from storage.snapshot import damage, replacement
+from storage.snapshot.checkpoint import copy_path
 from storage.snapshot.damage import Note
 from storage.state.membership import Membership
 
 LOCATE_SECONDS = 3.0
-"""How long the search for a damaged blob file may delay the repair."""
+"""How long the search for a damaged blob file may block the process, once for each damaged store."""
+RELAPSE_SECONDS = 10.0
+
+
+class Stranded(Exception):
+    """The store cannot apply entries, and the cluster has no other member."""
 
 
 class StoreRepair:
-    def __init__(self, config: NodeConfig, process: Process, metrics: ApplyMetrics) -> None:
-        self._config, self._process, self._metrics = config, process, metrics
+    def __init__(self, config: NodeConfig, metrics: ApplyMetrics) -> None:
+        self._config, self._metrics = config, metrics
         self._store = Path(config.store_dir)
-        self._note = damage.read_note(self._store)
+        self._relapse = Path(config.run_dir, "store-unusable")
+        self._relapse_until = 0.0
         self._failures = log.RateLimited()
-        self._rebuilt_at = 0  # the damaged store is deleted once this entry is flushed; 0: none is set aside
-        if damage.aside(self._store).exists():
-            lost = damage.read_note(damage.aside(self._store))
+        self._note: Note | None = None
+        self._rebuilt_at = 0  # store.damaged is deleted once this entry is flushed; 0: there is none
+        self._has_stand_in = self._has_stalled = False
+        self.health = StoreHealth(self._record)
+        self.may_compact = True
+        """False if a table is damaged: a compaction that reads it would stop all writes."""
+
+    def open(self) -> tuple[RocksEngine, Keyspace]:
+        """Open the store, or the stand-in. Raises Stranded, UnknownFormat, or OSError."""
+        store, health = self._store, self.health
+        replacement.recover(store)
+        if not damage.is_replayed(store) and damage.put_back(store):
+            log.warn(f"{damage.aside(store)} is moved back to {store}, because it has not been replaced")
+        self._note = damage.read_note(store)
+        if damage.aside(store).exists():
+            lost = damage.read_note(damage.aside(store))
             self._rebuilt_at = max(lost.flushed if lost else 0, 1)
         else:
             self._remove_aside()
-        metrics.store_rebuilding.set(float(self._rebuilt_at > 0))
+        if damage.withdraw_if_intact(store):
+            log.info(f"the file that was damaged in {store} is intact or no longer in use")
+        health.damage = damage.reported(store)
+        if health.damage:
+            log.error(f"the store in {store} has not been replaced since this damage was found: {health.damage}")
+            self._relapse_until = time.monotonic() + RELAPSE_SECONDS
+        else:
+            self._relapse.unlink(missing_ok=True)
+        self.may_compact = ".sst" not in health.damage
+        self._metrics.store_rebuilding.set(float(bool(health.damage or self._rebuilt_at)))
+        if not self._relapse.exists():
+            try:
+                return self._open_store()
+            except StoreDamaged as found:
+                health.found(found)
+        return self._open_stand_in()
+
+    def _open_store(self) -> tuple[RocksEngine, Keyspace]:
+        config = self._config
+        damage.verify(self._store)
+        options = store_options(config.cache_bytes)
+        options.set_disable_auto_compactions(not self.may_compact)
+        engine = RocksEngine(self._store, options, value_cache_bytes=config.value_cache_bytes)
+        try:
+            keyspace = Keyspace(WriteBuffer(engine), first_members(config))
+        except StoreDamaged:
+            with suppress(OSError):  # nothing was written
+                engine.close()
+            raise
+        with suppress(OSError):  # the disk can be full, and this record only speeds up the next start
+            note_store_format(self._store)
+        return engine, keyspace
+
+    def _open_stand_in(self) -> tuple[RocksEngine, Keyspace]:
+        """It never holds data, and `replacement.recover` removes it like any temporary copy."""
+        members = first_members(self._config)
+        self._stall(self._note.other_members if self._note else self._other_members(members))
+        self._has_stand_in = self.health.stalled = True
+        engine = RocksEngine(copy_path(self._store, "stand-in"))
+        return engine, Keyspace(engine, members)
 
     def check(self, keyspace: Keyspace, flushed: int) -> None:
-        """Call this regularly. Raises StoreDamaged if an export has found damage."""
-        damage.raise_reported(self._store)
+        """Call this regularly. It adopts the report of an export. Raises Stranded."""
+        if self._has_stand_in:
+            return
+        health, others = self.health, self._other_members(keyspace.membership)
+        if not health.damage and (reported := damage.reported(self._store)):
+            health.found(StoreDamaged(reported))
+        if health.stalled and not self._has_stalled:
+            self._stall(others)
         if self._rebuilt_at:
-            if flushed < self._rebuilt_at:
+            if flushed < self._rebuilt_at or health.damage:
                 return
             log.info(f"the store is rebuilt: deleting the damaged one, {damage.aside(self._store)}")
             self._rebuilt_at = 0
             self._metrics.store_rebuilding.set(0.0)
             threading.Thread(target=self._remove_aside, daemon=True).start()
-        note = Note(flushed, self._other_voters(keyspace.membership))
+        note = Note(flushed, others)
         if note != self._note:
             try:
                 damage.write_note(self._store, note)
                 self._note = note
             except OSError as error:  # the previous note on disk is still valid
-                self._failures.warn(f"cannot record the flushed index and the voters in {self._store}: {error}")
+                self._failures.warn(f"cannot record the flushed index and the members in {self._store}: {error}")
 
-    def damaged(self, found: StoreDamaged, keyspace: Keyspace | None) -> int:
-        """Handle the damage before this process exits. `keyspace` is None if it could not be opened. Returns the exit
-        code."""
+    def interrupted(self, found: StoreDamaged) -> None:
+        """Record damage that ends this process. Raises OSError."""
+        if not self.health.damage or (".sst" in str(found) and ".sst" not in self.health.damage):
+            self._record(found)  # the next process must know of a damaged table
+        elif time.monotonic() < self._relapse_until:
+            self._relapse.touch()
+        log.warn(f"restarting apply, which cannot continue after this error: {found}")
+
+    def _record(self, found: StoreDamaged) -> str:
+        found = blob_files.located(self._store, found, LOCATE_SECONDS)
         self._metrics.store_damages.add()
-        what = f"the store in {self._store} is damaged: {blob_files.located(self._store, found, LOCATE_SECONDS)}"
-        if keyspace is not None:
-            voters = self._other_voters(keyspace.membership)
-        else:
-            voters = self._note.other_voters if self._note else self._other_voters(first_members(self._config))
-        if not voters and not self._rebuilt_at:  # a store that is being rebuilt might lack the members
-            return self._process.fatal(
-                Exit.DAMAGED,
-                f"{what}. No other voter has a copy, so the files are left as they are. Restore the cluster from a "
-                "backup (`kvorum snapshot restore`)",
-            )
+        self._metrics.store_rebuilding.set(1.0)
+        log.error(f"the store in {self._store} is damaged: {found}. It is kept until a better copy is at hand")
         try:
-            damage.set_aside(self._store)
-        except OSError as error:
-            return self._process.fatal(exit_for(error), f"{what}, and it cannot be set aside: {error}")
-        log.error(f"{what}. It is moved to {damage.aside(self._store)}, and this member gets a new one from its peers")
-        return 0
+            damage.report(self._store, found)
+        except OSError as error:  # the next process finds the damage again
+            log.warn(f"cannot record the damage in {self._store}: {error}")
+        return str(found)
 
-    def _other_voters(self, membership: Membership) -> int:
-        return len(set(membership.configuration.voters) - {self._config.member_id})
+    def _stall(self, other_members: int) -> None:
+        self._has_stalled = True
+        what, remedy = f"the damaged store in {self._store} cannot apply entries", damage.remedy(self._config.data_dir)
+        if not other_members and not self._rebuilt_at:  # a store that is being rebuilt might lack the members
+            raise Stranded(f"{what}, and there is no other member. Its files are left as they are. {remedy}")
+        log.error(f"{what}, so this member waits for another member's copy. If no intact one is left: {remedy}")
+
+    def _other_members(self, membership: Membership) -> int:
+        return len(membership.members.keys() - {self._config.member_id})
 
     def _remove_aside(self) -> None:
         try:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.session.builder import Session
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.space.auto_compaction import AutoCompaction
 from cluster.apply.space.defragmenter import Defragmenter, Reserve
 from cluster.apply.space.flushes import Flushes
@@ -39,17 +40,21 @@ class Space(NamedTuple):
 
 
 def build_space(
-    options: SpaceOptions, session: Session, calls: Calls, on_sweep_step: Callable[[float, float], None]
+    options: SpaceOptions,
+    session: Session,
+    calls: Calls,
+    health: StoreHealth,
+    on_sweep_step: Callable[[float, float], None],
 ) -> Space:
     keyspace, raft, clock, replies = session.keyspace, session.raft, session.clock, calls.replies
     quota = Quota(session, replies, options.quota_bytes, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
-    sweeper = Sweeper(keyspace, replies, clock, on_sweep_step)
+    sweeper = Sweeper(keyspace, replies, health, clock, on_sweep_step)
     return Space(
         quota,
         flushes,
         AutoCompaction(keyspace, raft, *options.auto_compaction, clock),
-        Defragmenter(session, quota, flushes, replies, options.reserve),
+        Defragmenter(session, quota, flushes, replies, health, options.reserve),
         sweeper,
-        Reclaimer(session, quota, sweeper, options.reclaim_min_age),
+        Reclaimer(session, quota, sweeper, health, options.reclaim_min_age),
     )

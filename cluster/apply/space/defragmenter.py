@@ -9,6 +9,8 @@ defragmentation they are about equal, and their difference is what the next one 
 A full disk recovers without a Defragment call: a defragmentation starts automatically when a tenth of the data has been
 deleted and compacted, and the rest fits into the free space. Writes leave space for that
 (cluster/apply/space/quota.py). If other programs have taken it, the reserve file provides some.
+
+A damaged store is neither defragmented nor are its blob files rewritten: RocksDB would stop all writes at the damage.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
+from cluster.apply.session.store_health import DAMAGED, StoreHealth
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
 from cluster.runtime import log
@@ -57,11 +60,17 @@ class Defragmenter:
     already have passed the data that they want reclaimed."""
 
     def __init__(
-        self, session: Session, quota: Quota, flushes: Flushes, replies: Replies, reserve: Reserve | None
+        self,
+        session: Session,
+        quota: Quota,
+        flushes: Flushes,
+        replies: Replies,
+        health: StoreHealth,
+        reserve: Reserve | None,
     ) -> None:
         keyspace = session.keyspace
         self._keyspace, self._quota, self._flushes = keyspace, quota, flushes
-        self._replies, self._reserve = replies, reserve
+        self._replies, self._health, self._reserve = replies, health, reserve
         self._metrics, self._clock, self._began = session.metrics, session.clock, 0.0
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
@@ -81,6 +90,10 @@ class Defragmenter:
         """Raises StoreDamaged, or the OSError that has stopped the store."""
         if self._running is not None:
             self._finish(self._running)
+        if self._health.damage:
+            self._fail(self._waiting, errors.Refused(f"{DAMAGED}: cannot defragment", errors.Code.FAILED_PRECONDITION))
+            self._waiting = []
+            return
         self._keyspace.engine.collect_garbage(self._keyspace.size_bytes)
         self._peak_bytes = max(self._peak_bytes, self._keyspace.size_bytes)
         if self._running is not None or self.needs_reopen:

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.apply.session.builder import Session
+from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.space import reclaim_policy as policy
 from cluster.apply.space.quota import Quota
 from cluster.apply.space.reclaim_policy import Action, Ages, Decision, Savings
@@ -24,6 +25,7 @@ from cluster.apply.space.sweeper import Sweeper
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc.obsolete import obsolete
 from storage.state.alarms import NOSPACE
 
@@ -53,7 +55,10 @@ _NOT_OURS: Final = (
 class Reclaimer:
     """`min_age` is in seconds. None turns it off."""
 
-    def __init__(self, session: Session, quota: Quota, sweeper: Sweeper, min_age: float | None) -> None:
+    def __init__(
+        self, session: Session, quota: Quota, sweeper: Sweeper, health: StoreHealth, min_age: float | None
+    ) -> None:
+        self._health = health
         self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
         self._metrics, self._quota, self._sweeper = session.metrics, quota, sweeper
         self.enabled = min_age is not None
@@ -89,7 +94,11 @@ class Reclaimer:
             self._clear_alarms(size)
         action = Action.WAIT
         if may_propose and quota and (size > start * quota or resume is not None) and self._is_settled():
-            action = self._act(size, quota, resume)
+            try:
+                action = self._act(size, quota, resume)
+            except StoreDamaged as found:  # the other members reclaim for the cluster
+                self._health.found(found)
+                self.enabled = False
         self.busy = action is Action.COUNT
         if not self.busy:
             self._counting = None  # it pins files of the store

@@ -18,6 +18,9 @@ from collections.abc import Callable
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.session.callers import Caller
+from cluster.apply.session.store_health import DAMAGED, StoreHealth
+from kvorum import errors
+from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
 from storage.keyspace import Keyspace, Result
 from storage.mvcc.compaction import STEP_CHANGES
@@ -34,8 +37,14 @@ class Sweeper:
     """`on_step` is called with the times at which a step began and ended."""
 
     def __init__(
-        self, keyspace: Keyspace, replies: Replies, clock: Callable[[], float], on_step: Callable[[float, float], None]
+        self,
+        keyspace: Keyspace,
+        replies: Replies,
+        health: StoreHealth,
+        clock: Callable[[], float],
+        on_step: Callable[[float, float], None],
     ) -> None:
+        self._health = health
         self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
@@ -91,7 +100,14 @@ class Sweeper:
             self._keyspace.sweep_limits.clear()
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
         began = self._clock()
-        self.sweeping = self._keyspace.sweep()
+        try:
+            self.sweeping = self._keyspace.sweep()
+        except StoreDamaged as found:  # the next compaction or large deletion tries this step again
+            self._health.found(found)
+            self.sweeping = False
+            for caller, _ in self._physical:
+                self._replies.fail(caller, errors.Ambiguous(f"{DAMAGED}, so its space is not freed"))
+            self._physical.clear()
         now = self._clock()
         self._on_step(began, now)
         self._share = max(SHARE_MIN, share * STEP_SECONDS / max(now - began, STEP_SECONDS / 2))

@@ -7,6 +7,7 @@ import io
 import itertools
 import json
 import os
+import re
 import shutil
 import urllib.error
 import urllib.request
@@ -62,27 +63,38 @@ def reports(cluster: Cluster, node: int, file: Path) -> int:
 # ---- a damaged store
 
 
-@pytest.mark.parametrize("finder", ["read", pytest.param("start", marks=soak)])
-def test_the_only_member_stops_with_65_and_keeps_its_damaged_store(tmp_path: Path, finder: str) -> None:
+def read_one(cluster: Cluster, node: int, key: str) -> bytes | None:
+    with contextlib.suppress(errors.KvorumError), tied(cluster, node, 2.0) as client:
+        return client.get(key, serializable=True)[0]
+    return None
+
+
+def flush(cluster: Cluster, node: int) -> Path:
+    """Returns the store."""
+    with tied(cluster, node) as client:
+        retry(lambda: client.get("key/0"))
+        retry(lambda: client.snapshot(io.BytesIO()))
+    return cluster.data_dir(node) / "store"
+
+
+def test_the_only_member_serves_what_it_can_and_stops_with_65_if_its_store_does_not_open(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=1) as cluster:
         put_keys(cluster)
-        with tied(cluster, 0) as client:
-            client.snapshot(io.BytesIO())  # flushes the store
-        if finder == "start":
-            cluster.stop(0)
-        store = cluster.data_dir(0) / "store"
+        store = flush(cluster, 0)
         sound = {path: path.read_bytes() for path in data_files(store)}
         table = flip_a_value(store)
-        if finder == "start":
-            os.truncate(table, 1000)
-            cluster.start(0, wait=False)
-        else:
-            assert not read_all(cluster, 0)
+        assert not read_all(cluster, 0)
+        assert read_one(cluster, 0, "key/0")
+        assert reports(cluster, 0, table) == cluster.metric(0, "kvorum_store_rebuilding") == 1
+        cluster.stop(0)
+        os.truncate(table, 1000)
+        cluster.start(0, wait=False)
         assert cluster.wait(0) == Exit.DAMAGED
-        assert reports(cluster, 0, table) == 1
+        assert "kvorum export --salvage" in cluster.log(0)
         table.write_bytes(sound[table])
         cluster.start(0)
         assert read_all(cluster, 0) == KEYS
+        assert cluster.metric(0, "kvorum_store_rebuilding") == 0
 
 
 def expect_repair(cluster: Cluster, node: int, file: Path) -> None:
@@ -91,9 +103,11 @@ def expect_repair(cluster: Cluster, node: int, file: Path) -> None:
         assert retry(lambda: client.get("key/30"))[0].startswith(b"<30>")
         retry(lambda: client.snapshot(io.BytesIO()))  # flushes the store
     store = cluster.data_dir(node) / "store"
-    eventually(lambda: not damage.aside(store).exists(), what="the deletion of the damaged store")
+    eventually(
+        lambda: not (damage.reported(store) or damage.aside(store).exists()), what="the deletion of the damaged store"
+    )
     assert reports(cluster, node, file) == cluster.metric(node, "kvorum_store_damages_total") == 1
-    assert cluster.metric(node, "kvorum_store_rebuilding") == 0
+    eventually(lambda: cluster.metric(node, "kvorum_store_rebuilding") == 0)
 
 
 @pytest.mark.parametrize("log", ["short", pytest.param("whole", marks=soak)])
@@ -114,10 +128,72 @@ def shorten_all(cluster: Cluster) -> None:
     """A log keeps what the store of another active member has not flushed."""
     nodes = range(len(cluster.places))
     for node in nodes:
-        with tied(cluster, node) as client:
-            retry(lambda client=client: client.get("key/0"))
-            retry(lambda client=client: client.snapshot(io.BytesIO()))
+        flush(cluster, node)
     shorten_logs(cluster, *nodes)
+
+
+@pytest.mark.parametrize("left_by", ["this release", pytest.param("0.2.0", marks=soak)])
+def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path: Path, left_by: str) -> None:
+    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
+        put_keys(cluster)
+        shorten_all(cluster)
+        cluster.kill(1, "supervisor"), cluster.kill(2, "supervisor")
+        store = cluster.data_dir(0) / "store"
+        flip_a_value(store)
+        assert not read_one(cluster, 0, "key/30")
+        cluster.kill(0, "supervisor")
+        if left_by == "0.2.0":
+            (store / "DAMAGED").unlink()
+            store.rename(damage.aside(store))
+        cluster.start(0, wait=False)
+        eventually(lambda: read_one(cluster, 0, "key/0"), 30.0, "a read of an intact key")
+        with tied(cluster, 0) as client:
+            assert any("store is damaged" in text for text in client.status().errors)
+        cluster.start(1, wait=False)
+        eventually(lambda: not damage.reported(store) and read_all(cluster, 0) == KEYS, 60.0, "the repair")
+
+
+@soak
+def test_two_members_recover_although_the_longer_log_has_a_store_that_does_not_open(tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
+        put_keys(cluster)
+        shorten_all(cluster)
+        cluster.stop(1)
+        with tied(cluster, 0) as client:
+            retry(lambda: client.put("last", "acknowledged"))
+        cluster.kill(0, "supervisor"), cluster.kill(2, "supervisor")
+        os.truncate(min(data_files(cluster.data_dir(0) / "store")), 100)
+        cluster.start(0, wait=False), cluster.start(1, wait=False)
+        eventually(lambda: read_all(cluster, 0) == KEYS and read_one(cluster, 1, "last"), 60.0, "the recovery")
+
+
+@soak
+@pytest.mark.parametrize("suffix", [".blob", ".sst"])
+def test_members_that_are_all_damaged_keep_their_stores_and_accept_writes(tmp_path: Path, suffix: str) -> None:
+    """A defragmentation meets the damage in a table, which stops RocksDB."""
+    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
+        with tied(cluster, 0) as client:
+            for number in range(KEYS * 10):
+                value = f"<{number}>".encode() + os.urandom(2000 if suffix == ".blob" else 500)
+                retry(lambda number=number, value=value: client.put(f"cold/{number}", value))
+        shorten_all(cluster)
+        stores = [cluster.data_dir(node) / "store" for node in range(3)]
+        for node, store in enumerate(stores):
+            mark = b"<%d>" % (300 + node)
+            for path in store.glob(f"*{suffix}"):
+                with open(path, "r+b") as file:
+                    for found in re.finditer(re.escape(mark), file.read()):
+                        os.pwrite(file.fileno(), b"?", found.start())
+        for node, store in enumerate(stores):
+            with contextlib.suppress(errors.KvorumError), tied(cluster, node, 3.0) as client:
+                client.defragment() if suffix == ".sst" else client.snapshot(io.BytesIO())
+            eventually(lambda store=store: damage.reported(store), what="the report")
+        for node in range(3):
+            eventually(lambda node=node: "cannot fetch a snapshot" in cluster.log(node), 30.0, "a failed repair")
+            with tied(cluster, node) as client:
+                retry(lambda client=client: client.put("new", "value"))
+                assert retry(lambda client=client: client.get("cold/0"))[0].startswith(b"<0>")
+            assert damage.reported(stores[node])
 
 
 @soak

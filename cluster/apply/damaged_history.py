@@ -1,0 +1,54 @@
+"""Handles requests of the watch process for history that the store cannot read.
+
+    request ──StoreDamaged──▶ held ──the store is replaced, and this process ends──▶ the watchers resume without a gap
+                                └──no replacement is on its way for WAIT_ELECTIONS──▶ the revision counts as compacted
+
+The watch process requests the oldest missing revision first, so a held request also delays the watchers that need later
+ones. Clients already handle a compacted revision as a loss of events: they list the keys again. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.apply.feed import Feed
+from cluster.apply.session.store_health import StoreHealth
+from cluster.ipc.message_types import History, HistoryRequest, Message, RevisionPart, RevisionRequest
+from storage.engine.rocks_errors import StoreDamaged
+
+WAIT_ELECTIONS = 5
+
+
+class DamagedHistory:
+    def __init__(self, feed: Feed, health: StoreHealth, send: Callable[[Message], None], election_ticks: int) -> None:
+        self._feed, self._health, self._send = feed, health, send
+        self._wait_ticks, self._waited = WAIT_ELECTIONS * election_ticks, 0
+        self._held: dict[type, Message] = {}  # the watch process has one request of each type in flight
+        self._failed_revision: RevisionRequest | None = None
+
+    def handle(self, request: HistoryRequest | RevisionRequest, term: int) -> None:
+        """Pass a request to the feed, and hold it if it meets damage."""
+        if isinstance(request, RevisionRequest) and request == self._failed_revision:
+            return  # its iterator has ended with the error, so the next part would look like the last one
+        try:
+            self._feed.handle(request, term)
+        except StoreDamaged as found:
+            self._health.found(found)
+            if isinstance(request, RevisionRequest):
+                self._failed_revision = request
+                self._held[RevisionPart] = RevisionPart(*request, 0, request.revision + 1, [])
+            elif request.bytes_max > 1:  # the damage may be in a later revision than the first
+                self.handle(request._replace(bytes_max=1), term)
+            else:
+                session, id, first, _ = request
+                self._held[History] = History(session, id, first, first - 1, first + 1, [])
+
+    def tick(self, *, replacing: bool) -> None:
+        """`replacing`: a snapshot is being received."""
+        if not self._held or replacing:
+            return
+        self._waited += 1
+        if self._waited >= self._wait_ticks:
+            for response in self._held.values():
+                self._send(response)
+            self._held.clear()

@@ -1,0 +1,34 @@
+"""What the apply process knows about damage in its store.
+
+    intact ──a read, a hash, the sweep or an export fails──▶ damaged ──an entry cannot be applied──▶ stalled
+
+A *damaged* store keeps applying entries and serving requests. Only the work that needs the damaged bytes fails. A
+*stalled* store applies nothing more, so the member cannot lead and serves only serializable reads. Raft learns both
+states from Damaged, and has the store replaced when a better copy exists (cluster/replica/snapshots.py). Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kvorum import errors
+from storage.engine.rocks_errors import StoreDamaged
+
+DAMAGED = "kvorum: this member's store is damaged"
+
+
+class StoreHealth:
+    """`record` logs and stores a finding, and returns its description (cluster/apply/snapshots/store_repair.py). It is
+    called for the first finding only."""
+
+    def __init__(self, record: Callable[[StoreDamaged], str]) -> None:
+        self._record = record
+        self.damage = ""
+        """The description of the damage; "" if none is known."""
+        self.stalled = False
+
+    def found(self, damage: StoreDamaged) -> errors.KvorumError:
+        """Report damage. Returns the error for a read that has met it, which another member may be able to serve."""
+        if not self.damage:
+            self.damage = self._record(damage)
+        return errors.Unavailable(DAMAGED)
