@@ -98,6 +98,12 @@ def _short_logs_on_slow_disks(plan: Plan) -> None:
     plan.fault_plan = FaultPlan(500 * MILLISECOND, {"isolate": 3, "slow_disk": 4, "kill": 4}, at_election=0.2)
 
 
+def _damaged_stores(plan: Plan) -> None:
+    """Stores are damaged while a member of three is down, and the logs are short."""
+    plan.focus_on_damage(random.Random(0))
+    plan.members, plan.sizes.catch_up_entries = 3, 0
+
+
 def _lone_member(plan: Plan) -> None:
     """No other member has what it loses."""
     _restarting_processes(plan)
@@ -359,6 +365,8 @@ MUTANTS = [
     _of(wrong_watches.CutsWithinARevision, _slow_watchers),
     _of(wrong_shells.GivesUpTheLogTooEarly, _lone_member),
     _of(wrong_shells.InstallsBeforeTheLogBeginsThere, _short_logs_on_slow_disks),
+    _of(wrong_shells.RepairsOnlyUnderALeader, _damaged_stores, seeds=10),
+    _of(wrong_shells.GivesUpItsDamagedStore, _damaged_stores, seeds=5),
     _of(wrong_shells.AnswersOldSessions),
     _of(wrong_shells.TakesPartWithoutItsLog, _lost_disks, seeds=5),
     _of(wrong_stores.AppliesCopies),

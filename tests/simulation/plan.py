@@ -59,11 +59,15 @@ class Focus(Enum):
     """Leases that expire and have checkpoints while the lessor changes."""
     SESSIONS = "sessions"
     """Clients that resend their writes in sessions (session_clients.py)."""
+    DAMAGE = "damage"
+    """Damaged stores while other members are down or lost (damage.py)."""
 
     @staticmethod
     def of(seed: int) -> Focus:
         if seed % 10 == 6:
             return Focus.SESSIONS
+        if seed % 10 == 9:
+            return Focus.DAMAGE
         return (Focus.GENERAL, Focus.GENERAL, Focus.STORE, Focus.GROWTH, Focus.LEASES)[seed % 5]
 
 
@@ -245,6 +249,8 @@ class Plan:
     session_lease_clients: int = 0
     session_habits: Habits = field(default_factory=Habits)
     session_ends: SessionEnds = SessionEnds.NOTHING
+    damage_rounds: int = 0
+    """These rounds (damage.py) take the place of the random faults."""
 
     @classmethod
     def draw(cls, rng: random.Random, seconds: int) -> Plan:
@@ -312,6 +318,8 @@ class Plan:
             self.focus_on_leases(rng)
         elif focus is Focus.SESSIONS:
             self.focus_on_sessions(rng, rng.choice(list(SessionEnds)))
+        elif focus is Focus.DAMAGE:
+            self.focus_on_damage(rng)
 
     def _vary_operations(self, rng: random.Random) -> None:
         habits, leases = self.habits, self.lease_habits
@@ -374,6 +382,17 @@ class Plan:
         self.spares, self.sizes.timeout_ticks = 0, 70
         self.fault_plan.pause_mean, self.fault_plan.at_election = 2 * SECOND, 0.0
         self.fault_plan.kinds = dict.fromkeys(self.fault_plan.kinds, 1) | {"transfer": 6, "depose": 12, "slow_disk": 3}
+
+    def focus_on_damage(self, rng: random.Random) -> None:
+        """Most logs are short, so that only a snapshot can replace a store. Watchers are left out: damaged history
+        ends a watch as if it were compacted, which their checks would not accept."""
+        self.damage_rounds, self.members, self.spares, self.alarms = 4, rng.choice((3, 3, 3, 5)), 0, False
+        self.fault_plan = FaultPlan(SECOND, {}, 0.0)
+        self.lease_clients = self.stream_watchers = self.broadcast_watchers = 0
+        self.habits.clients, self.habits.batch_max, self.habits.think_max = 2, 2, 600 * MILLISECOND
+        self.habits.patience_max, self.usual_conditions = 2 * SECOND, Conditions()
+        self.sizes.catch_up_entries, self.log_entries = rng.choice((0, 0, 10, 100)), 1 << 62
+        self.knobs.flush_ticks, self.knobs.floor_ticks = 3, 2
 
     def focus_on_sessions(self, rng: random.Random, ends: SessionEnds) -> None:
         """Writes are resent to members that restart, are cut off, or have received a snapshot."""

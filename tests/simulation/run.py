@@ -29,6 +29,7 @@ from tests.checkers.replay import check_replay
 from tests.simulation.admin import Admin
 from tests.simulation.broadcast_watchers import BroadcastWatcher
 from tests.simulation.clients import MAINTENANCE, Client, Hub
+from tests.simulation.damage import DamageRounds
 from tests.simulation.faults import Faults
 from tests.simulation.growth import Growth
 from tests.simulation.lease_clients import LeaseClient
@@ -201,8 +202,11 @@ class Run:
     def go(self) -> Report:
         """Run everything. Raises Violation, or the exception that a process must not raise."""
         with self.begun():
-            self.faults.start()
-            self.let(self.plan.chaos)
+            if self.plan.damage_rounds:
+                DamageRounds(self, self._expect_writes).go(self.plan.damage_rounds)
+            else:
+                self.faults.start()
+                self.let(self.plan.chaos)
         return self.report
 
     @contextmanager
@@ -222,7 +226,7 @@ class Run:
             self.world.tell(lambda: "-- healed")
             self.healing = True
             self.faults.heal()
-            self._recover()
+            self._expect_writes(list(self.nodes))
             for client in [*self.clients, *self.lease_clients, *self.session_clients]:
                 client.stopped = True
             self._finish_writes()
@@ -319,9 +323,9 @@ class Run:
 
     # ---- after healing
 
-    def _recover(self) -> None:
-        """Each member must answer a write of its own within RECOVERY."""
-        waiting = {id: Probe(self, id) for id in self.nodes}
+    def _expect_writes(self, members: list[int]) -> None:
+        """Each of these members must answer a write of its own within RECOVERY."""
+        waiting = {id: Probe(self, id) for id in members}
         deadline = self.world.now + RECOVERY
         while waiting and self.world.now < deadline:
             for probe in waiting.values():

@@ -46,6 +46,8 @@ FIXED = (
     "TellsOfProgressTooEarly",
     "CutsWithinARevision",
     "GivesUpTheLogTooEarly",
+    "RepairsOnlyUnderALeader",
+    "GivesUpItsDamagedStore",
     "SweepsTooMuch",
     "SweepsTheNewestFirst",
     "DropsTheIndexOfAnEarlierLease",

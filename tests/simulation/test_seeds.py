@@ -114,12 +114,27 @@ SESSION_STATES = (
     "write reported as unavailable",
     "exact count",
 )
+DAMAGE_STATES = (
+    "damage while a member is down",
+    "damage while a member is lost",
+    "all running stores damaged",
+    "damage found in a turn",
+    "store stalled by an entry",
+    "snapshot of a damaged store refused",
+    "damaged store kept",
+    "writes on damaged stores",
+    "damaged store replaced",
+    "damaged store replaced by an older one",
+    "damaged store replaced without a leader",
+    "damaged store rebuilt from the log",
+)
 RARE = {
     Focus.GENERAL: GENERAL_STATES,
     Focus.STORE: STORE_STATES,
     Focus.GROWTH: GROWTH_STATES,
     Focus.LEASES: LEASE_STATES,
     Focus.SESSIONS: SESSION_STATES,
+    Focus.DAMAGE: DAMAGE_STATES,
 }
 """The states that the fixed seeds of each focus must reach (World.seen)."""
 
