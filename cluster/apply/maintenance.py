@@ -97,7 +97,8 @@ class Maintenance:
             metrics=self._measure() if request.metrics else (),
             cluster_version=self.cluster_version if request.cluster else "",
         )
-        if request.changes and not self._recovery.behind:  # an old store can have outdated permissions
+        # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
+        if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)
             found = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
             reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in found)
