@@ -36,7 +36,7 @@ from storage import tags
 from storage.protobuf import DELETE_TYPE, field, varint
 
 LATEST, LATEST_END = b"k", b"l"
-REVISIONS = b"r"
+REVISIONS, REVISIONS_END = b"r", b"s"
 HISTORY, HISTORY_END = b"h", b"i"
 SESSIONS: Final = b"t"
 SESSIONS_END = b"u"

@@ -73,6 +73,7 @@ IMPURE_IN_THEM = {
     "storage/engine/copies.py",
     "storage/engine/rocks.py",
     "storage/engine/rocks_compactions.py",
+    "storage/engine/rocks_handles.py",
     "storage/engine/rocks_options.py",
     "storage/engine/rocks_tables.py",
     "storage/snapshot/store_dir.py",
@@ -261,7 +262,7 @@ def test_only_their_adapters_import_sockets_and_rocksdb() -> None:
     node = modules("cluster", "storage", "native")
     assert list(faulty(node, lambda path: sockets_made(tree(path)))) == ["cluster/ipc/sockets.py"]
     users = faulty(node, lambda path: [name for name in imported(tree(path)) if is_within(name, "rocksdict")])
-    adapters = ("rocks", "rocks_compactions", "rocks_options", "rocks_tables")
+    adapters = ("rocks", "rocks_compactions", "rocks_handles", "rocks_options", "rocks_tables")
     assert list(users) == [f"storage/engine/{name}.py" for name in adapters]
 
 

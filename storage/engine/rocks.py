@@ -41,22 +41,23 @@ import errno
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar, cast
 
-from rocksdict import AccessType, Options, Rdict, RdictIter, ReadOptions, WriteBatch, WriteOptions
+from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
 from storage import formats, row_keys
 from storage.engine import blob_files, references
 from storage.engine.base import Batch
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import PinnedCopy, data_files
-from storage.engine.cursors import Keys, Pairs, RowValues, check
+from storage.engine.cursors import Keys, Pairs, RowValues
 from storage.engine.references import Lookup
 from storage.engine.rocks_compactions import Compactions
 from storage.engine.rocks_errors import StoreDamaged, translated
+from storage.engine.rocks_handles import Handles
 from storage.engine.rocks_options import (
     BLOCK_CACHE_BYTES,
     import_options,
@@ -156,6 +157,7 @@ class RocksEngine:
                 str(path), wanted, column_families={"default": wanted}, access_type=access or AccessType.read_write()
             ),
         )
+        self._handles = Handles(self._db)
         self._unlogged = WriteOptions()
         self._unlogged.disable_wal = True  # type: ignore[method-assign,assignment]  # a property; the stub is wrong
         self._unlogged_now = WriteOptions()
@@ -177,7 +179,8 @@ class RocksEngine:
                 if access is None:
                     self._set_options(BLOB_OPTIONS)
         except OSError:
-            self._flusher.close()
+            with suppress(OSError):  # the first error is the cause
+                self.close()
             raise
 
     def _stored(self, key: bytes) -> bytes | None:
@@ -211,47 +214,32 @@ class RocksEngine:
         if not self._shares or end <= row_keys.LATEST or start >= row_keys.LATEST_END:
             return None
         if self._is_import:  # every get would sort the memtable, but a cursor does so only once
-            return partial(references.target, _seeking(self._db.iter()))
-        snapshot = self._db.snapshot()
-
-        def get(key: bytes) -> bytes | None:
-            try:
-                value: bytes = snapshot[key]
-            except Exception as error:
-                if str(error) == "key not found":
-                    return None
-                raise translated(error) from error
-            return value
-
-        return partial(self._values.get, partial(references.target, get))
+            first, last = row_keys.REVISIONS, row_keys.REVISIONS_END
+            return partial(references.target, self._handles.cursor(first, last).get)
+        return partial(self._values.get, partial(references.target, self._handles.snapshot().get))
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
-        bound = _bound(end)
-        cursor = self._db.iter(bound)  # sees the store as it is now
-        if reverse:
-            cursor.seek_to_last()
-            return _backwards(cursor, start, bound, self._targets(start, end))
-        cursor.seek(start)
-        return Pairs(cursor, bound, self._targets(start, end))
+        handle, targets = self._handles.cursor(None if reverse else start, end), self._targets(start, end)
+        if not reverse:
+            return Pairs(handle.cursor, handle, targets)
+        rows = handle.backwards(start)
+        return rows if targets is None else ((key, references.resolved(key, value, targets)) for key, value in rows)
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         if start >= end:
             return iter(())
-        bound = _bound(end)
-        cursor = self._db.iter(bound)
-        cursor.seek(start)
-        return Keys(cursor, bound)
+        handle = self._handles.cursor(start, end)
+        return Keys(handle.cursor, handle)
 
     def values(self, start: bytes, end: bytes, *, once: bool = False) -> RowValues:
-        bound = _bound(max(start, end))
+        options = ReadOptions()
         if once:
-            bound.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
-            bound.set_readahead_size(READAHEAD_BYTES)
-        cursor = self._db.iter(bound)
-        cursor.seek(start)
-        return RowValues(cursor, bound, self._targets(start, end))
+            options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
+            options.set_readahead_size(READAHEAD_BYTES)
+        handle = self._handles.cursor(start, max(start, end), options)
+        return RowValues(handle.cursor, handle, self._targets(start, end))
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return next(self.scan(start, end), None)
@@ -273,10 +261,8 @@ class RocksEngine:
         start = self._stored(row_keys.SHARING) if self._shares else references.CONVERTED
         if start == references.CONVERTED:
             return False
-        bound = _bound(row_keys.LATEST_END)
-        cursor = self._db.iter(bound)
-        cursor.seek(start or row_keys.LATEST)
-        self._write(references.convert(Pairs(cursor, bound, None), self.first, self._stored))
+        handle = self._handles.cursor(start or row_keys.LATEST, row_keys.LATEST_END)
+        self._write(references.convert(Pairs(handle.cursor, handle, None), self.first, self._stored))
         return True
 
     def _set_options(self, options: dict[str, str]) -> None:
@@ -363,11 +349,12 @@ class RocksEngine:
 
     def close(self) -> None:
         """Wait for a running flush, and close. RocksDB may flush the rest, but need not. Closing twice is harmless.
-        Raises OSError."""
+        Afterwards RocksDB does not touch the directory, and unfinished scans raise OSError. Raises OSError."""
         if not self._closed:
             self._closed = True
             self._flusher.close()
             cancelled = self._compactions.close()
+            self._handles.release()
             try:
                 self._db.close()
             except Exception as error:
@@ -376,36 +363,6 @@ class RocksEngine:
             finally:
                 if self._pinned is not None:
                     self._pinned.close()
-
-
-def _bound(end: bytes) -> ReadOptions:
-    """The upper bound of an iterator, so that it doesn't scan tombstones beyond its end. It must live as long
-    as the iterator (storage/engine/cursors.py). rocksdict's lower bound sets the upper one, too, so it is not used."""
-    options = ReadOptions()
-    options.set_iterate_upper_bound(end)
-    return options
-
-
-def _seeking(cursor: RdictIter) -> Lookup:
-    """Looks up rows as of the cursor's creation."""
-
-    def get(key: bytes) -> bytes | None:
-        cursor.seek(key)
-        check(cursor)
-        value: bytes | None = cursor.value() if cursor.valid() and cursor.key() == key else None
-        return value
-
-    return get
-
-
-def _backwards(
-    cursor: RdictIter, start: bytes, bound: ReadOptions, targets: Lookup | None
-) -> Iterator[tuple[bytes, bytes]]:
-    while cursor.valid() and (key := cursor.key()) >= start:
-        yield key, cursor.value() if targets is None else references.resolved(key, cursor.value(), targets)
-        cursor.prev()
-    check(cursor)
-    del bound
 
 
 def _translated(act: Callable[[], T]) -> T:

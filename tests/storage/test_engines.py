@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import random
 import time
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,7 @@ from rocksdict import Options, Rdict
 
 from storage.engine.base import Batch, Engine
 from storage.engine.rocks import NotOurStore, RocksEngine
-from storage.engine.rocks_errors import StoreInUse
+from storage.engine.rocks_errors import StoreDamaged, StoreInUse
 from storage.engine.rocks_options import MEMTABLE_BYTES
 from tests.storage.memory_engine import LossyEngine
 
@@ -174,6 +176,61 @@ def test_a_store_in_use_is_refused(tmp_path: Path) -> None:
         RocksEngine(tmp_path / "s")
     engine.close()
     RocksEngine(tmp_path / "s").close()
+
+
+READERS = {
+    "scan": lambda engine: engine.scan(b"a", b"z").__next__,
+    "reverse scan": lambda engine: engine.scan(b"a", b"z", reverse=True).__next__,
+    "keys": lambda engine: engine.scan_keys(b"a", b"z").__next__,
+    "values": lambda engine: partial(engine.values(b"a", b"z").next_batch, 1, 100),
+}
+
+
+@pytest.mark.parametrize("opened", [RocksEngine, RocksEngine.for_import], ids=["store", "import"])
+@pytest.mark.parametrize("reader", READERS)
+def test_an_unfinished_scan_does_not_outlive_the_store(tmp_path: Path, opened, reader: str) -> None:
+    """RocksDB would end with the scan, and delete the tables of the store that has replaced its own."""
+    batch = Batch()
+    for key in (b"k1", b"k2", b"k3"):
+        batch.put(key, b"v")
+    with closing(RocksEngine(tmp_path / "next")) as other:
+        other.write(batch)
+    engine = opened(tmp_path / "store")
+    engine.share_values()  # a scan then has a snapshot too
+    for _ in range(5):
+        engine.write(batch)
+        engine.flush()
+    engine.begin_defragment()
+    while not engine.defragmented():
+        time.sleep(0.001)
+    read = READERS[reader](engine)
+    read()
+    engine.close()
+    (tmp_path / "store").rename(tmp_path / "old")
+    (tmp_path / "next").rename(tmp_path / "store")
+    files = sorted(os.listdir(tmp_path / "store"))
+    try:
+        read()
+        outcome = "it continues"
+    except OSError as error:
+        outcome = str(error)
+    del read
+    assert (sorted(os.listdir(tmp_path / "store")), outcome) == (files, "the store is closed")
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_the_error_of_a_scan_does_not_keep_the_store_open(tmp_path: Path, reader: str) -> None:
+    """A damaged store is closed and moved while the exception, with its traceback, is being handled."""
+    batch = Batch()
+    batch.put(b"k", b"the value")
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.write(batch)
+    (table,) = tmp_path.glob("*.sst")
+    table.write_bytes(table.read_bytes().replace(b"the value", b"the valve"))
+    with closing(RocksEngine(tmp_path)) as engine, pytest.raises(StoreDamaged) as held:
+        READERS[reader](engine)()
+    RocksEngine(tmp_path).close()
+    assert held.traceback
 
 
 def test_a_store_with_more_column_families_is_refused(tmp_path: Path) -> None:

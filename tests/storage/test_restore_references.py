@@ -32,7 +32,7 @@ def test_a_restore_indexes_leases_without_a_get_for_each_large_value(tmp_path):
     apply(original, (b"", pb.LeaseGrantRequest(ID=1, TTL=60), pb.LeaseGrantRequest(ID=2, TTL=60), *puts))
     data = b"".join(export.snapshot(original)[1])
     with closing(RocksEngine.for_import(tmp_path)) as target:
-        target._db = WithoutSnapshots(target._db)
+        target._handles._db = WithoutSnapshots(target._db)
         restore.restore(Database(lambda at, size: data[at : at + size], len(data)), target)
         target.flush()
     with closing(RocksEngine(tmp_path)) as store:
