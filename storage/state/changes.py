@@ -25,6 +25,7 @@ from native.key_cache import KeyCache, KeyMeta
 from native.row_encoder import RowEncoder
 from storage import protobuf, row_keys, tags
 from storage.engine.base import Batch, Engine, step_keys
+from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc import limits, range_tombstones
 from storage.mvcc.history import Change, HistoricalState
 from storage.mvcc.limits import Cost
@@ -97,6 +98,8 @@ class Changes:
         self.with_prev = with_prev
         self.prev_dropped = False
         """The previous values were too large, so `with_prev` has become false and changes lack them."""
+        self.damage: StoreDamaged | None = None
+        """A damaged value that was not needed after all. The caller must report it."""
         self._prev_bytes = 0
         self._base = applied.revision
         self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
@@ -190,10 +193,42 @@ class Changes:
         return self._recent_meta
 
     def load_meta(self, key: bytes) -> KeyMeta:
-        """Read a key's metadata from its KeyValue, and cache it."""
-        meta = meta_of(self.overlay.get(key))
+        """Read a key's metadata from its KeyValue, and cache it. If that is damaged, the history gives the same result,
+        unless the key's previous change is compacted: only a KeyValue has the version and the create revision."""
+        try:
+            meta = meta_of(self.overlay.get(key))
+        except StoreDamaged as damage:
+            meta, sub = self._indexed_meta(key)
+            if meta.size:
+                if meta.mod <= self.compacted:
+                    raise
+                before = (meta.mod, sub - 1) if sub else (meta.mod - 1, row_keys.SUB_MAX)
+                previous = meta_of(HistoricalState(self._engine, self._stored, *before).get(key))
+                meta = KeyMeta(previous.version + 1, previous.create or meta.mod, meta.mod, meta.lease, meta.size)
+            self.damage = damage
         self.cache.set(key, meta.version, meta.create, meta.mod, meta.lease, meta.size)
         return meta
+
+    def meta_to_delete(self, key: bytes) -> KeyMeta:
+        """Like `meta`, but `version` and `create` can be 0. So a key can be deleted although its value is damaged."""
+        try:
+            return self.meta(key)
+        except StoreDamaged as damage:
+            self.damage = damage
+            return self._indexed_meta(key)[0]
+
+    def _indexed_meta(self, key: bytes) -> tuple[KeyMeta, int]:
+        """From a stored key's `h` row: its metadata without `version` and `create`, and its sub-revision."""
+        found = HistoricalState(self._engine, self._stored, self._base).find(key)
+        if found is None:
+            return _ABSENT, 0
+        main, sub = row_keys.revision_position(found)
+        change = row_keys.history_key(key, main, sub)
+        head = self._engine.get(change) or b""
+        if any(tombstone.ended(change, head) for tombstone in self.tombstones):
+            return _ABSENT, 0
+        size = row_keys.size_in_history(head) - row_keys.CHANGE_BYTES
+        return KeyMeta(0, 0, main, row_keys.lease_in_history(head), size), sub
 
     def versions(self, start: bytes, end: bytes | None) -> Iterator[int]:
         """The key size of each change in [start, end) since the compaction point. Compacted changes are excluded,
@@ -312,7 +347,7 @@ class Changes:
         return b"".join([tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(len(found.keys)), *found.listed])
 
     def _delete_key(self, key: bytes, listed: bool) -> bytes:
-        was = self.meta(key)
+        was = self.meta_to_delete(key)
         if not was.size:
             return b""
         if was.lease:
