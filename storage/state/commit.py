@@ -5,6 +5,7 @@ Pure.
 
 from __future__ import annotations
 
+from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc.history import Change
 from storage.mvcc.range_tombstones import RangeTombstone
 from storage.state.auth import Auth
@@ -24,6 +25,8 @@ class Commit:
         """The changes of keys, in order."""
         self.prev_dropped: bool = txn.prev_dropped
         """The previous values were too large to keep, so some changes lack them."""
+        self.damage: StoreDamaged | None = txn.damage
+        """Damage that the transaction has found, and that did not affect it."""
         self.keys_changed = len(txn.created) > 0 or len(txn.deleted) > 0
         """Keys were created or deleted, other than by a range tombstone."""
         self.range_tombstones: list[RangeTombstone] = txn.tombstones

@@ -31,7 +31,7 @@ class Estimate:
 
     def put(self, request: Put) -> None:
         key = request.key
-        size = self._examine(key, request.prev_kv)
+        size = self._examine(self._store.meta(key).size, request.prev_kv)
         if request.ignore_value:
             self._cost.copy(size)
             self._written[key] = size
@@ -42,7 +42,7 @@ class Estimate:
         """Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
         request has already deleted count: they are still stored, and each further deletion visits them again."""
         if not request.range_end:
-            self._examine(request.key, request.prev_kv)
+            self._examine(self._store.meta_to_delete(request.key).size, request.prev_kv)
         elif request.prev_kv:
             self._scan(self._store.latest, Get(request.key, request.range_end, b""))
         else:
@@ -98,9 +98,8 @@ class Estimate:
                     break
         self._scan(state, request)
 
-    def _examine(self, key: bytes, returned: bool) -> int:
+    def _examine(self, size: int, returned: bool) -> int:
         """Count a key's latest KeyValue, and return its size."""
-        size = self._store.meta(key).size
         self._cost.examine(size)
         if returned:
             self._cost.respond(size)

@@ -9,9 +9,12 @@ compares the two. Throughout, `at` is the index of a record in the scanner's arr
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from native import fast_path, offsets, scanner
 from native.fast_path import FastPath, FastPathResult
 from storage import protobuf
+from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc import limits
 from storage.mvcc.history import Change
 from storage.state.changes import ONE_DELETED, Changes
@@ -22,7 +25,8 @@ from storage.state.txn import SUCCEEDED, VALUE, response_op, value_holds
 def prefetch(txn: Changes, keys: list[bytes]) -> None:
     """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
     overlay, cache = txn.overlay, txn.cache
-    overlay.fetch(keys)
+    with suppress(StoreDamaged):  # the request that needs the key finds the damage again
+        overlay.fetch(keys)
     for key in keys:
         if key in overlay.kvs and key not in cache:
             txn.load_meta(key)
