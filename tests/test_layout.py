@@ -46,7 +46,7 @@ LAYERS = (
         "storage.row_keys",
     ),
     *("storage.store_state", "storage.proposal_format", "storage.log", "storage.engine"),
-    *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.migrations"),
+    *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.salvage", "storage.migrations"),
     *("cluster.version", "cluster.raft", "cluster.runtime", "cluster.config", "cluster.ipc", "cluster.startup"),
     *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway", "cluster.http", "cluster.monitoring"),
     *("cluster.apply.session", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
@@ -63,7 +63,9 @@ IMPURE_IN_THEM = {
     "storage/snapshot/checkpoint.py",
     "storage/snapshot/damage.py",
     "storage/failpoint.py",
+    "storage/log/readable.py",
     "storage/log/wal.py",
+    "storage/salvage/driver.py",
     "storage/migrations/detection.py",
     "storage/migrations/driver.py",
     "storage/migrations/steps.py",
@@ -71,8 +73,10 @@ IMPURE_IN_THEM = {
     "storage/snapshot/replacement.py",
     "storage/engine/blob_files.py",
     "storage/engine/copies.py",
+    "storage/engine/manifest.py",
     "storage/engine/rocks.py",
     "storage/engine/rocks_compactions.py",
+    "storage/engine/rocks_damaged.py",
     "storage/engine/rocks_handles.py",
     "storage/engine/rocks_options.py",
     "storage/engine/rocks_tables.py",
@@ -262,7 +266,7 @@ def test_only_their_adapters_import_sockets_and_rocksdb() -> None:
     node = modules("cluster", "storage", "native")
     assert list(faulty(node, lambda path: sockets_made(tree(path)))) == ["cluster/ipc/sockets.py"]
     users = faulty(node, lambda path: [name for name in imported(tree(path)) if is_within(name, "rocksdict")])
-    adapters = ("rocks", "rocks_compactions", "rocks_handles", "rocks_options", "rocks_tables")
+    adapters = ("rocks", "rocks_compactions", "rocks_damaged", "rocks_handles", "rocks_options", "rocks_tables")
     assert list(users) == [f"storage/engine/{name}.py" for name in adapters]
 
 

@@ -27,65 +27,79 @@ from storage.migrations.detection import segments
 from storage.snapshot import damage, export, store_dir
 from storage.store_state import UnknownFormat
 
+_SALVAGE = "`kvorum export --salvage` saves what is readable, and lists what is lost"
+
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal."""
     where, target = Path(data_dir), Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
-    if obstacle := format_obstacle(where, wal):
-        return _refused(obstacle)
-    if (where / MEMBER_RESTORING).exists():
-        return _refused(f"a restore into {where} is incomplete")
+    if reason := obstacle(where, wal, target):
+        return refused(reason)
     if not (where / "store" / "CURRENT").exists():
-        interrupted = (where / "store.old").exists() or store_dir.is_being_replaced(where / "store")
-        if not interrupted and copies.data_files(where / "store"):
+        if copies.data_files(where / "store"):
             return _damaged(where, "its file CURRENT is missing")
-        why = (
-            "the installation of a snapshot was interrupted: start the node and stop it with SIGTERM"
-            if interrupted
-            else ""
-        )
-        return _refused(f"{where} contains no store" + (f", because {why}" if why else ""))
-    if target.exists():
-        return _refused(f"{target} exists already")
+        if damage.aside(where / "store").exists():
+            return _damaged(where, f"it was moved to {damage.aside(where / 'store')}")
+        return refused(f"{where} contains no store")
     try:
         damage.verify(where / "store")
         engine = RocksEngine(where / "store")
     except StoreInUse:
-        return _refused(f"the node of {where} is running: stop it first")
+        return refused(f"the node of {where} is running: stop it first")
     except StoreDamaged as error:
         return _damaged(where, str(error))
     except (OSError, UnknownFormat) as error:
-        return _refused(f"cannot open the store in {where}: {error}")
-    part = target.with_name(target.name + ".part")
+        return refused(f"cannot open the store in {where}: {error}")
     try:
         keyspace = Keyspace(engine)
-        if obstacle := _wal_obstacle(where, wal, is_given=bool(wal_dir)):
-            return _refused(obstacle)
+        if reason := wal_obstacle(where, wal, is_given=bool(wal_dir)):
+            return refused(reason)
         last = last_index(wal)
         if keyspace.applied[0] < last:
             text = f"the store of {where} has applied entry {keyspace.applied[0]} but its log ends at entry {last}"
-            return _refused(f"{text}: start the node and stop it with SIGTERM")
+            return refused(f"{text}: start the node and stop it with SIGTERM. If it does not start, use --salvage")
         _warn_of_damage(wal)
-        size, pieces = export.snapshot(keyspace)
-        with open(part, "wb") as file, progress.bar("Exporting") as show:
-            for piece in pieces:
-                file.write(piece)
-                show(file.tell(), size + export.CHECKSUM_BYTES, f"{file.tell() >> 20} MiB")
-            file.flush()
-            os.fsync(file.fileno())
-        part.rename(target)
-        sync_dir(target.parent)
-        size += export.CHECKSUM_BYTES
-        print(f"{target}: {size} bytes, revision {keyspace.revision}, {len(keyspace.leases.granted)} leases")
+        print(write(keyspace, target))
     except StoreDamaged as error:
-        part.unlink(missing_ok=True)
         return _damaged(where, str(blob_files.located(where / "store", error)))
     except (OSError, UnknownFormat, UnusableDataDir) as error:
-        return _refused(str(error))
+        return refused(str(error))
     finally:
         engine.close()
     return 0
+
+
+def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
+    """Why no kind of export can begin, or ""."""
+    store = data_dir / "store"
+    if reason := format_obstacle(data_dir, wal):
+        return reason
+    if (data_dir / MEMBER_RESTORING).exists():
+        return f"a restore into {data_dir} is incomplete"
+    if not (store / "CURRENT").exists() and ((data_dir / "store.old").exists() or store_dir.is_being_replaced(store)):
+        why = "the installation of a snapshot was interrupted: start the node and stop it with SIGTERM"
+        return f"{data_dir} contains no store, because {why}"
+    return f"{target} exists already" if target.exists() else ""
+
+
+def write(keyspace: Keyspace, target: Path) -> str:
+    """Write the snapshot, and return a summary. Raises StoreDamaged, or OSError."""
+    part = target.with_name(target.name + ".part")
+    size, pieces = export.snapshot(keyspace)
+    size += export.CHECKSUM_BYTES
+    try:
+        with open(part, "wb") as file, progress.bar("Exporting") as show:
+            for piece in pieces:
+                file.write(piece)
+                show(file.tell(), size, f"{file.tell() >> 20} MiB")
+            file.flush()
+            os.fsync(file.fileno())
+        part.rename(target)
+    finally:
+        part.unlink(missing_ok=True)
+    sync_dir(target.parent)
+    return f"{target}: {size} bytes, revision {keyspace.revision}, {len(keyspace.leases.granted)} leases"
 
 
 def last_index(wal_dir: Path) -> int:
@@ -99,7 +113,7 @@ def last_index(wal_dir: Path) -> int:
     return last
 
 
-def _wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
+def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     """The error message if `wal` is missing or is another member's; otherwise "".
 
     If --wal-dir names a directory without a WAL, the WAL is taken to be lost, which only causes a warning.
@@ -124,10 +138,10 @@ def _warn_of_damage(wal_dir: Path) -> None:
 
 
 def _damaged(data_dir: Path, reason: str) -> int:
-    print(f"kvorum: the store in {data_dir} is damaged: {reason}", file=sys.stderr)
+    print(f"kvorum: the store in {data_dir} is damaged: {reason}. {_SALVAGE}", file=sys.stderr)
     return Exit.DAMAGED
 
 
-def _refused(text: str) -> int:
+def refused(text: str) -> int:
     print(f"kvorum: {text}", file=sys.stderr)
     return Exit.USAGE

@@ -3,7 +3,7 @@
     kvorum node --name n1 --data-dir /var/lib/kvorum --initial-cluster n1=http://10.0.0.1:2380,...
     kvorum local --nodes 3 --data-dir DIR [--base-port P]
     kvorum wal verify|dump DIR
-    kvorum export DATA-DIR FILE [--wal-dir DIR]
+    kvorum export DATA-DIR FILE [--wal-dir DIR] [--salvage]
     kvorum snapshot restore FILE|ARCHIVE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
     kvorum snapshot verify ARCHIVE
     kvorum keygen FILE
@@ -132,6 +132,11 @@ def _parser() -> argparse.ArgumentParser:
     export.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
     export.add_argument("file", metavar="FILE", help="the snapshot file to create; it must not exist")
     export.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
+    export.add_argument(
+        "--salvage",
+        action="store_true",
+        help="save the latest state of the keys that are readable in a damaged store and its WAL, and list the others",
+    )
     export.set_defaults(run=_export)
 
     snapshot = commands.add_parser("snapshot", help="work with snapshot files and backup archives", allow_abbrev=False)
@@ -327,9 +332,10 @@ def _wal(arguments: dict[str, object]) -> int:
 
 
 def _export(arguments: dict[str, object]) -> int:
-    from cluster.cli.export import main as export
+    from cluster.cli import export, salvage
 
-    return export(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
+    run = salvage.main if arguments["salvage"] else export.main
+    return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
 
 
 def _restore(arguments: dict[str, Any]) -> int:

@@ -111,21 +111,21 @@ def _first_damage(file: BinaryIO) -> int | None:
     at, records = len(_HEADER), 0
     while at < end:
         head = file.read(_RECORD.size)
-        key_size, value_size, head_checksum, checksum = _RECORD.unpack(head)
+        key_size, value_size, head_checksum, body_checksum = _RECORD.unpack(head)
         size = key_size + value_size
-        if head_checksum != _checksum(head[:-8]) or at + _RECORD.size + size > end:
+        if head_checksum != checksum(head[:-8]) or at + _RECORD.size + size > end:
             return at
-        if checksum != _checksum(file.read(size)):
+        if body_checksum != checksum(file.read(size)):
             return at
         at, records = at + _RECORD.size + size, records + 1
     return None if file.read() == _footer(records) else at
 
 
 def _footer(records: int) -> bytes:
-    return _FOOTER.pack(_MAGIC, records, _checksum(_FOOTER.pack(_MAGIC, records, 0)[:-4]))
+    return _FOOTER.pack(_MAGIC, records, checksum(_FOOTER.pack(_MAGIC, records, 0)[:-4]))
 
 
-def _checksum(data: bytes) -> int:
+def checksum(data: bytes) -> int:
     """CRC-32C, masked as RocksDB stores it."""
     crc: int = lib.crc32c(0, data, len(data))
     return ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF

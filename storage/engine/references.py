@@ -34,6 +34,11 @@ _REVISION: Final = ord("r")
 Lookup = Callable[[bytes], bytes | None]
 
 
+def is_reference(stored: bytes) -> bool:
+    """Whether the value of a `k` row is a reference."""
+    return len(stored) == SIZE and stored[0] == _REVISION
+
+
 def target(get: Lookup, reference: bytes) -> bytes | None:
     """The KeyValue that a reference stands for. `get` looks up a row."""
     event = get(reference)
@@ -42,7 +47,7 @@ def target(get: Lookup, reference: bytes) -> bytes | None:
 
 def resolved(row: bytes | None, stored: bytes, targets: Lookup) -> bytes:
     """The value of a row. Raises StoreDamaged if it is a reference for which `targets` has no KeyValue."""
-    if len(stored) != SIZE or stored[0] != _REVISION or not row or row[0] != _LATEST:
+    if not is_reference(stored) or not row or row[0] != _LATEST:
         return stored
     kv = targets(stored)
     if kv is None:

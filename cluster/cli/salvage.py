@@ -1,0 +1,152 @@
+"""`kvorum export --salvage`: writes what is readable in a damaged data directory as a snapshot, and lists the rest.
+
+storage/salvage/ builds a new store in a temporary directory beside the snapshot. The data directory is only read, and
+its locks keep the node from starting meanwhile. The snapshot gets its name last, so it never exists without the list of
+its losses having been printed.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import secrets
+import sys
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import bcrypt
+
+from cluster.apply.session import high_water
+from cluster.cli import export
+from cluster.runtime.exits import Exit
+from cluster.startup.data_dir import UnusableDataDir
+from kvorum._printable import printable
+from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_errors import StoreDamaged
+from storage.keyspace import Keyspace
+from storage.salvage import driver
+from storage.salvage.losses import SESSIONS, Range, only
+from storage.store_state import UnknownFormat
+
+
+def main(data_dir: str, output: str, wal_dir: str = "") -> int:
+    """Returns the exit code, which is 0 if a snapshot was written. An empty `wal_dir` means DATA-DIR/wal."""
+    where, target = Path(data_dir), Path(output)
+    wal = Path(wal_dir) if wal_dir else where / "wal"
+    try:
+        if obstacle := export.obstacle(where, wal, target) or export.wal_obstacle(where, wal, is_given=bool(wal_dir)):
+            return export.refused(obstacle)
+        if any(target.resolve().is_relative_to(kept.resolve()) for kept in (where, wal)):
+            return export.refused(f"{target} is inside the node's directories, which a salvage does not change")
+        with ExitStack() as stack:
+            for lock in where.glob("LOCK*"):
+                fcntl.flock(stack.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
+            scratch = stack.enter_context(tempfile.TemporaryDirectory(".salvage", f"{target.name}.", target.parent))
+            _salvage(where / "store", wal, Path(scratch), target)
+    except BlockingIOError:
+        return export.refused(f"the node of {where} is running: stop it first")
+    except StoreDamaged as error:
+        print(f"kvorum: nothing in {where} can be salvaged: {error}", file=sys.stderr)
+        return Exit.DAMAGED
+    except (OSError, UnknownFormat, UnusableDataDir) as error:
+        return export.refused(str(error))
+    return 0
+
+
+def _salvage(store: Path, wal: Path, scratch: Path, target: Path) -> None:
+    salvage = driver.Salvage(store, wal, scratch, _high_water(wal))
+    result = salvage.run()
+    for reason in salvage.reasons:
+        print(f"kvorum: damage: {printable(reason.encode())}", file=sys.stderr)
+    with closing(RocksEngine(result.store)) as engine:
+        keyspace = Keyspace(engine)
+        lines = list(_report(result))
+        if driver.lacks_root(keyspace):
+            path = target.with_name(f"{target.name}.root-password")
+            driver.add_root(keyspace, _new_password(path))
+            lines.append(f"lost: the user root. Its new password is in {path}")
+        if lines:
+            print("\n".join(lines), flush=True)
+        summary = export.write(keyspace, target)
+        print(f"{summary}, {result.keys} keys, authentication {'enabled' if keyspace.auth.on else 'disabled'}")
+    if lines:
+        print("kvorum: warning: the snapshot is incomplete or uncertain, as listed on standard output", file=sys.stderr)
+    else:
+        print("no key is lost")
+
+
+def _high_water(wal: Path) -> int:
+    """The last entry that the member is known to have applied, or 0."""
+    with suppress(FileNotFoundError):
+        return high_water.HighWater(memoryview((wal / high_water.FILE_NAME).read_bytes().ljust(64, b"\0")[:64])).index
+    return 0
+
+
+def _new_password(path: Path) -> bytes:
+    """Write a random password to a new file that only its owner can read. Returns its hash."""
+    password = secrets.token_urlsafe(24).encode()
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(password + b"\n")
+        file.flush()
+        os.fsync(file.fileno())
+    return bcrypt.hashpw(password, bcrypt.gensalt(10))
+
+
+def _report(result: driver.Salvaged) -> Iterator[str]:
+    losses = result.losses
+    if losses.ends_early:
+        yield (
+            f"stale: the log after entry {result.index} is missing or damaged. Any key, lease, user or permission can "
+            "have changed since, and authentication can have been enabled"
+        )
+    for table in sorted(losses.tables - {SESSIONS}):
+        yield f"lost: some or all of the {table}"
+    for key in sorted(losses.valueless):
+        yield f"lost: {_named(only(key))}"
+    for keys, has_exceptions in _joined(losses.unknown):
+        yield f"lost: {_named(keys)}" + (", except those in the snapshot" if has_exceptions else "")
+    for first, last in _runs(losses.undecided):
+        yield f"undecided: {_entries(first, last)}, whose outcome depends on lost data"
+    if losses.exact_until is not None:
+        yield f"inexact: the revisions above {losses.exact_until}"
+    for keys in losses.inexact:
+        yield f"inexact: the version and create revision of {_named(keys)}"
+    if losses.uncommitted:
+        yield f"unconfirmed: {_entries(losses.uncommitted[0], losses.uncommitted[-1])}, which may not be committed"
+    for keys in losses.unconfirmed:
+        yield f"unconfirmed: {_named(keys)}"
+
+
+def _joined(ranges: Iterable[Range]) -> list[tuple[Range, bool]]:
+    """Join the ranges that only one key separates, and tell which are joined."""
+    joined: list[tuple[Range, bool]] = []
+    for start, end in ranges:
+        if joined and start == (joined[-1][0][1] or b"") + b"\0":
+            joined[-1] = (joined[-1][0][0], end), True
+        else:
+            joined.append(((start, end), False))
+    return joined
+
+
+def _runs(indexes: list[int]) -> list[tuple[int, int]]:
+    runs: list[tuple[int, int]] = []
+    for index in indexes:
+        runs.append((runs.pop()[0] if runs and runs[-1][1] == index - 1 else index, index))
+    return runs
+
+
+def _entries(first: int, last: int) -> str:
+    return f"entry {first}" if first == last else f"entries {first} to {last}"
+
+
+def _named(keys: Range) -> str:
+    start, end = keys
+    if keys == only(start):
+        return f"key {_quoted(start)}"
+    return f"keys from {_quoted(start)} " + ("on" if end is None else f"up to {_quoted(end)}")
+
+
+def _quoted(key: bytes) -> str:
+    return '"' + printable(key).replace('"', '\\"') + '"'
