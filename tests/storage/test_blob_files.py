@@ -15,6 +15,7 @@ import pytest
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
+from storage.engine.rocks_options import store_options
 from storage.snapshot import checkpoint, damage, replacement
 from storage.snapshot.checkpoint import Checkpoint
 from storage.snapshot.replacement import Incoming
@@ -211,7 +212,9 @@ def test_a_damaged_blob_file_is_found_at_the_start_and_by_a_read(owner: BlobStor
     files = sorted(copies.data_files(owner.path))
     with pytest.raises(StoreDamaged, match=path.name):
         damage.verify(owner.path)
-    with closing(RocksEngine(owner.path)) as engine, pytest.raises(StoreDamaged) as found:
+    options = store_options()
+    options.set_disable_auto_compactions(True)  # the end of a scan's snapshot can start one, which renames a table
+    with closing(RocksEngine(owner.path, options)) as engine, pytest.raises(StoreDamaged) as found:
         values_in(engine)
     assert path.name in str(blob_files.located(owner.path, found.value))
     assert sorted(copies.data_files(owner.path)) == files
