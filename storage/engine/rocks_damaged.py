@@ -145,7 +145,7 @@ class DamagedStore:
     def _end_of_hole(self, start: bytes, end: bytes) -> bytes:
         """A key above `start` at which a scan can begin, or `end`. Keys are taken as numbers, for an exponential and
         then a binary search. A seek fails up to the last key of a damaged block."""
-        width = min(len(start) + 64, SEARCH_BYTES_MAX)
+        width = min(len(start) + 32, SEARCH_BYTES_MAX)
         low, limit = (int.from_bytes(key[:width].ljust(width, b"\0"), "big") for key in (start, end))
 
         def is_readable(number: int) -> bool:
@@ -158,7 +158,7 @@ class DamagedStore:
 
         step = 1
         while low + step < limit and not is_readable(low + step):
-            low, step = low + step, step * 4
+            low, step = low + step, step << 8
         high = min(low + step, limit)
         while high - low > 1:
             middle = (low + high) // 2
