@@ -59,6 +59,8 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
         if keyspace.applied[0] < last:
             text = f"the store of {where} has applied entry {keyspace.applied[0]} but its log ends at entry {last}"
             return refused(f"{text}: start the node and stop it with SIGTERM. If it does not start, use --salvage")
+        if not keyspace.applied[0]:
+            return refused(f"the member of {where} has no data: it has never reached a quorum")
         _warn_of_damage(wal)
         print(write(keyspace, target))
     except StoreDamaged as error:

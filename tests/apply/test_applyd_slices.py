@@ -138,14 +138,22 @@ def test_a_snapshot_has_all_that_was_shown_here_and_waits_until_that_is_on_disk(
     assert pb.SnapshotResponse.FromString(harness.answers()[2][1]).blob == bytes(4096)
 
 
-def test_a_snapshot_needs_no_flush_if_everything_is_on_disk(harness: ApplydHarness) -> None:
+def flush_an_entry(harness: ApplydHarness) -> None:
     harness.catch_up()
+    harness.turn(ClientFrame(b"w", put(1, b"a")))
+    harness.commit(*proposals(harness))
+    harness.apply.space.flushes.flush()
+    harness.tick(1)
+
+
+def test_a_snapshot_needs_no_flush_if_everything_is_on_disk(harness: ApplydHarness) -> None:
+    flush_an_entry(harness)
     harness.turn(ClientFrame(b"c", snapshot(1)))
     assert [export.order.mark for export in harness.exports] == [harness.keyspace.applied[0]]
 
 
 def test_a_full_disk_refuses_snapshots_and_gives_up_those_under_way(harness: ApplydHarness) -> None:
-    harness.catch_up()
+    flush_an_entry(harness)
     free = [FLUSH_FREE_BYTES]
     harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.turn(ClientFrame(b"c", snapshot(1)))

@@ -190,3 +190,14 @@ def test_store_that_is_behind_names_no_keys_in_its_status() -> None:
     for entries, names_keys in ((before.log[:2], False), (before.log[2:], True)):
         harness.turn(Committed(1, entries), ClientFrame(b"c", request))
         assert bool(pb.StatusResponse.FromString(harness.answers()[1][1]).changes) == names_keys
+
+
+def test_member_that_has_never_applied_an_entry_gives_no_snapshot() -> None:
+    """It may be a wiped founder, and a backup of its empty store would look like one of the cluster."""
+    harness = ApplydHarness(high_water=HighWater(None, 1))
+    harness.attach(leader=0, term=0)
+    harness.tick(WAIT)
+    harness.turn(ClientFrame(b"c", wire.encode(Method.SNAPSHOT, Kind.CALL, 0, 1, b"")))
+    status, text = harness.answers()[1]
+    assert (status, harness.exports) == (errors.Unavailable.code, [])
+    assert b"has no data yet" in text

@@ -67,11 +67,11 @@ class SenderHarness:
     def __init__(self) -> None:
         self.exports: list[Export] = []
         self.answers: dict[int, tuple[int, bytes]] = {}
-        self.durable = 0
+        self.durable = 1
         self.ticks = 0
         self.refuse: OSError | None = None
         self.possible = True
-        self.applied = 0
+        self.applied = 1
         self.transfers: list[object] = []
         self.gone: set[bytes] = set()
         self.snapshots = Snapshots(
@@ -176,7 +176,7 @@ def test_whoever_waits_is_answered_when_there_is_something_or_after_a_while() ->
     assert harness.answers == {}
     harness.tick(1)
     assert harness.told(1) == pb.SnapshotResponse(version=version.ETCD)  # nothing yet
-    harness.durable = 0
+    harness.durable = 1
     harness.snapshots.turn()
     harness.ask(2, id)
     with pytest.raises(errors.Refused, match=BUSY.text):

@@ -55,6 +55,7 @@ _REASON_BYTES = 4096
 TOO_MANY = errors.Unavailable("kvorum: too many snapshots in progress, try again later", Code.RESOURCE_EXHAUSTED)
 NO_SPACE = errors.Unavailable("kvorum: no space left on the disk to take a snapshot", Code.RESOURCE_EXHAUSTED)
 BEHIND = errors.Unavailable("kvorum: this member has not applied that entry yet", Code.UNAVAILABLE)
+EMPTY = errors.Unavailable("kvorum: this member has no data yet: it has never reached a quorum", Code.UNAVAILABLE)
 UNKNOWN = errors.Unavailable("kvorum: unknown snapshot on this member, begin a new one", Code.ABORTED)
 BUSY = errors.Refused("kvorum: one piece of a snapshot at a time", Code.FAILED_PRECONDITION)
 
@@ -159,6 +160,8 @@ class Snapshots:
         mark = self._flushes.flush()
         if mark < request.applied:
             raise BEHIND
+        if not mark:  # a founder that has lost its disk looks like this until a member with data appears
+            raise EMPTY
         order = ExportOptions(mark, request.member, tuple(request.have))
         self._last_id += 1
         self._snapshots[self._last_id] = _Snapshot(caller.identity, order, self._tick)
