@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kvorum.ctl import go_format
-from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.errors import Exit, Failure, warn
 
 _PASSWORDS = {"--password", "--new-user-password", "--dest-password"}
 _USERS = {"--user", "--dest-user"}
@@ -34,6 +34,8 @@ def user(name: str, password: str, prompt: str = "Password: ") -> User | None:
         name, colon, password = name.partition(":")
         if not colon:
             password = _ask(prompt)
+            if not password:
+                warn(f"the password of {name} on standard input is empty")
     return User(name, password)
 
 
@@ -48,8 +50,17 @@ def confirmed(name: str) -> str:
 
 
 def word() -> str:
-    """The first word on standard input."""
-    return next(iter(re.findall(f"[^{go_format.SPACE}]+", sys.stdin.readline())), "")
+    """A new password: the first word on standard input, as in etcdctl. Warns unless that is a whole, non-empty line."""
+    line = _line()
+    password = next(iter(re.findall(f"[^{go_format.SPACE}]+", line)), "")
+    if not password:
+        warn("the password is EMPTY, because the first line of standard input has no word")
+    elif password != line:
+        warn(
+            "the password is only the FIRST WORD on standard input, without white space, as with etcdctl. To use the "
+            "whole line, omit --interactive=false and send the line twice"
+        )
+    return password
 
 
 def hide(args: Sequence[str]) -> None:
@@ -78,7 +89,12 @@ def without_passwords(args: Sequence[str]) -> list[str]:
 
 
 def _ask(prompt: str) -> str:
-    if sys.stdin.isatty():
+    if sys.stdin is not None and sys.stdin.isatty():
         return getpass.getpass(prompt)
     print(prompt, flush=True)
-    return sys.stdin.readline().rstrip("\r\n")
+    return _line()
+
+
+def _line() -> str:
+    """The next line of standard input, without its line ending."""
+    return "" if sys.stdin is None else sys.stdin.readline().removesuffix("\n").removesuffix("\r")

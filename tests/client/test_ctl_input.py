@@ -98,3 +98,35 @@ def test_arguments_keep_their_bytes_in_a_latin_1_locale(node: FakeNode, monkeypa
     assert ctl(f"--endpoints={node.address}", "put", "a", "\xfc")[0] == 0
     assert ctl(f"--endpoints={node.address}", "txn", stdin=b"\nput b \xc3\xbc\n\n\n")[0] == 0
     assert stored(node) == {b"a": b"\xfc", b"b": b"\xc3\xbc"}
+
+
+@pytest.mark.parametrize(
+    ("command", "message"), [("add", pb.AuthUserAddRequest), ("passwd", pb.AuthUserChangePasswordRequest)]
+)
+@pytest.mark.parametrize(
+    ("typed", "password", "warning"),
+    [
+        (b"secret", "secret", b""),
+        (b"secret\n", "secret", b""),
+        (b"secret\r\n", "secret", b""),
+        (b"correct horse\n", "correct", b"FIRST WORD"),
+        (b"a\xc2\xa0b\n", "a", b"FIRST WORD"),
+        (b" secret\n", "secret", b"FIRST WORD"),
+        (b"secret\t\n", "secret", b"FIRST WORD"),
+        (b"", "", b"EMPTY"),
+        (b" \n", "", b"EMPTY"),
+        (b"\nsecret\n", "", b"EMPTY"),
+    ],
+)
+def test_new_password_is_etcdctls_with_a_warning_if_shortened_or_empty(
+    node: FakeNode, command, message, typed, password, warning
+) -> None:
+    _, _, err = ctl(f"--endpoints={node.address}", "user", command, "ada", "--interactive=false", stdin=typed)
+    assert message.FromString(node.batches[-1][-1].payload).password == password
+    assert (warning in err, b"Warning" in err) == (True, bool(warning))
+
+
+@pytest.mark.parametrize("words", ["--user=ada get k", "make-mirror --dest-user=ada 127.0.0.1:1"])
+def test_empty_login_password_on_standard_input_gets_a_warning(words: str) -> None:
+    _, _, err = ctl("--endpoints=https://unused", *words.split())
+    assert b"Warning: the password of ada on standard input is empty" in err
