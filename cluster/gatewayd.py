@@ -328,17 +328,19 @@ def main(argv: Sequence[str]) -> int:
     limits = edge_limits(config, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
     front = Edge(methods(), limits)
     tls_log: certificates.TlsLog | None = None
-    if config.tls is not None and any(map(listeners.encrypted, config.listen_client)):
+    if config.tls is not None and any(map(listeners.encrypted, config.listen_gateway)):
         try:
             certificates.load(front, config.tls)
             tls_log = certificates.TlsLog(front)
         except edge.TlsError as tls_error:  # the files were valid at node startup, so a restart can succeed
             return process.fatal(1, f"TLS: {tls_error}")
     try:
-        first = name == config.gateways[0]
-        listeners.open_all(front, config.listen_client, first=first, several=config.gateway_processes > 1)
+        first, several = name == config.gateways[0], config.gateway_processes > 1
+        listeners.open_all(front, config.listen_client, first=first, several=several)
+        listeners.open_all(front, config.listen_http, first=first, several=several, http_only=True)
     except OSError as error:
-        return process.fatal(Exit.USAGE, f"cannot listen on {error.filename} (--listen-client-urls): {error.strerror}")
+        setting = "listen-client-http-urls" if error.filename in config.listen_http else "listen-client-urls"
+        return process.fatal(Exit.USAGE, f"cannot listen on {error.filename} (--{setting}): {error.strerror}")
     tracer: Tracer | None = None
     if config.tracing is not None:
         from cluster.gateway.tracing import Tracer  # 15 MB
@@ -380,5 +382,5 @@ def main(argv: Sequence[str]) -> int:
     if tracer is not None:
         tracer.close()
     if first:
-        listeners.close_all(config.listen_client)
+        listeners.close_all(config.listen_gateway)
     return 0

@@ -362,7 +362,7 @@ class Supervisor:
                 systemd.notify("WATCHDOG=1")
 
     def _accepts_clients(self) -> bool:
-        urls = (self.config.listen_native, self.config.listen_watch, *self.config.listen_client)
+        urls = (self.config.listen_native, self.config.listen_watch, *self.config.listen_gateway)
         return all(map(_accepts_connections, urls))
 
     def _metric(self, process: str, name: str) -> float:

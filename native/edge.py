@@ -180,12 +180,13 @@ class Edge:
         """The `struct edge *`, for other C code."""
         return self._edge
 
-    def listen_on(self, socket: int, *, tls: bool = False, also_plain: bool = False) -> None:
+    def listen_on(self, socket: int, *, tls: bool = False, also_plain: bool = False, http_only: bool = False) -> None:
         """Accept connections from a non-blocking socket that listens. The edge then owns it. Raises OSError.
 
         also_plain: with `tls`, clients without TLS are served too, as on a listener without it.
+        http_only: gRPC calls are refused.
         """
-        if lib.edge_listen_on(self._edge, socket, _tls_mode(tls, also_plain)):
+        if lib.edge_listen_on(self._edge, socket, _tls_mode(tls, also_plain), http_only):
             raise _error("listening")
 
     def adopt(self, socket: int, *, tls: bool = False) -> None:

@@ -41,6 +41,7 @@ class Addresses(NamedTuple):
     listen_watch: str
     listen_broadcast: str
     listen_client: tuple[str, ...]
+    listen_http: tuple[str, ...]
     listen_metrics: tuple[str, ...]
     advertise_client_urls: tuple[str, ...]
     advertise_native: str
@@ -50,7 +51,11 @@ class Addresses(NamedTuple):
     @property
     def wants_tls(self) -> str:
         """The name of a setting that has a URL with TLS; "" if there is none."""
-        settings = {"listen-client-urls": self.listen_client, "listen-metrics-urls": self.listen_metrics}
+        settings = {
+            "listen-client-urls": self.listen_client,
+            "listen-client-http-urls": self.listen_http,
+            "listen-metrics-urls": self.listen_metrics,
+        }
         return next((setting for setting, urls in settings.items() if any(map(listeners.encrypted, urls))), "")
 
 
@@ -59,13 +64,15 @@ def resolve(get: Get) -> Addresses:
     peers = _listen(get, PEER_SCHEMES, "listen-peer-urls")
     if not peers:
         raise ConfigError("--listen-peer-urls: expected at least one URL")
-    clients = _listen(get, CLIENT_SCHEMES, "listen-client-urls", "listen-client-http-urls")
+    clients = _listen(get, CLIENT_SCHEMES, "listen-client-urls")
+    http = _listen(get, CLIENT_SCHEMES, "listen-client-http-urls", clients)
     metrics = _listen(get, CLIENT_SCHEMES, "listen-metrics-urls")
     own = {
         setting: [_literal(setting, parse_one(setting, get(setting)))]
         for setting in ("listen-native-url", "listen-watch-url", "listen-broadcast-url")
     }
-    _check_distinct({"listen-peer-urls": peers, **own, "listen-client-urls": clients, "listen-metrics-urls": metrics})
+    others = {"listen-client-urls": clients, "listen-client-http-urls": http, "listen-metrics-urls": metrics}
+    _check_distinct({"listen-peer-urls": peers, **own, **others})
     return Addresses(
         peers=_advertise_peers(get),
         listen_peers=_texts(peers),
@@ -73,6 +80,7 @@ def resolve(get: Get) -> Addresses:
         listen_watch=own["listen-watch-url"][0].text(),
         listen_broadcast=own["listen-broadcast-url"][0].text(),
         listen_client=_texts(clients),
+        listen_http=_texts(http),
         listen_metrics=_texts(metrics),
         advertise_client_urls=_advertise_clients(get, clients),
         advertise_native=_advertise_own(get, "native"),
@@ -107,12 +115,16 @@ def _texts(urls: Iterable[Url]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(url.text() for url in urls))
 
 
-def _listen(get: Get, schemes: tuple[str, ...], *settings: str) -> list[Url]:
-    """The URLs of `settings`, without duplicates and without those that a wildcard address among them covers."""
-    given = dict.fromkeys(_literal(name, url) for name in settings for url in parse_urls(name, get(name), schemes))
-    urls = [url for url in given if url.host == WILDCARD or url._replace(host=WILDCARD) not in given]
-    if len(urls) > LISTENERS_MAX:
-        raise ConfigError(f"--{settings[0]} has {len(urls)} addresses; expected at most {LISTENERS_MAX}")
+def _listen(get: Get, schemes: tuple[str, ...], setting: str, served: Sequence[Url] = ()) -> list[Url]:
+    """The URLs of `setting`, without duplicates and without those that a wildcard address covers. `served`: the
+    listeners that the same process already has."""
+    given = dict.fromkeys(_literal(setting, url) for url in parse_urls(setting, get(setting), schemes))
+    every = {*given, *served}
+    urls = [
+        url for url in given if url not in served and (url.host == WILDCARD or url._replace(host=WILDCARD) not in every)
+    ]
+    if len(urls) + len(served) > LISTENERS_MAX:
+        raise ConfigError(f"--{setting} has {len(urls)} addresses; expected at most {LISTENERS_MAX - len(served)}")
     return urls
 
 
@@ -133,7 +145,7 @@ def _check_distinct(settings: Mapping[str, Sequence[Url]]) -> None:
     """Two listeners cannot share an address. Only a port for etcd's clients can serve both http and https."""
     every = [(setting, url) for setting, urls in settings.items() for url in urls if url.port or url.path]
     for (earlier, one), (setting, other) in itertools.combinations(every, 2):
-        if setting == earlier == "listen-client-urls" and one.host == other.host and not one.path:
+        if setting == earlier and setting.startswith("listen-client-") and one.host == other.host and not one.path:
             continue
         overlap = one.host == other.host or WILDCARD in (one.host, other.host)
         if overlap and (one.port, one.path) == (other.port, other.path):

@@ -93,7 +93,8 @@ def _client_ports(config: NodeConfig) -> list[Port]:
 
 def _etcd_ports(config: NodeConfig) -> list[Port]:
     peers = _ports("listen-peer-urls", config.listen_peers)
-    return peers + _client_ports(config) + _ports("listen-metrics-urls", config.listen_metrics)
+    http = _ports("listen-client-http-urls", config.listen_http)
+    return peers + _client_ports(config) + http + _ports("listen-metrics-urls", config.listen_metrics)
 
 
 def _ports(setting: str, urls: Iterable[str]) -> list[Port]:

@@ -98,12 +98,13 @@ def check_free(url: str, *, reuse_port: bool = False) -> None:
     close_all([url])
 
 
-def open_all(front: Edge, urls: Iterable[str], *, first: bool, several: bool) -> None:
+def open_all(front: Edge, urls: Iterable[str], *, first: bool, several: bool, http_only: bool = False) -> None:
     """Make the edge listen on `urls`. Raises OSError with the URL as its filename.
 
     Args:
       first: this is the first gateway process.
       several: other processes may listen on the same ports.
+      http_only: refuse gRPC.
     """
     by_address: dict[str, list[str]] = {}
     for url in urls:
@@ -114,7 +115,8 @@ def open_all(front: Edge, urls: Iterable[str], *, first: bool, several: bool) ->
         try:
             listener = listening(same[0], _BACKLOG, reuse_port=several)
             listener.setblocking(False)
-            front.listen_on(listener.detach(), tls=tls, also_plain=tls and not all(map(encrypted, same)))
+            also_plain = tls and not all(map(encrypted, same))
+            front.listen_on(listener.detach(), tls=tls, also_plain=also_plain, http_only=http_only)
         except OSError as error:
             raise OSError(error.errno, error.strerror, same[0]) from error
 

@@ -86,7 +86,8 @@ class NodeConfig(NamedTuple):
     listen_native: str
     listen_watch: str
     listen_broadcast: str
-    listen_client: tuple[str, ...]  # the gateway's: tcp://, tls://, unix://, unixs://; empty: there is no gateway
+    listen_client: tuple[str, ...]  # the gateway's, for gRPC and HTTP: tcp://, tls://, unix://, unixs://
+    listen_http: tuple[str, ...]  # the gateway's, for HTTP alone
     insecure: bool  # the operator trusts the network (cluster/config/exposure.py)
     listen_metrics: tuple[str, ...]  # with the schemes of listen_client
     reuse_port: bool  # other processes may listen on the ports for peers, etcd's clients and metrics, too
@@ -158,9 +159,14 @@ class NodeConfig(NamedTuple):
         return os.path.join(self.data_dir, "store")
 
     @property
+    def listen_gateway(self) -> tuple[str, ...]:
+        """All listeners of the gateway. If there is none, there is no gateway."""
+        return (*self.listen_client, *self.listen_http)
+
+    @property
     def gateways(self) -> tuple[str, ...]:
         """The names of the gateway processes: "gateway", "gateway-2" ..."""
-        count = self.gateway_processes if self.listen_client else 0
+        count = self.gateway_processes if self.listen_gateway else 0
         return tuple("gateway" if i == 0 else f"gateway-{i + 1}" for i in range(count))
 
     @property
@@ -186,6 +192,7 @@ class NodeConfig(NamedTuple):
             "listen_peers",
             "movable_ports",
             "listen_client",
+            "listen_http",
             "listen_metrics",
             "advertise_client_urls",
             "cors",
@@ -253,6 +260,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         listen_watch=found.listen_watch,
         listen_broadcast=found.listen_broadcast,
         listen_client=found.listen_client,
+        listen_http=found.listen_http,
         insecure=boolean("insecure", get),
         listen_metrics=found.listen_metrics,
         advertise_client_urls=found.advertise_client_urls,

@@ -69,7 +69,7 @@ SETTINGS: tuple[Setting, ...] = (
         "listen-client-http-urls",
         "",
         "URLS",
-        "additional URLs to listen on for etcd clients; unlike in etcd, they serve gRPC as well as HTTP",
+        "additional URLs to listen on for the JSON API, /health and /metrics; they do not serve gRPC",
     ),
     Setting(
         "listen-native-url",

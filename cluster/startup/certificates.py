@@ -107,7 +107,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         if tls and tls.make_years:
             metrics = filter(listeners.encrypted, config.listen_metrics)
-            generate_self_signed(tls, (*config.listen_client, *config.advertise_client_urls, *metrics))
+            generate_self_signed(tls, (*config.listen_gateway, *config.advertise_client_urls, *metrics))
         if tls:
             load(front, tls)
         for crl in filter(None, dict.fromkeys((tls.crl if tls else "", peers.crl if peers.certificate else ""))):

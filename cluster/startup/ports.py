@@ -44,9 +44,10 @@ _FIELDS = {
     "listen-broadcast-url": ("listen_broadcast", "advertise_broadcast"),
     "listen-metrics-urls": ("listen_metrics", ""),
     "listen-client-urls": ("listen_client", "advertise_client_urls"),
+    "listen-client-http-urls": ("listen_http", ""),
 }
 """For each setting, the fields of NodeConfig with its listeners and with what is advertised for them."""
-_SHARED = ("listen-peer-urls", "listen-metrics-urls", "listen-client-urls")
+_SHARED = ("listen-peer-urls", "listen-metrics-urls", "listen-client-urls", "listen-client-http-urls")
 """The settings that --socket-reuse-port applies to."""
 
 

@@ -85,3 +85,12 @@ def test_a_socket_in_a_deep_directory_keeps_its_relative_path(tmp_path: Path, mo
     (tmp_path / ("d" * 110)).mkdir()
     monkeypatch.chdir(tmp_path / ("d" * 110))
     assert resolve({CLIENTS: "unix://localhost:1234"}).listen_client == ("unix://localhost:1234",)
+
+
+def test_http_only_urls_are_not_advertised_and_share_no_address_with_grpc() -> None:
+    http = "listen-client-http-urls"
+    config = resolve({CLIENTS: "http://0.0.0.0:1", http: "http://127.0.0.1:1,http://127.0.0.1:2"})
+    assert (config.listen_http, len(config.advertise_client_urls)) == (("tcp://127.0.0.1:2",), 1)
+    for clients, other in (("https://127.0.0.1:1", "http://127.0.0.1:1"), ("http://127.0.0.1:1", "http://0.0.0.0:1")):
+        with pytest.raises(ConfigError, match=f"--{http} and --{CLIENTS} are the same address"):
+            resolve({CLIENTS: clients, http: other})

@@ -283,7 +283,7 @@ def test_etcds_settings_for_the_gateway_and_the_log() -> None:
             "log-outputs": "default,stderr,/var/log/etcd.log",
         }
     )
-    assert config.listen_client == ("tcp://127.0.0.1:2379", "tcp://127.0.0.1:1")
+    assert (config.listen_client, config.listen_http) == (("tcp://127.0.0.1:2379",), ("tcp://127.0.0.1:1",))
     assert (config.max_request_bytes, config.streams_max, config.keepalive_ms) == (10 << 20, (1 << 32) - 1, 0)
     assert (config.log_level, config.log_outputs) == ("error", ("stderr", "/var/log/etcd.log"))
 

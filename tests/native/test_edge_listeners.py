@@ -44,6 +44,20 @@ def test_one_port_serves_plain_and_tls_and_only_a_certificate_names_a_user(tmp_p
         assert running.call(lambda to: to.tls_refusal).startswith("127.0.0.1:")
 
 
+@pytest.mark.parametrize("tls", [False, True])
+def test_http_only_listener_refuses_grpc(tmp_path: Path, tls: bool) -> None:
+    files = TlsFiles(tmp_path / "files")
+    with service(prepare=prepare(files)) as running:
+        listener = socket.create_server(("127.0.0.1", 0))
+        listener.setblocking(False)
+        running.port = listener.getsockname()[1]
+        running.call(lambda to: to.listen_on(listener.detach(), tls=tls, also_plain=tls, http_only=True))
+        client = channel(running, files) if tls else grpc.insecure_channel(f"127.0.0.1:{running.port}")
+        with client, pytest.raises(grpc.RpcError, match="does not serve gRPC"):
+            client.unary_unary("/test.Echo/Echo")(b"x", timeout=WAIT)
+        assert echoes("127.0.0.1", running.port)
+
+
 def test_a_client_that_sends_no_first_byte_is_closed(tmp_path: Path) -> None:
     with service(Limits(handshake_ms=20), prepare(TlsFiles(tmp_path / "files"))) as running:
         port = running.call(lambda to: listen(to, "127.0.0.1", 0, tls=True, also_plain=True))

@@ -114,12 +114,12 @@ static bool may_listen(const struct edge *e, int tls) {
     return e->listener_count < EDGE_LISTENERS_MAX && !e->draining && (!tls || e->tls.files.context);
 }
 
-int edge_listen_on(struct edge *e, int socket, int tls) {
+int edge_listen_on(struct edge *e, int socket, int tls, int http_only) {
     struct edge_listener *l = &e->listeners[e->listener_count];
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = l};
     int error = EINVAL;
     if (may_listen(e, tls)) {
-        *l = (struct edge_listener){{EDGE_LISTENER}, socket, (uint8_t)tls};
+        *l = (struct edge_listener){{EDGE_LISTENER}, socket, (uint8_t)tls, http_only};
         if (!epoll_ctl(e->epoll, EPOLL_CTL_ADD, socket, &event)) {
             e->listener_count++;
             return 0;
@@ -138,7 +138,7 @@ int edge_adopt(struct edge *e, int socket, int tls) {
         close(socket);
         return -1;
     }
-    int result = edge_connect(e, socket, tls);
+    int result = edge_connect(e, socket, tls, false);
     edge_clock_set(e, false);
     return result;
 }

@@ -231,8 +231,8 @@ enum edge_tls_mode {
 };
 
 /* Accept connections from a non-blocking socket that listens. The edge owns the socket from now on, and closes it also
- * if this fails: -1 with errno. */
-int edge_listen_on(struct edge *e, int socket, int tls);
+ * if this fails: -1 with errno. With `http_only`, every gRPC call on these connections is refused. */
+int edge_listen_on(struct edge *e, int socket, int tls, int http_only);
 
 /* Take over a connected stream socket, as if it had been accepted. Returns 0, or -1 after closing the socket. */
 int edge_adopt(struct edge *e, int socket, int tls);

@@ -95,7 +95,7 @@ static uint16_t address_of(int socket) {
     return (uint16_t)((bits * 0x9E3779B97F4A7C15u >> 32) % EDGE_ADDRESSES);
 }
 
-int edge_connect(struct edge *e, int socket, int tls) {
+int edge_connect(struct edge *e, int socket, int tls, bool http_only) {
     int on = 1, idle = 30;
     struct edge_connection *k = NULL;
     if (e->stats.connections < e->table_size || table_grow(e)) k = edge_alloc(e, sizeof *k);
@@ -112,6 +112,7 @@ int edge_connect(struct edge *e, int socket, int tls) {
     k->source.kind = EDGE_CONNECTION;
     k->edge = e;
     k->socket = socket;
+    k->http_only = http_only;
     k->mode = tls == EDGE_TLS_OPTIONAL ? MODE_FIRST_BYTE : tls ? MODE_HANDSHAKE : MODE_SNIFF;
     k->timer.of = EDGE_TIMER_CONNECTION;
     k->stall_timer.of = EDGE_TIMER_STALL;
@@ -199,7 +200,7 @@ void edge_accept(struct edge *e, struct edge_listener *l) {
         e->stats.over_memory_max += !has_memory;
         bool accepted = has_memory && (!full || make_room(e, address_of(socket)));
         if (!accepted) close(socket);
-        if (!accepted || edge_connect(e, socket, l->tls)) e->stats.refused++;
+        if (!accepted || edge_connect(e, socket, l->tls, l->http_only)) e->stats.refused++;
     }
 }
 

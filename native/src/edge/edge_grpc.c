@@ -210,6 +210,9 @@ void edge_call_begun(struct edge_call *c) {
         } else {
             edge_answer_refuse(c, 415, 3, "invalid gRPC request content-type");
         }
+    } else if (c->connection->http_only) {
+        edge_answer_refuse(c, 200, GRPC_UNIMPLEMENTED,
+                           "this address (--listen-client-http-urls) does not serve gRPC; use one of --listen-client-urls");
     } else if (c->request != REQUEST_POST) {
         edge_answer_refuse(c, 405, GRPC_INTERNAL, "a gRPC request's :method should be POST");
     } else if (c->bad == BAD_TIMEOUT) {

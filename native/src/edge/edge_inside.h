@@ -117,6 +117,7 @@ struct edge_listener {
     struct edge_source source;
     int socket;
     uint8_t tls;                    /* enum edge_tls_mode */
+    bool http_only;
 };
 
 /* ---- answers */
@@ -248,6 +249,7 @@ struct edge_account {
 struct edge_connection {
     struct edge_source source;
     uint8_t mode, sniffed, strikes;
+    bool http_only;                 /* its listener does not serve gRPC */
     bool tls_h2;                    /* HTTP/2 was agreed on in the handshake */
     bool told;                      /* EDGE_OPENED was reported, so EDGE_CLOSED must be, too */
     bool ready;                     /* in the edge's list */
@@ -417,7 +419,7 @@ static inline uint64_t edge_connection_id(const struct edge_connection *k) {
 /* ---- edge_conn.c */
 
 void edge_accept(struct edge *e, struct edge_listener *l);
-int edge_connect(struct edge *e, int socket, int tls);         /* 0, or -1: the socket is closed */
+int edge_connect(struct edge *e, int socket, int tls, bool http_only); /* 0, or -1: the socket is closed */
 struct edge_connection *edge_connection_find(const struct edge *e, uint32_t id);    /* NULL: none, or it is lost */
 void edge_connection_peer(const struct edge_connection *k, char text[EDGE_PEER_BYTES]);   /* "10.0.0.1:5000"; "" for a
                                                                                               Unix socket */
