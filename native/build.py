@@ -104,8 +104,8 @@ def edge_ffi() -> FFI:
     return _module(
         "edge",
         ["tls_files.h", "edge.h", "relay.h", "tls_socket.h"],
-        [*EDGE_SOURCES, "relay.c", "tls_socket.c"],
-        inside=["edge_inside.h", "poller.h", "tls_trust.h"],
+        [*EDGE_SOURCES, "relay.c", "tls_socket.c", "zmtp_origin.c"],
+        inside=["edge_inside.h", "poller.h", "tls_trust.h", "zmtp_origin.h"],
         libraries=libraries,
     )
 

@@ -54,6 +54,18 @@ class TlsSocket(socket.socket):
         self._run(lib.TLS_HANDSHAKE, ffi.NULL, 0, self._deadline())
         self._established = True
 
+    def check_origin(self, address: str) -> None:
+        """Refuse a client whose certificate names only other hosts than `address`. This can wait for DNS."""
+        result = lib.tls_socket_origin(self._tls, address.encode())
+        is_good = result == lib.TLS_ORIGIN_GOOD
+        if result >= 0:
+            with open(result, "rb", buffering=0) as pipe:
+                poll = select.poll()
+                poll.register(pipe, select.POLLIN)
+                is_good = bool(poll.poll(1000 * (self.gettimeout() or 0))) and pipe.read(1) == b"\1"
+        if not is_good:
+            raise ConnectionAbortedError("its certificate is for other hosts than this")
+
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         if flags:
             raise NotImplementedError("TLS has no flags for recv")
