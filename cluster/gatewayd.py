@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.config import listeners
 from cluster.config.node import NodeConfig
-from cluster.gateway import call_counter, outgoing
+from cluster.gateway import call_counter, json_access, outgoing
 from cluster.gateway.batcher import HOLD_CALLS_MIN
 from cluster.gateway.call_counter import CallCounter
 from cluster.gateway.clients import Clients
@@ -358,7 +358,7 @@ def main(argv: Sequence[str]) -> int:
         tick_seconds=config.heartbeat_ms / 1000,
         election_ticks=config.election_ms // config.heartbeat_ms,
         access=Access(config.cors, config.host_whitelist),
-        json_api=config.json_api,
+        json_api=json_access.is_served(config),
         tls_log=tls_log,
         limit_log=LimitLog(limits),
         tracer=tracer,

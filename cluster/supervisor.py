@@ -49,7 +49,7 @@ from cluster.runtime.process_manager import (
     spawn,
 )
 from cluster.runtime.run_dir import RunDir
-from cluster.startup import migration, node_log
+from cluster.startup import migration, node_key, node_log
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
 from storage.failpoint import hit
@@ -107,6 +107,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
             "the other members send to this one WITHOUT encryption, because --listen-peer-urls has http://; "
             "change it to https:// to use the configured certificate"
         )
+    config = exposure.restrict(config)
     if refusal := exposure.refusal(config):
         log.error(refusal)
         return Exit.USAGE
@@ -153,7 +154,7 @@ class Supervisor:
 
     def _enter(self, run_dir: RunDir) -> None:
         """Switch to this run directory. Processes that start from now on use it."""
-        self.run_dir, self.config = run_dir, self.config._replace(run_dir=run_dir.path)
+        self.run_dir, self.config = run_dir, node_key.prepare(self.config._replace(run_dir=run_dir.path))
         os.mkdir(metrics_directory(run_dir.path), 0o700)
         self._node_json = os.path.join(run_dir.path, "node.json")
         self.config.save(self._node_json)

@@ -1,4 +1,4 @@
-"""Finds a node's native address, given the address of its etcd client port.
+"""Finds a node's native address, given the address of its etcd client port, and follows its referrals.
 
     http://HOST:PORT ───────────────────────────┐
     tcp://HOST:PORT ──(does not speak ZeroMQ)───┴─▶ Hello over HTTP, in a thread ──▶ dial the address that it names
@@ -6,6 +6,9 @@
 The endpoint is looked up again at each dial, because the native port can change when the node restarts.
 kvorum.core.channel verifies that the node at that address is the member that responded over HTTP: behind a tunnel, the
 address can lead to a different node.
+
+A node on this machine can also fail Hello with a referral to its node key (kvorum.keys), and its metrics port with one
+to the native port. The transport then dials again, once, and the channel never sees that error.
 """
 
 from __future__ import annotations
@@ -16,11 +19,11 @@ import socket
 import threading
 from collections.abc import Callable
 
-from kvorum.core.connection import Connection
+from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import of_same_host, usable
-from kvorum.keys import Curve
-from kvorum.transport import AnyChannel, Transport
-from kvorum.wire import PROTOCOL
+from kvorum.keys import Curve, Keyring, Referral, is_loopback
+from kvorum.transport import AnyChannel, Socket, Transport
+from kvorum.wire import HEADER, PROTOCOL
 
 SECONDS_MAX = 10.0
 """The timeout of each step of a lookup. Usually the dial that waits for it gives up sooner."""
@@ -84,16 +87,18 @@ class _Lookup:
 
 
 class CallTransport(Transport[Connection]):
-    """The transport of a Channel, extended to accept etcd client ports as endpoints."""
+    """The transport of a Channel, extended to accept etcd client ports as endpoints, and to follow referrals."""
 
     def __init__(
         self,
         channel: AnyChannel[Connection],
         watch: Callable[[int], None],
         unwatch: Callable[[int], None],
-        curve: Curve | None = None,
+        keys: Keyring | None = None,
     ) -> None:
-        super().__init__(channel, watch, unwatch, curve)
+        super().__init__(channel, watch, unwatch, keys)
+        self._referrals: dict[Connection, tuple[str, Curve | None]] = {}  # the address and keys to dial next
+        self._referred: set[Connection] = set()
         self._lookups: dict[Connection, _Lookup] = {}
         self._pid = os.getpid()
 
@@ -116,10 +121,47 @@ class CallTransport(Transport[Connection]):
         if address.startswith("http://"):
             self._look_up(connection, "")
         else:
-            super()._open(connection, address, now)
+            self._dial(connection, address, self._keys.given, now)
+
+    def _received(self, connection: Connection, socket: Socket, batch: bytes, now: float) -> None:
+        if connection.phase is Phase.HELLO_SENT and len(batch) >= HEADER.size and self._keys.given is None:
+            address = connection.found or connection.endpoint
+            failed = HEADER.unpack_from(batch)[3]
+            if failed and self._accept_referral(connection, address, batch[HEADER.size :]):
+                socket.abandon("has sent a referral")
+                return
+            if socket.curve is None and self._keys.requires_key(address):
+                socket.abandon("does not have the node's key: another program may be listening on its port")
+                return
+            if not failed:
+                self._keys.current = socket.curve
+        self._channel.received(connection, batch, now)
+
+    def _accept_referral(self, connection: Connection, address: str, error: bytes) -> bool:
+        """Prepare to follow the referral in this error, if there is one. It must stay on this machine."""
+        referral = Referral.find(error)
+        if referral is None or connection in self._referred:
+            return False
+        if not (is_loopback(address) and is_loopback(referral.endpoint or address)):
+            return False
+        curve = self._keys.node_key(referral.key_file) if referral.key_file else None
+        if referral.key_file and curve is None:
+            return False
+        if referral.endpoint:
+            connection.found, connection.expected = referral.endpoint, (0, referral.member_id)
+        self._referrals[connection] = referral.endpoint or address, curve
+        self._referred.add(connection)
+        return True
 
     def _ended(self, connection: Connection, now: float, reason: str, *, foreign: bool) -> None:
-        if connection.found:
+        if connection in self._referrals:
+            self._close_socket(self._sockets.pop(connection))
+            connection.phase = Phase.DIALING
+            self._dial(connection, *self._referrals.pop(connection), now)
+            return
+        if connection in self._referred:
+            reason = f"{connection.found}: {reason}" if connection.found else reason
+        elif connection.found:
             reason = f"is a port for etcd's clients; the node's port for kvorum clients, {connection.found}: {reason}"
         elif foreign and connection is self._channel.current and connection.endpoint.startswith("tcp://"):
             self._close_socket(self._sockets.pop(connection))
@@ -144,6 +186,7 @@ class CallTransport(Transport[Connection]):
                 self._open(connection, connection.found, now)
 
     def _forget(self, connection: Connection) -> None:
+        self._referred.discard(connection)
         if lookup := self._lookups.pop(connection, None):
             self._unwatch(lookup.done.fileno())
             lookup.done.close()

@@ -1,15 +1,30 @@
 """The end of a key prefix, and a client's keys for CURVE, ZeroMQ's encryption and authentication mechanism.
 
 `kvorum keygen` creates key files, and so do pyzmq and other ZeroMQ libraries. Local sockets (ipc://) need no keys.
+
+A node that restricts etcd's API generates a *node key*: one key pair that both ends use, in a file that only the node's
+user can read (cluster/config/exposure.py). A client finds it without configuration:
+
+    Hello without CURVE ──▶ an error with a Referral ──▶ read the file that it names ──▶ connect again, with CURVE
+
+The first Hello has no token or password, and CURVE proves that both ends have the key without revealing it. So an
+impostor on the port learns nothing about the key, whichever file it names.
 """
 
 from __future__ import annotations
 
+import ipaddress
 import os
+import re
+import stat
 import struct
 from typing import NamedTuple
 
 __all__ = ["Curve"]
+
+NODE_KEY_NAME = "kvorum-native.key"
+NODE_KEY_BYTES_MAX = 1024
+_REFERRAL = re.compile(rb"\((?:endpoint=(tcp://[!-~]+) member=([0-9a-f]{1,16}) ?)?(?:key=(/[^\0]+))?\)\Z")
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -45,6 +60,84 @@ class Curve(NamedTuple):
         if secret is None:
             raise ValueError(f"{os.fspath(client_key)} has no secret key: the file NAME.key_secret is needed")
         return cls(server, public, secret)
+
+
+class Referral(NamedTuple):
+    """The end of an error text that tells a local client how to connect (docs/protocol.md). `endpoint` is the native
+    address of member `member_id`, or "" for the address that the client has dialed. `key_file` is "" if the client
+    needs no node key."""
+
+    endpoint: str = ""
+    member_id: int = 0
+    key_file: str = ""
+
+    def encode(self) -> bytes:
+        parts = [f"endpoint={self.endpoint} member={self.member_id:x}"] if self.endpoint else []
+        parts += [f"key={self.key_file}"] if self.key_file else []
+        return os.fsencode(f"({' '.join(parts)})")
+
+    @classmethod
+    def find(cls, error: bytes) -> Referral | None:
+        found = _REFERRAL.search(error[-8192:])
+        if found is None or not any(found.groups()):
+            return None
+        endpoint, member, key_file = found.groups(b"")
+        return cls(endpoint.decode(), int(member or b"0", 16), os.fsdecode(key_file))
+
+
+def read_node_key(path: str) -> tuple[Curve, int] | None:
+    """The node key in this file, and the file's owner. None if this process cannot read one there.
+
+    An unauthenticated peer has chosen `path`. So only a small, regular file with the expected name is read.
+    """
+    if os.path.basename(path) != NODE_KEY_NAME:
+        return None
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            found = os.fstat(file.fileno())
+            text = file.read(NODE_KEY_BYTES_MAX) if stat.S_ISREG(found.st_mode) else b""
+    except OSError:
+        return None
+    keys = re.search(rb'public-key = "(.{40})"\s+secret-key = "(.{40})"', text)
+    if keys is None or not all(map(_is_key, keys.groups())):
+        return None
+    return Curve(keys[1], keys[1], keys[2]), found.st_uid
+
+
+def is_loopback(address: str) -> bool:
+    """Whether the host of "scheme://host:port" is localhost or a loopback address."""
+    host = address.partition("://")[2].rpartition(":")[0].strip("[]")
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+class Keyring:
+    """The keys of one client, which its transports share. `given`: those that the program has passed.
+
+    A client that has used a node key does not fall back while that file exists: on loopback it accepts neither a peer
+    without a key nor a key of another account. Otherwise a process that takes the port while the node restarts would
+    receive the client's password and writes.
+    """
+
+    def __init__(self, given: Curve | None = None) -> None:
+        self.given = given
+        self.current = given
+        """The keys of the node that has last responded to Hello. Watches use them too."""
+        self._used_file = ""
+
+    def node_key(self, path: str) -> Curve | None:
+        """The node key in this file. None if it is unreadable, or belongs to another account than the last one."""
+        found, used = read_node_key(path), read_node_key(self._used_file)
+        if found is None or (used is not None and used[1] != found[1]):
+            return None
+        self._used_file = path
+        return found[0]
+
+    def requires_key(self, address: str) -> bool:
+        """Whether a peer at this address that uses no CURVE must be treated as an impostor."""
+        return read_node_key(self._used_file) is not None and is_loopback(address)
 
 
 def _load(path: str | os.PathLike[str]) -> tuple[bytes, bytes | None]:

@@ -35,7 +35,7 @@ from typing import Generic, Protocol, TypeVar
 import zmq
 
 from kvorum.core.chunks import BrokenChunks, Chunks
-from kvorum.keys import Curve
+from kvorum.keys import Curve, Keyring
 
 __all__: list[str] = []
 
@@ -88,9 +88,10 @@ class Socket:
 
     def __init__(self, address: str, curve: Curve | None = None) -> None:
         context = _context()
+        self.curve = curve
         self._encrypted = curve is not None and address.startswith("tcp://")
         self._chunks = Chunks(RECEIVE_BYTES_MAX)
-        self._violated = False
+        self._abandoned = False
         self.up = False
         self.unread = True
         """Whether receive() may have data."""
@@ -144,19 +145,23 @@ class Socket:
         try:
             return None if frame is None else self._chunks.join(frame)
         except BrokenChunks as error:
-            self.reason, self._violated = str(error), True
+            self.abandon(str(error))
             return None
+
+    def abandon(self, reason: str) -> None:
+        """End the connection, and ignore whatever else has arrived."""
+        self.reason, self._abandoned = reason, True
 
     def receive_frame(self) -> bytes | None:
         """The next frame, or None. A message of several frames ends the connection."""
-        if self._violated or not self.socket.getsockopt(_EVENTS) & _POLLIN:  # type: ignore[operator]
+        if self._abandoned or not self.socket.getsockopt(_EVENTS) & _POLLIN:  # type: ignore[operator]
             return None
         try:
             frame = self.socket.recv(_NOBLOCK)
         except zmq.Again:
             return None
         if self.socket.getsockopt(_MORE):
-            self.reason, self._violated = "sent a message of several frames", True
+            self.abandon("sent a message of several frames")
             return None
         return frame
 
@@ -225,7 +230,7 @@ class Transport(Generic[C]):
 
     Args:
       watch, unwatch: called with each file descriptor that is to be polled for reading, or no longer.
-      curve: encrypt the connections with these keys.
+      keys: encrypt the connections with these keys.
     """
 
     def __init__(
@@ -233,10 +238,10 @@ class Transport(Generic[C]):
         channel: AnyChannel[C],
         watch: Callable[[int], None],
         unwatch: Callable[[int], None],
-        curve: Curve | None = None,
+        keys: Keyring | None = None,
     ) -> None:
         self._channel = channel
-        self._curve = curve
+        self._keys = keys or Keyring()
         self._watch = watch
         self._unwatch = unwatch
         self._sockets: dict[C, Socket] = {}
@@ -276,6 +281,9 @@ class Transport(Generic[C]):
         """For WatchTransport. Returns whether the channel has received anything."""
         return False
 
+    def _received(self, connection: C, socket: Socket, batch: bytes, now: float) -> None:
+        self._channel.received(connection, batch, now)
+
     def _forget(self, connection: C) -> None:
         """For subclasses: the connection is closed."""
 
@@ -310,7 +318,7 @@ class Transport(Generic[C]):
         received = False
         socket.unread = False
         while (batch := socket.receive()) is not None:
-            self._channel.received(connection, batch, now)
+            self._received(connection, socket, batch, now)
             received = True
         if socket.monitor_unread:
             was_up = socket.up
@@ -320,7 +328,7 @@ class Transport(Generic[C]):
                 received = True
             if socket.reason:  # what arrived before the end still counts
                 while (batch := socket.receive()) is not None:
-                    self._channel.received(connection, batch, now)
+                    self._received(connection, socket, batch, now)
         if socket.reason:
             self._ended(connection, now, socket.reason, foreign=socket.foreign)
             received = True
@@ -339,8 +347,11 @@ class Transport(Generic[C]):
             self._open(connection, connection.endpoint, now)
 
     def _open(self, connection: C, address: str, now: float) -> None:
+        self._dial(connection, address, self._keys.current, now)
+
+    def _dial(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         try:
-            socket = Socket(address, self._curve)
+            socket = Socket(address, curve)
         except zmq.ZMQError as error:
             self._channel.lost(connection, now, str(error))
             return
@@ -382,9 +393,9 @@ class WatchTransport(Transport[W]):
         channel: AnyWatchChannel[W],
         watch: Callable[[int], None],
         unwatch: Callable[[int], None],
-        curve: Curve | None = None,
+        keys: Keyring | None = None,
     ) -> None:
-        super().__init__(channel, watch, unwatch, curve)
+        super().__init__(channel, watch, unwatch, keys)
         self._subscribers: dict[W, SubSocket] = {}
 
     def readable(self, fd: int) -> None:
@@ -408,7 +419,7 @@ class WatchTransport(Transport[W]):
             if not channel.subscriptions or not connection.broadcast:
                 return False
             try:
-                subscriber = self._subscribers[connection] = SubSocket(connection.broadcast, self._curve)
+                subscriber = self._subscribers[connection] = SubSocket(connection.broadcast, self._keys.current)
             except zmq.ZMQError:  # the address is unusable: the watches stay on their streams
                 channel.subscriptions.clear()
                 connection.broadcast = ""

@@ -158,6 +158,12 @@ class Poller:
         if lib.poller_allow(self._poller, source, b"".join(keys), len(keys)):
             raise MemoryError
 
+    def advise(self, source: int, text: bytes, *, counted: bool) -> None:
+        """Make a Router with CURVE fail the first request of a client without CURVE with this text. The client's
+        messages are still never reported. `counted`: such a client counts in `refusals`."""
+        if lib.poller_advise(self._poller, source, text, counted):
+            raise MemoryError
+
     def client_key(self, source: int, client: bytes) -> bytes:
         """The public key of a Router's connection; b"" if it has none, or is gone."""
         key = lib.poller_client_key(self._poller, source, client, len(client))

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import sys
 
-import zmq
-
 from cluster.config import curve
 from cluster.runtime.exits import Exit
 
@@ -16,15 +14,10 @@ def main(name: str, user: str) -> int:
     if not user.isprintable() or '"' in user:
         print(f"kvorum: --user {user!r}: expected printable characters without quotes", file=sys.stderr)
         return Exit.USAGE
-    public, secret = (key.decode() for key in zmq.curve_keypair())
-    metadata = f'metadata\n    user = "{user}"\n' if user else "metadata\n"
-    keys = f'curve\n    public-key = "{public}"\n'
+    public, secret = curve.generate(user)
     made: list[str] = []
     try:
-        for path, mode, text in (
-            (name + curve.SECRET, 0o600, f'# Keep this secret.\n{metadata}{keys}    secret-key = "{secret}"\n'),
-            (name + curve.PUBLIC, 0o644, metadata + keys),
-        ):
+        for path, mode, text in ((name + curve.SECRET, 0o600, secret), (name + curve.PUBLIC, 0o644, public)):
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "w") as file:
                 made.append(path)
                 file.write(text)

@@ -29,10 +29,15 @@ _TO_BASE85 = str.maketrans(_Z85, _BASE85, "".join({*_BASE85} - {*_Z85}))
 
 
 class Curve(NamedTuple):
-    """The cluster's key file, and the directory of the clients' public keys. Both paths are absolute."""
+    """The cluster's key file, and the directory of the clients' public keys. Both paths are absolute. With a node key
+    (cluster/config/exposure.py) there is no directory, and clients use the same file."""
 
     secret_key: str
-    allowed_keys: str
+    allowed_keys: str = ""
+
+    @property
+    def is_node_key(self) -> bool:
+        return not self.allowed_keys
 
 
 class KeyFile(NamedTuple):
@@ -67,6 +72,16 @@ def read(path: str) -> KeyFile:
     if not found.get("user", "").isprintable():
         raise OSError(f"{path}: the user name contains unprintable characters")
     return KeyFile(keys[0], keys[1], found.get("user", ""))
+
+
+def generate(user: str = "") -> tuple[str, str]:
+    """The texts of a new public key file and of its secret key file."""
+    import zmq  # imported lazily: it takes 6 MB, and the supervisor rarely needs it
+
+    public, secret = (key.decode() for key in zmq.curve_keypair())
+    metadata = f'metadata\n    user = "{user}"\n' if user else "metadata\n"
+    text = f'{metadata}curve\n    public-key = "{public}"\n'
+    return text, f'# Keep this secret.\n{text}    secret-key = "{secret}"\n'
 
 
 def _decoded(text: str) -> bytes:

@@ -1,9 +1,19 @@
-"""Finds the ports of a node that other machines can reach without encryption.
+"""Decides whom the listeners that etcd lacks admit, and finds the ports that are exposed without encryption.
 
-Every port listens on loopback by default, so an exposed port is one that the operator has named. The node starts and
-logs a warning, as etcd does. The exception is a plain native port next to an etcd port that requires client
+With the same settings, a node admits no one whom etcd would refuse. Every local account can connect to loopback. So if
+etcd's API has no TCP address without client certificates, `restrict` changes the defaults:
+
+    native ports   require the *node key*, a CURVE key pair in the data directory (kvorum/keys.py). The credential is
+                   the permission to read that file, not an address or a user ID
+    metrics port   is not opened. The client port serves the same metrics and health checks
+
+A metrics port that the operator has named serves metrics as in etcd. It has the status page only if all its clients
+could also get that data from an API.
+
+An *exposed* port is one that other machines can reach without encryption, so the operator has named it. The node starts
+and logs a warning, as etcd does. The exception is a plain native port next to an etcd port that requires client
 certificates: the native port would give clients without a certificate the same data, so the node refuses to start.
---insecure overrides the refusal and silences the warnings.
+--insecure overrides the restrictions and the refusal, and silences the warnings.
 
 Only the node's settings count, not whether authentication is enabled. That is cluster state, which a new member cannot
 know, and without encryption the passwords are readable on the network. Pure.
@@ -16,7 +26,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from cluster.config import listeners
+from cluster.config.curve import Curve
 from cluster.config.node import NodeConfig
+from kvorum.keys import NODE_KEY_NAME, Referral
 
 
 class Port(NamedTuple):
@@ -25,6 +37,63 @@ class Port(NamedTuple):
     setting: str
     url: str
     encrypted: bool
+
+
+def restrict(config: NodeConfig) -> NodeConfig:
+    """`config` without the default listeners' access for clients that etcd would refuse."""
+    if config.curve is None and "listen-native-url" in config.movable_ports and _bypasses_etcd(config):
+        config = config._replace(curve=Curve(f"{config.data_dir}/{NODE_KEY_NAME}"))
+    if "listen-metrics-urls" in config.movable_ports:
+        config = config._replace(
+            listen_metrics=tuple(url for url in config.listen_metrics if shows_status(config, url))
+        )
+    return config
+
+
+def shows_status(config: NodeConfig, url: str) -> bool:
+    """Whether the metrics listener `url` may show more than etcd's does."""
+    plain_native = [config.listen_native] if config.curve is None else []
+    return config.insecure or _admit_clients_of(config, [*config.listen_client, *plain_native], url)
+
+
+def _bypasses_etcd(config: NodeConfig) -> bool:
+    """Whether a plain port on loopback admits clients that etcd's API refuses, without the operator's consent."""
+    return not config.insecure and not _admit_clients_of(config, config.listen_client, "tcp://127.0.0.1:0")
+
+
+def _admit_clients_of(config: NodeConfig, urls: Iterable[str], other: str) -> bool:
+    """Whether one of the listeners `urls` admits every client that the listener `other` admits. A Unix socket never
+    does, because its file permissions are unknown."""
+    return any(
+        not listeners.path(url)
+        and (_is_local(other) or not _is_local(url))
+        and (needs_certificate(config, other) or not needs_certificate(config, url))
+        for url in urls
+    )
+
+
+def needs_certificate(config: NodeConfig, url: str) -> bool:
+    """Whether the client or metrics listener `url` requires client certificates."""
+    return listeners.encrypted(url) and bool(config.tls and config.tls.ca)
+
+
+def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
+    """The error for a native client that has no key, or that has dialed the metrics port."""
+    text, referral = "kvorum:", Referral()
+    if at_metrics_port:
+        native = config.listen_native.replace(f"//{listeners.WILDCARD}:", "//127.0.0.1:")
+        text += f" this is the node's metrics port; connect to {native}" + ", where" * (config.curve is not None)
+        referral = Referral(native, config.member_id)
+    if config.curve is not None and config.curve.is_node_key:
+        text += (
+            " the node requires its key, because its settings restrict etcd's API. Run kvorumctl or the Python client"
+            " (0.3.0 or later) as root or as the node's user, pass the key file as both the server's and the client's"
+            " CURVE key, or set --listen-native-url on the node"
+        )
+        referral = referral._replace(key_file=config.curve.secret_key)
+    elif config.curve is not None:
+        text += " the node needs CURVE keys: pass the cluster's public key, and a client key that the node allows"
+    return text.encode() + (b" " + referral.encode() if any(referral) else b"")
 
 
 def exposed(ports: Iterable[Port]) -> list[str]:
@@ -50,7 +119,7 @@ def refusal(config: NodeConfig) -> str:
 
 
 def warnings(config: NodeConfig) -> list[str]:
-    """At most two: one for the exposed native ports, and one for the exposed ports that etcd also has."""
+    """At most two: one for the native ports, and one for the exposed ports that etcd also has."""
     if config.insecure:
         return []
     found = []
@@ -59,6 +128,11 @@ def warnings(config: NodeConfig) -> list[str]:
             f"WITHOUT ENCRYPTION: other machines can connect to {' and '.join(settings)}. Everything is sent as plain "
             "text, including passwords, and every client has full access until authentication is enabled. Encrypt "
             "these ports with --native-curve-secret-key, or set --insecure if you trust the network"
+        )
+    elif config.curve is None and _bypasses_etcd(config):
+        found.append(
+            "EVERY LOCAL ACCOUNT can connect to --listen-native-url, although etcd's API is restricted. Remove that "
+            "setting, protect the native ports with --native-curve-secret-key, or set --insecure if you trust them all"
         )
     if settings := exposed(_etcd_ports(config)):
         found.append(

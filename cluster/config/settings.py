@@ -75,7 +75,8 @@ SETTINGS: tuple[Setting, ...] = (
         "listen-native-url",
         f"tcp://localhost:{NATIVE_PORT}",
         "URL",
-        "URL to listen on for requests of kvorum clients (the native ZeroMQ protocol)",
+        "URL to listen on for requests of kvorum clients (the native ZeroMQ protocol); unless it is set, the native "
+        "ports require the node key if etcd's API requires client certificates or has only Unix sockets",
     ),
     Setting(
         "listen-watch-url", f"tcp://localhost:{WATCH_PORT}", "URL", "URL to listen on for watches of kvorum clients"
@@ -104,8 +105,8 @@ SETTINGS: tuple[Setting, ...] = (
         "insecure",
         "false",
         "BOOL",
-        "trust the network: do not warn about unencrypted ports, and start even if a native port bypasses the "
-        "client certificates that --trusted-ca-file requires",
+        "trust the network and all local accounts: do not warn about unencrypted ports, and let the native and "
+        "metrics ports bypass the restrictions of etcd's API",
         boolean=True,
     ),
     Setting(

@@ -80,6 +80,11 @@ class Tls(NamedTuple):
     names_users: bool = False  # the common name of a client's certificate is its user
     name: str = ""  # the allowed common names, comma-separated; "": any
 
+    @property
+    def arguments(self) -> dict[str, str | int]:
+        """The argument of native.tls_socket.TlsServer."""
+        return {name: value for name, value in self._asdict().items() if name != "make_years"}
+
 
 def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
     """Check the settings. `wanted` names a setting with a TLS URL. If it is "", the result is None.

@@ -41,7 +41,7 @@ class ClientKeys:
         self.own = curve.read(config.secret_key)
         if not self.own.secret or zmq.curve_public(z85.encode(self.own.secret)) != z85.encode(self.own.public):
             raise OSError(f"{config.secret_key}: it needs a secret key, and the public key that belongs to it")
-        self._directory = config.allowed_keys
+        self._directory, self.is_node_key = config.allowed_keys, config.is_node_key
         self._known: dict[str, tuple[_Stamp, curve.KeyFile]] = {}  # by path
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
@@ -69,6 +69,8 @@ class ClientKeys:
     def _scan(self) -> dict[str, _Stamp]:
         """The key files, each with a stamp that changes when the file does."""
         found: dict[str, _Stamp] = {}
+        if not self._directory:
+            return found
         try:
             for entry in os.scandir(self._directory):
                 if entry.name.endswith(curve.PUBLIC):
@@ -95,11 +97,12 @@ class ClientKeys:
 
 
 class GuardedPort:
-    """One of kvorum's own sockets, on which clients need an allowed key."""
+    """One of kvorum's own sockets, on which clients need an allowed key. A client without CURVE gets `advice`."""
 
-    def __init__(self, poller: Poller, socket: int, keys: ClientKeys) -> None:
+    def __init__(self, poller: Poller, socket: int, keys: ClientKeys, advice: bytes) -> None:
         self._poller, self._socket, self._keys = poller, socket, keys
         poller.allow(socket, keys.users)
+        poller.advise(socket, advice, counted=not keys.is_node_key)  # every client finds a node key through the advice
 
     def tick(self) -> None:
         if self._keys.refresh():

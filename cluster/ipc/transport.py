@@ -16,6 +16,7 @@ from typing import Final
 import zmq
 from google.protobuf.message import DecodeError
 
+from cluster.config import exposure
 from cluster.config.node import NodeConfig
 from cluster.ipc import messages, sockets
 from cluster.ipc.client_keys import ClientKeys, GuardedPort, SubscriberKeys
@@ -162,9 +163,9 @@ class Sockets:
             refusals.count(self.poller.refusals(socket))
             refusals.log_reason(f"{what}: {reason}")
 
-    def guard(self, socket: int, keys: ClientKeys) -> GuardedPort:
+    def guard(self, socket: int, keys: ClientKeys, advice: bytes) -> GuardedPort:
         """Accept only clients with these keys on a Router that uses CURVE."""
-        return GuardedPort(self.poller, socket, keys)
+        return GuardedPort(self.poller, socket, keys, advice)
 
     def address(self, socket: int, identity: bytes) -> str | None:
         """The IP address of a client of this Router; "" if it is on a local socket, None if it is gone."""
@@ -266,7 +267,7 @@ class ApplyLink:
         keys = ClientKeys(node.curve) if node.curve else None
         listener = sockets.client_listener(urls, sockets.RESPONSES_MAX, batch_bytes_max, keys.own if keys else None)
         self._clients = own.add(listener)
-        self._port = own.guard(self._clients, keys) if keys else None
+        self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
         self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
         self._watch_identity = b""
@@ -350,7 +351,7 @@ class WatchLink:
         keys = ClientKeys(node.curve) if node.curve else None
         curve = keys.own if keys else None
         self._clients = own.add(sockets.client_listener(urls, sockets.WATCH_MAX, curve=curve))
-        self._port = own.guard(self._clients, keys) if keys else None
+        self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
         self._subscriber_keys = SubscriberKeys(context, keys, metrics) if keys else None
         if self._subscriber_keys:
             own.wake_on(self._subscriber_keys.fd, True)

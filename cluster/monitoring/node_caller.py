@@ -1,16 +1,21 @@
-"""Calls the native client port of this node or another member, for the pages of the metrics port."""
+"""Calls this node, or the native port of another member, for the pages of the metrics port."""
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 
 import zmq
+from zmq.utils import z85
 
+from cluster.config import curve
 from cluster.config.curve import KeyFile
+from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from kvorum.keys import Referral, is_loopback, read_node_key
 from kvorum.wire import Method
 
 DEADLINE_EXCEEDED = "context deadline exceeded"
@@ -19,17 +24,16 @@ DEADLINE_EXCEEDED = "context deadline exceeded"
 class NodeCaller:
     """Opens a connection per call, so it is thread-safe. Deadlines are time.monotonic() values.
 
+    This node is called through its local socket: while apply restarts, any process could listen on the TCP port and
+    would receive the node's token.
+
     Args:
-      token: the token of this node's own processes.
       secret: returns the cluster secret, which authenticates calls to other members.
-      curve: the cluster's CURVE keys, if the client port requires them.
     """
 
-    def __init__(
-        self, url: str, token: bytes = b"", secret: Callable[[], bytes] = bytes, curve: KeyFile | None = None
-    ) -> None:
-        self._url, self._context, self._curve = url, zmq.Context(), curve
-        self._token, self._secret = token, secret
+    def __init__(self, config: NodeConfig, secret: Callable[[], bytes]) -> None:
+        self._config, self._context, self._secret = config, zmq.Context(), secret
+        self._curve = curve.read(config.curve.secret_key) if config.curve and not config.curve.is_node_key else None
 
     def read(self, serializable: bool, deadline: float) -> str:
         """Read a key. Returns the error text, or "" on success."""
@@ -43,11 +47,33 @@ class NodeCaller:
 
     def call(self, method: Method, request: bytes, deadline: float, url: str = "") -> tuple[str, bytes]:
         """Call this node, or the one at `url`. Returns the error text ("" on success) and the response payload."""
-        caller = sockets.client_dealer(self._context, url or self._url, self._curve)
+        config = self._config
+        if url in ("", config.listen_native):
+            return self._call(
+                f"ipc://{config.ipc('calls')}", None, config.node_token.encode(), method, request, deadline
+            )
+        if config.curve and config.curve.is_node_key and is_loopback(url):
+            key = self._node_key_at(url, deadline)
+            return self._call(url, key, self._secret() if key else b"", method, request, deadline)
+        return self._call(url, self._curve, self._secret(), method, request, deadline)
+
+    def _node_key_at(self, url: str, deadline: float) -> KeyFile | None:
+        """The key of the node on this machine at `url`. A key file of another account is ignored."""
+        hello = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
+        failure, body = self._call(url, None, b"", Method.HELLO, hello, deadline)
+        referral = Referral.find(body) if failure else None
+        found = read_node_key(referral.key_file) if referral else None
+        if found is None or found[1] != os.geteuid():
+            return None
+        return KeyFile(z85.decode(found[0].public), z85.decode(found[0].secret), "")
+
+    def _call(
+        self, url: str, key: KeyFile | None, token: bytes, method: Method, request: bytes, deadline: float
+    ) -> tuple[str, bytes]:
+        caller = sockets.client_dealer(self._context, url, key)
         try:
             if not caller.poll(_ms_until(deadline), zmq.POLLOUT):
                 return DEADLINE_EXCEEDED, b""
-            token = self._secret() if url else self._token
             login = wire.encode(0, wire.Kind.TOKEN, 0, 1, token) if token else b""
             caller.send(login + wire.encode(method, wire.Kind.CALL, int(bool(token)), 1, request), zmq.NOBLOCK)
             while caller.poll(_ms_until(deadline)):

@@ -1,6 +1,6 @@
 """Serves the endpoints of cluster/http/pages.py in the supervisor. Each request has its own thread and can block.
 
-Reads and alarm checks are ordinary client calls to the node's native port. Whether there is a leader is read from the
+Reads and alarm checks are ordinary client calls to the node's local socket. Whether there is a leader is read from the
 raft process's metrics.
 """
 
@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from cluster.config import curve
 from cluster.config.node import NodeConfig
 from cluster.http import pages
 from cluster.http.pages import Page
@@ -23,6 +22,12 @@ from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, metrics_directory
 STATUS_PATHS = ("/", "/status")
 """The paths of the HTML status page (cluster/monitoring/status_page.py). The client port does not serve it, because
 etcd's does not."""
+_NO_STATUS: Page = (
+    403,
+    pages.TEXT,
+    b"This address has no status page, because it admits clients that the node's APIs refuse. Use `kvorumctl top`, "
+    b"or an https URL in --listen-metrics-urls that requires client certificates. /metrics and /health are served.\n",
+)
 
 
 class NodePages:
@@ -38,12 +43,12 @@ class NodePages:
         self._caller: Any = None
         self._status_page: Any = None
 
-    def render(self, method: str, target: str) -> Page:
+    def render(self, method: str, target: str, *, status_page: bool) -> Page:
         """Unlike the client port, this one also accepts a path with a trailing slash."""
         path, _, query = target.partition("?")
         path = path.rstrip("/") or "/"
         if path in STATUS_PATHS and method in ("GET", "HEAD"):
-            return self._status()
+            return self._status() if status_page else _NO_STATUS
         steps = pages.page(method, f"{path}?{query}", self._checks)
         deadline = time.monotonic() + pages.CHECK_SECONDS_MAX
         result: Any = None
@@ -95,13 +100,7 @@ class NodePages:
 
         with self._lock:
             if self._caller is None:
-                keys = self._config.curve
-                self._caller = NodeCaller(
-                    self._config.listen_native,
-                    self._config.node_token.encode(),
-                    SecretFile(self._config.run_dir).read,
-                    curve.read(keys.secret_key) if keys else None,
-                )
+                self._caller = NodeCaller(self._config, SecretFile(self._config.run_dir).read)
         return self._caller
 
     def _has_leader(self) -> bool:

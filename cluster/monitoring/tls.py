@@ -5,9 +5,8 @@
 
 The handshake counts toward the timeout for the request head (cluster/monitoring/http_server.py).
 
-Any certificate that the client port accepts is accepted here. etcd is stricter on this port: if a client certificate
-has subject alternative names, one of them must match or resolve to the client's address. kvorum omits that check,
-because a monitoring system's certificate identifies the service, not a machine.
+As in etcd, this port is stricter than the client port: if a client certificate has subject alternative names, one of
+them must match or resolve to the client's address (native/src/zmtp/zmtp_origin.h). --insecure omits that check.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ class TlsFiles:
     def __init__(self, tls: Tls) -> None:
         from native.tls_socket import TlsServer  # a port without TLS need not load OpenSSL
 
-        self._server = TlsServer({name: value for name, value in tls._asdict().items() if name != "make_years"})
+        self._server = TlsServer(tls.arguments)
         self._error = ""
 
     def wrap(self, connection: socket.socket) -> TlsSocket:

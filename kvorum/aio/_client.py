@@ -34,7 +34,7 @@ from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
-from kvorum.keys import Curve
+from kvorum.keys import Curve, Keyring
 from kvorum.results import KVMetadata
 from kvorum.txn import Key, Transactions, Txn
 
@@ -114,11 +114,9 @@ class Client(BrowseMethods):
             login=Login.of(user, password),
             exactly_once=exactly_once,
         )
-        curve = Curve.of(curve_server_key, curve_client_key)
-        self._driver: ChannelDriver[Connection] = ChannelDriver(
-            self._channel, self._run_callbacks, curve, CallTransport
-        )
-        self._watcher = Watcher(self, self._channel.login, discover, curve, on_leaderless=self._channel.avoid)
+        keys = Keyring(Curve.of(curve_server_key, curve_client_key))
+        self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._run_callbacks, keys, CallTransport)
+        self._watcher = Watcher(self, self._channel.login, discover, keys, on_leaderless=self._channel.avoid)
         self._keeper = LeaseKeeper(self.call)
         self._closed = False
 

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from kvorum.keys import Curve
+from kvorum.keys import Keyring
 from kvorum.transport import AnyChannel, AnyConnection, Transport
 
 __all__: list[str] = []
@@ -22,7 +22,7 @@ class ChannelDriver(Generic[C]):
 
     Args:
       deliver: called after each pump, to hand over what the channel has received.
-      curve: the client's keys.
+      keys: the client's keys.
       transport: the class of the transport.
     """
 
@@ -30,11 +30,11 @@ class ChannelDriver(Generic[C]):
         self,
         channel: AnyChannel[C],
         deliver: Callable[[], None],
-        curve: Curve | None,
+        keys: Keyring,
         transport: type[Transport[C]] = Transport,
     ) -> None:
         self._deliver = deliver
-        self._transport: Transport[C] = transport(channel, self._watch, self._unwatch, curve)
+        self._transport: Transport[C] = transport(channel, self._watch, self._unwatch, keys)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._scheduled = False
         self._closed = False

@@ -14,7 +14,7 @@ from kvorum.core.login import Login
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
-from kvorum.keys import Curve
+from kvorum.keys import Keyring
 from kvorum.results import Event, WatchResponse
 from kvorum.transport import WatchTransport
 
@@ -32,14 +32,14 @@ class Watcher:
         client: AsyncClient,
         login: Login | None,
         discover: bool,
-        curve: Curve | None,
+        keys: Keyring,
         on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
         self._client = client
         self._login = login
         self._discover = discover
         self._channel = WatchChannel(Random(), has_user=login is not None, on_leaderless=on_leaderless)
-        self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._deliver, curve, WatchTransport)
+        self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._deliver, keys, WatchTransport)
         self._receivers: dict[Watch, Callable[[Delivery], None]] = {}
         self._discovery: asyncio.Task[None] | None = None
 

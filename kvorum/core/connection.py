@@ -42,8 +42,8 @@ class Connection:
 
     def __init__(self, endpoint: str, give_up_at: float) -> None:
         self.endpoint = endpoint
-        self.found = ""  # the native address that was looked up, if the endpoint is an etcd client port
-        self.expected: tuple[int, int] | None = None  # the cluster ID and member ID from that lookup
+        self.found = ""  # the native address that was looked up, if the endpoint is another port
+        self.expected: tuple[int, int] | None = None  # the cluster ID (0: unknown) and member ID from that lookup
         self.give_up_at = give_up_at
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}

@@ -25,7 +25,11 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
     hello = pb.HelloResponse.FromString(payload)
     if hello.protocol != PROTOCOL:
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
-    if connection.expected not in (None, (hello.header.cluster_id, hello.header.member_id)):
+    if connection.expected not in (
+        None,
+        (0, hello.header.member_id),
+        (hello.header.cluster_id, hello.header.member_id),
+    ):
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
     if cluster not in (0, hello.header.cluster_id):
         raise errors.Refused(f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {cluster:x}")

@@ -41,7 +41,7 @@ from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
-from kvorum.keys import Curve
+from kvorum.keys import Curve, Keyring
 from kvorum.results import KVMetadata, Member
 from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.lease import Lease, LeaseKeeper
@@ -143,10 +143,10 @@ class Client(WatchMethods, BrowseMethods):
             login=Login.of(user, password),
             exactly_once=exactly_once,
         )
-        self._curve = Curve.of(curve_server_key, curve_client_key)
+        self._keys = Keyring(Curve.of(curve_server_key, curve_client_key))
         self._poll = select.poll()
         self._transport = CallTransport(
-            self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, self._curve
+            self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, self._keys
         )
         self._wakeup = Wakeup()
         self._poll.register(self._wakeup.fd, select.POLLIN)
@@ -484,7 +484,7 @@ class Client(WatchMethods, BrowseMethods):
                     self._hello_via,
                     discover=self._discover,
                     has_user=has_user,
-                    curve=self._curve,
+                    keys=self._keys,
                     on_leaderless=self._channel.avoid,
                 )
             return self._watches

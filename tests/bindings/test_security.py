@@ -129,3 +129,14 @@ def test_curve_admits_only_allowed_keys(connect: Connect, encrypted: CurveCluste
     clients = [connect(language, encrypted.endpoints, timeout_ms=300, **options) for options in (unlisted, {})]
     for put in [client.start("put", key=b"k", value=b"") for client in clients]:
         assert put.failure().kind in ("refused", "unavailable")
+
+
+def test_client_without_keys_is_told_why_at_once(connect: Connect, encrypted: CurveCluster, language: str) -> None:
+    failed = connect(language, encrypted.endpoints).start("put", key=b"k", value=b"").failure()
+    assert (failed.kind, "needs CURVE keys" in failed.text) == ("refused", True)
+
+
+def test_one_file_can_hold_both_keys(connect: Connect, encrypted: CurveCluster, language: str) -> None:
+    """As the node key does."""
+    keys = dict.fromkeys(("curve_server_key", "curve_client_key"), f"{encrypted.server}_secret")
+    assert connect(language, encrypted.endpoints, **keys)("put", key=b"k", value=b"")["revision"] > 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.config.exposure import Port, exposed, refusal, warnings
+from cluster.config.exposure import Port, exposed, refusal, restrict, shows_status, warnings
 from cluster.config.node import resolve
 
 NATIVE = {"listen-native-url": "tcp://10.0.0.1:2381"}
@@ -59,8 +59,8 @@ def test_plain_native_port_that_bypasses_client_certificates_is_refused(setting,
 @pytest.mark.parametrize(
     "native", [{}, NATIVE | {"native-curve-secret-key": "cluster.key_secret", "native-curve-allowed-keys": "clients"}]
 )
-def test_native_port_on_loopback_or_with_curve_bypasses_nothing(native) -> None:
-    config = resolve(MUTUAL_TLS | native)
+def test_default_native_port_or_one_with_curve_bypasses_nothing(native) -> None:
+    config = restrict(resolve(MUTUAL_TLS | native))
     assert (refusal(config), warnings(config)) == ("", [])
 
 
@@ -68,3 +68,55 @@ def test_warning_about_etcd_ports_names_each_setting_once() -> None:
     (text,) = warnings(resolve({"listen-client-urls": "http://10.0.0.1:2379,http://10.0.0.2:2379"}))
     assert text.count("--listen-client-urls") == 1
     assert "Use https://, or set --insecure" in text
+
+
+UNIX = {"listen-client-urls": "unix:///run/etcd.sock"}
+CURVE = {"native-curve-secret-key": "cluster.key_secret", "native-curve-allowed-keys": "clients"}
+
+
+@pytest.mark.parametrize(
+    ("values", "needs_node_key", "has_metrics_port"),
+    [
+        ({}, False, True),
+        (TLS, False, True),
+        (CURVE, False, True),
+        (MUTUAL_TLS, True, False),
+        (MUTUAL_TLS | {"listen-client-urls": "https://10.0.0.1:2379,http://10.0.0.1:2378"}, False, True),
+        (MUTUAL_TLS | {"listen-client-urls": "https://10.0.0.1:2379,unix:///run/etcd.sock"}, True, False),
+        (MUTUAL_TLS | {"listen-client-http-urls": "http://127.0.0.1:8080"}, True, False),
+        (MUTUAL_TLS | {"listen-metrics-urls": "http://127.0.0.1:2384"}, True, True),
+        (MUTUAL_TLS | {"listen-watch-url": "tcp://10.0.0.1:2382"}, True, False),
+        (MUTUAL_TLS | {"listen-native-url": "tcp://localhost:2381"}, False, True),
+        (MUTUAL_TLS | {"insecure": "true"}, False, True),
+        (MUTUAL_TLS | CURVE, False, False),
+        (UNIX, True, False),
+        (TLS | {"listen-client-urls": "unixs:///run/etcd.sock"}, True, False),
+    ],
+)
+def test_default_listeners_follow_the_restrictions_of_etcds_api(values, needs_node_key, has_metrics_port) -> None:
+    config = restrict(resolve(values))
+    assert bool(config.curve and config.curve.is_node_key) == needs_node_key
+    assert bool(config.listen_metrics) == has_metrics_port
+
+
+@pytest.mark.parametrize(
+    ("values", "url", "shown"),
+    [
+        ({}, "tcp://127.0.0.1:1", True),
+        ({}, "tcp://0.0.0.0:1", False),
+        ({"insecure": "true"}, "tcp://0.0.0.0:1", True),
+        (NATIVE, "tcp://0.0.0.0:1", True),
+        (TLS, "tcp://0.0.0.0:1", True),
+        (MUTUAL_TLS, "tcp://127.0.0.1:1", False),
+        (MUTUAL_TLS, "tls://0.0.0.0:1", True),
+        (UNIX, "tcp://127.0.0.1:1", False),
+    ],
+)
+def test_status_page_is_only_for_clients_that_an_api_admits(values, url, shown) -> None:
+    assert shows_status(restrict(resolve(values)), url) == shown
+
+
+@pytest.mark.parametrize("restricted", [MUTUAL_TLS, UNIX])
+def test_named_native_port_beside_a_restricted_api_gets_a_warning(restricted) -> None:
+    (text,) = warnings(restrict(resolve(restricted | {"listen-native-url": "tcp://localhost:2381"})))
+    assert text.startswith("EVERY LOCAL ACCOUNT can connect")

@@ -49,6 +49,9 @@ class Lone:
     def allow(self, keys: list[bytes]) -> None:
         self._ends.allow(self._end, keys)
 
+    def advise(self, text: bytes, *, counted: bool) -> None:
+        self._ends.advise(self._end, text, counted=counted)
+
     def client_key(self, name: bytes) -> bytes:
         return self._ends.client_key(self._end, name)
 

@@ -12,6 +12,8 @@ import pytest
 import zmq
 from zmq.utils import z85
 
+from kvorum import wire
+from kvorum.wire import Kind
 from native.poller import Router
 from tests.conftest import PortBlock
 from tests.native.talks import Context, Lone, Place, heard, is_cut_off, libzmq, until
@@ -215,3 +217,38 @@ def test_a_message_that_was_meddled_with_ends_the_connection(
 
     until(is_gone, end)
     assert came == arrives
+
+
+@pytest.mark.parametrize(
+    ("kind", "response", "counted"), [(Kind.CALL, Kind.REPLY, 1), (Kind.STREAM_OPEN, Kind.STREAM_CLOSE, 0)]
+)
+def test_client_without_curve_gets_the_advice_once_and_delivers_nothing(
+    context, place, kind, response, counted
+) -> None:
+    end, advice = listener(place), b"get a key " * 40
+    end.advise(advice, counted=bool(counted))
+    dealer = libzmq(context, zmq.DEALER)
+    dealer.connect(place.url)
+    plain, keyed = Lone(dealer), Lone(caller(context, place.url))
+    token = wire.encode(0, Kind.TOKEN, 0, 1, b"token")
+    for batch in (
+        b"",
+        b"short",
+        b"\xff" * 40,
+        token + wire.encode(3, kind, 1, 77, b"x"),
+        wire.encode(3, kind, 0, 78, b""),
+    ):
+        assert plain.send(batch) == 0
+    assert plain.take(1, end) == [[wire.encode(3, response, 7, 77, advice)]]
+    assert keyed.send(b"keyed") == 0
+    assert [message[1:] for message in end.take(1, keyed, plain)] == [[b"keyed"]]
+    assert (plain.taken(), end.refusals()) == ([], counted)
+
+
+@pytest.mark.parametrize("sent", [frame(b"", length=4097), frame(b"part", MORE)], ids=["large", "several frames"])
+def test_advised_client_cannot_make_the_socket_buffer_a_message(place: Place, sent: bytes) -> None:
+    end = listener(place)
+    end.advise(b"get a key", counted=False)
+    with place.connect(GREETING + ready() + sent) as client:
+        assert is_cut_off(client, end)
+    assert end.taken() == []

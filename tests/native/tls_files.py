@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
 
 import trustme
@@ -30,14 +31,23 @@ class TlsFiles:
         leaf = self.ca.issue_cert(*identities, common_name=name)
         return self._write(f"{name}.pem", *leaf.cert_chain_pems), self._write(f"{name}.key", leaf.private_key_pem)
 
-    def issue_named(self, *names: str) -> tuple[str, str]:
-        """The same for a client, with any number of common names, which may be invalid."""
+    def issue_named(self, *names: str, usage: x509.ObjectIdentifier | None = None) -> tuple[str, str]:
+        """The same for a client, with any number of common names, which may be invalid. With `usage`, it is for
+        127.0.0.1 and only for that purpose."""
         signer, signing_key = self._signer()
         key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
         subject = [x509.NameAttribute(x509.NameOID.COMMON_NAME, name, _validate=False) for name in names]
         builder = x509.CertificateBuilder(signer.subject, x509.Name(subject), key.public_key())
         builder = builder.serial_number(x509.random_serial_number())
         builder = builder.not_valid_before(now - timedelta(1)).not_valid_after(now + timedelta(1))
+        if usage is not None:
+            builder = builder.add_extension(x509.ExtendedKeyUsage([usage]), False)
+            builder = builder.add_extension(
+                x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))]), False
+            )
+            builder = builder.add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(signing_key.public_key()), False
+            )
         leaf = builder.sign(signing_key, hashes.SHA256())
         pem, place = serialization.Encoding.PEM, self.directory / f"{leaf.serial_number}"
         place.with_suffix(".pem").write_bytes(leaf.public_bytes(pem))

@@ -15,7 +15,7 @@ def test_the_oldest_connection_is_closed_and_that_is_logged(
 ) -> None:
     monkeypatch.setattr(http_server, "CONNECTIONS_MAX", 2)
     monkeypatch.setattr(http_server, "HEAD_SECONDS_MAX", 600.0)
-    with http_server.serve(socket.create_server(("127.0.0.1", 0)), Mock(), None) as server:
+    with http_server.serve(socket.create_server(("127.0.0.1", 0)), Mock(), http_server.Policy()) as server:
         crowd = [socket.create_connection(server.socket.getsockname(), timeout=60) for _ in range(3)]
         for _ in crowd:
             server.handle_request()

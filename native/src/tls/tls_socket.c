@@ -4,6 +4,8 @@
 #include <openssl/err.h>
 #include <stdlib.h>
 
+#include "zmtp_origin.h"
+
 struct tls_server {
     struct tls_files files;
     bool failed; /* the last refresh */
@@ -67,6 +69,11 @@ int tls_socket_step(SSL *tls, enum tls_operation operation, void *bytes, int siz
     if (error == SSL_ERROR_WANT_READ) return TLS_WANTS_READ;
     if (error == SSL_ERROR_WANT_WRITE) return TLS_WANTS_WRITE;
     return error == SSL_ERROR_ZERO_RETURN && operation == TLS_READ ? 0 : TLS_FAILED;
+}
+
+int tls_socket_origin(SSL *tls, const char *address) {
+    int result = origin_check(tls, address);
+    return result >= 0 ? result : result == ORIGIN_GOOD ? TLS_ORIGIN_GOOD : TLS_ORIGIN_REFUSED;
 }
 
 void tls_socket_free(SSL *tls) {

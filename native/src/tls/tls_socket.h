@@ -28,6 +28,9 @@ const char *tls_server_error(const struct tls_server *s);
 /* Returns a number of bytes (0: the client has closed the connection; 1 for a finished handshake), or a tls_outcome. With
  * TLS_FAILED, `reason` is set to a static text; NULL: the client has just gone. */
 int tls_socket_step(struct ssl_st *tls, enum tls_operation operation, void *bytes, int size, const char **reason);
+/* origin_check of zmtp_origin.h, after the handshake. Returns a pipe that gets the result, or else a tls_origin. */
+enum tls_origin { TLS_ORIGIN_GOOD = -1, TLS_ORIGIN_REFUSED = -2 };
+int tls_socket_origin(struct ssl_st *tls, const char *address);
 void tls_socket_free(struct ssl_st *tls);
 
 /* cdef: end */

@@ -150,6 +150,10 @@ int poller_allow(struct poller *p, int source, const unsigned char *keys, uint32
     return zmtp_allow(p->sources[source].zmtp, keys, count);
 }
 
+int poller_advise(struct poller *p, int source, const char *text, int counted) {
+    return zmtp_advise(p->sources[source].zmtp, text, counted);
+}
+
 const void *poller_client_key(struct poller *p, int source, const char *name, size_t name_size) {
     return zmtp_client_key(p->sources[source].zmtp, name, name_size);
 }

@@ -342,6 +342,13 @@ int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count) {
     return curve_allow(z->curve, keys, count) ? 0 : -1;
 }
 
+int zmtp_advise(struct zmtp *z, const char *text, bool counted) {
+    free(z->advice);
+    z->advice = strdup(text);
+    z->advice_is_counted = counted;
+    return z->advice ? 0 : -1;
+}
+
 uint32_t zmtp_connections(const struct zmtp *z) {
     return z->handshaking.count + z->silent.count + z->heard.count;
 }
@@ -369,6 +376,7 @@ void zmtp_free(struct zmtp *z) {
     for (int i = 0; i < z->listening_count; i++) close(z->listening[i]);
     close(z->epoll);
     queue_clear(&z->waiting);
+    free(z->advice);
     free(z->slots);
     free(z->spare);
     free(z);

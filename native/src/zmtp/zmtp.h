@@ -80,6 +80,11 @@ int zmtp_encrypt(struct zmtp *z, const struct tls_config *config, const char *ho
  * ENOSYS: libsodium is missing. */
 int zmtp_curve(struct zmtp *z, const unsigned char *secret);
 int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count);
+/* Tell the clients without CURVE why they are refused, instead of ending their handshake: the first call or stream of
+ * such a client fails with PERMISSION_DENIED and this text (kvorum/wire.py). Its connection never opens, so the owner sees
+ * none of its messages, and it ends like any unfinished handshake. `counted`: it also counts as a refusal. The text is
+ * copied. Returns 0, or -1 with errno. */
+int zmtp_advise(struct zmtp *z, const char *text, bool counted);
 /* The public key of the connection `name`. NULL: it is gone, or has none. */
 const void *zmtp_client_key(const struct zmtp *z, const void *name, size_t name_size);
 /* How many connections a ROUTER has, with those whose handshake is unfinished. Open local ones don't count. */

@@ -27,7 +27,7 @@ static void send_greeting(struct zmtp *z, struct connection *c) {
 }
 
 static void send_mechanism(struct zmtp *z, struct connection *c) {
-    struct iovec rest = {(void *)(curve_greeting + MECHANISM_AT), GREETING_BYTES - MECHANISM_AT};
+    struct iovec rest = {(void *)((c->curve ? curve_greeting : greeting) + MECHANISM_AT), GREETING_BYTES - MECHANISM_AT};
     zmtp_push(z, c, &rest, 1, false);
 }
 
@@ -106,7 +106,13 @@ bool zmtp_greet(struct zmtp *z, struct connection *c) {
     if (have > 0 && g[0] == TLS_HANDSHAKE) zmtp_refuse(z, c, "it uses TLS, but this side does not");
     if ((have > 0 && g[0] != 0xff) || (have > 9 && !(g[9] & 1)) || (have > 10 && g[10] < 3)) return false;
     if (have < GREETING_BYTES) return true;
-    if (c->curve) send_mechanism(z, c);
+    if (c->curve && z->advice && !memcmp(g + MECHANISM_AT, greeting + MECHANISM_AT, 20)) {
+        if (z->advice_is_counted) zmtp_refuse(z, c, "it does not use CURVE");
+        curve_free(c->curve);
+        c->curve = NULL;
+        c->keyless = true;
+    }
+    if (c->curve || c->keyless) send_mechanism(z, c);
     if (memcmp(g + MECHANISM_AT, (c->curve ? curve_greeting : greeting) + MECHANISM_AT, 20)) {
         if (c->curve) zmtp_refuse(z, c, "it does not use CURVE");
         return false;
@@ -178,8 +184,30 @@ static bool shake_curve(struct zmtp *z, struct connection *c, unsigned char *bod
 }
 
 bool zmtp_shake(struct zmtp *z, struct connection *c, unsigned char *body, size_t size) {
+    if (c->keyless) return true; /* READY and heartbeats are ignored, so it never opens */
     if (c->curve) return shake_curve(z, c, body, size);
     if (size < 6 || memcmp(body, "\5READY", 6) || !is_partner(z, body + 6, size - 6)) return false;
     opened(z, c);
     return true;
+}
+
+void zmtp_send_advice(struct zmtp *z, struct connection *c, const unsigned char *batch, size_t size) {
+    enum { HEADER = 16, KIND_AT = 5, STATUS_AT = 6 }; /* of a record */
+    enum { CALL = 0, REPLY = 1, STREAM_OPEN = 2, STREAM_CLOSE = 4, PERMISSION_DENIED = 7 };
+    uint32_t length;
+    for (uint64_t at = 0; !c->advised && at + HEADER <= size; at += HEADER + (uint64_t)le32toh(length)) {
+        unsigned char head[9], record[HEADER];
+        memcpy(record, batch + at, HEADER);
+        memcpy(&length, record, sizeof length);
+        if (record[KIND_AT] != CALL && record[KIND_AT] != STREAM_OPEN) continue;
+        size_t text = strlen(z->advice);
+        length = htole32((uint32_t)text);
+        memcpy(record, &length, sizeof length);
+        record[KIND_AT] = record[KIND_AT] == CALL ? REPLY : STREAM_CLOSE;
+        record[STATUS_AT] = PERMISSION_DENIED;
+        record[STATUS_AT + 1] = 0;
+        struct iovec parts[] = {{head, (size_t)zmtp_frame_head(head, HEADER + text, 0)}, {record, HEADER}, {z->advice, text}};
+        zmtp_push(z, c, parts, 3, true);
+        c->advised = true;
+    }
 }

@@ -55,6 +55,7 @@ struct connection {
     bool secure;   /* the TLS handshake is done, and the peer's address is checked */
     int origin;    /* the pipe with the result of that check; -1: none */
     struct curve *curve; /* NULL: no CURVE */
+    bool keyless, advised; /* it needs CURVE and has none, so it never opens; it has got the advice (zmtp_advise) */
     char address[INET6_ADDRSTRLEN]; /* of the peer; empty: it is local */
     struct list *list; /* the socket's `handshaking` until it is open, then `silent` until it has sent a message, then `heard`;
                           NULL if it is open and local */
@@ -110,6 +111,8 @@ struct zmtp {
 
     struct zmtp_tls *tls; /* NULL: connections are not encrypted */
     struct curve_keys *curve; /* NULL: clients need none */
+    char *advice;             /* for clients without CURVE; NULL: their handshake fails */
+    bool advice_is_counted;
     uint64_t refusals;
     bool refused;         /* there is a new `refusal` */
     char refusal[ZMTP_REASON_BYTES + INET6_ADDRSTRLEN + 2];
@@ -133,6 +136,8 @@ void zmtp_take_origin(struct zmtp *z, struct connection *c);
 bool zmtp_greet(struct zmtp *z, struct connection *c);
 /* Handle a command of a connection that is not open. False: it must end. */
 bool zmtp_shake(struct zmtp *z, struct connection *c, unsigned char *body, size_t size);
+/* Handle a message of a keyless connection. */
+void zmtp_send_advice(struct zmtp *z, struct connection *c, const unsigned char *batch, size_t size);
 /* Keep why TLS has just failed. */
 void zmtp_refuse_tls(struct zmtp *z, const struct connection *c);
 

@@ -57,7 +57,8 @@ static bool scan(struct zmtp *z, struct connection *c) {
             size = be64toh(size);
         }
         bool is_command = frame[0] & COMMAND, is_sealed = c->curve && c->open;
-        if (!is_sealed && (is_command ? size > COMMAND_BYTES_MAX || frame[0] & MORE : !c->open)) return false;
+        bool is_consumed = is_command || c->keyless; /* here, and the owner never sees it */
+        if (!is_sealed && (is_consumed ? size > COMMAND_BYTES_MAX || frame[0] & MORE : !c->open)) return false;
         if (c->message_bytes > z->limits.message_max || size > z->limits.message_max - c->message_bytes)
             return refuse_size(z, c);
         if (have - head < size) return true;
@@ -72,7 +73,9 @@ static bool scan(struct zmtp *z, struct connection *c) {
         bool amid = c->scanned != c->whole; /* inside a message: libzmq sends heartbeats there, too */
         c->scanned += head + size;
         if (is_command && !command(z, c, frame + before, head + size - before)) return false;
-        if (!is_command || amid) {
+        if (c->keyless) {
+            if (!is_command) zmtp_send_advice(z, c, frame + head, size);
+        } else if (!is_command || amid) {
             c->message_bytes += head + size; /* heads count, or a message of many empty frames would have no bound */
             if (is_command || flags & MORE) continue;
             if (!z->limits.discard_input && !c->messages++) TAILQ_INSERT_TAIL(&z->ready, c, ready);
