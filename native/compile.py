@@ -117,6 +117,8 @@ MODULES = {
         "storage.state.operations",
         "storage.state.ops",
         "storage.state.decoder",
+        "storage.state.normalizer",
+        "storage.state.validation",
         "storage.mvcc.overlay",
         "storage.state.permissions",
         "storage.log.positions",

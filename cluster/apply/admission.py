@@ -3,7 +3,7 @@
     frame ──▶ only plain writes, and quota for all ──▶ unchanged ─────────────────┐
           └─▶ record by record ──▶ refused, or served by this member              ├──▶ drain_entries: the writes of a
                                ──▶ read: passed to the reader                     │    turn, grouped into log entries
-                               ──▶ write: completed with IDs and TTLs ────────────┘
+                               ──▶ write: normalized, given IDs and TTLs ─────────┘
 
 The method table (cluster/apply/methods.py) decides who may make each call and what handles it.
 
@@ -44,7 +44,8 @@ from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
 from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
-from storage.state.methods import Access, admit, cost
+from storage.state.methods import STORE_METHODS, Access, admit, cost
+from storage.state.normalizer import normalize
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import NO_SESSION, in_session
 
@@ -177,7 +178,9 @@ class Admission:
             if self._logins.on and caller.principal is None and self._routes[caller.method].access is not Access.ANYONE:
                 raise errors.UserEmpty  # auth was enabled after the request arrived
             if self._may_propose(caller, payload, None):
-                record = wire.encode(method or caller.method, Kind.CALL, 0, caller.id, payload)
+                method = method or caller.method
+                plain = normalize(STORE_METHODS[method].request, payload)
+                record = wire.encode(method, Kind.CALL, 0, caller.id, plain)
                 self.writes.append(
                     (record if caller.principal is None else act_for(caller.principal) + record, [caller])
                 )
@@ -339,7 +342,7 @@ class Admission:
         self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None
     ) -> bytes | None:
         """Validate a request of STORE_METHODS. Return the payload of a write, or pass a read to the reader."""
-        path = admit(caller.method, payload, self._limits)
+        path, payload = admit(caller.method, payload, self._limits)
         caller.arrived = self.now
         if path is Path.WRITE:
             name = None

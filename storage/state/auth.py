@@ -22,7 +22,6 @@ This module sees only password hashes: cluster/apply/auth/passwords.py hashes be
 from __future__ import annotations
 
 import base64
-import binascii
 import hmac
 from collections.abc import Callable, Mapping
 from hashlib import sha256
@@ -193,9 +192,11 @@ def _user(auth: Auth, name: str) -> pb.User:
 
 
 def _password(hashed: str) -> bytes:
+    """Only some versions of Python reject padding after a complete group of four characters, so it is removed first."""
+    unpadded = hashed.rstrip("=")
     try:
-        return base64.b64decode(hashed, validate=True)
-    except binascii.Error:
+        return base64.b64decode(hashed if len(unpadded) % 4 else unpadded, validate=True)
+    except ValueError:
         raise errors.NoPasswordUser from None  # etcd returns the same error
 
 

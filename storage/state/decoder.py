@@ -1,22 +1,28 @@
-"""Decodes ordinary puts, deletions and transactions without the protobuf library, which takes several times as long.
+"""Decodes puts, deletions and transactions without the protobuf library, which takes several times as long.
 
-The decoder accepts a request only if it is valid, except for duplicate keys, and the result is then exactly what
-storage.state.requests makes of the protobuf message. For anything else it returns None, and the caller uses the
-library. So it has no errors that a client could see. It declines:
+The decoder reads any content, but only in a *plain* encoding, on which all parsers and all earlier releases agree:
 
-  - unknown fields, negative numbers, varints that are longer than necessary, and an operation with several requests
-  - nested transactions, ignore_value, ignore_lease and bounds on revisions, which are rare
+  - only known fields; they can come in any order, and the last of a repeated scalar wins
+  - varints in their shortest form, bools that are 0 or 1, and enums in the range of an int32
+  - at most one request in an operation
 
-As in protobuf, fields can come in any order, and the last of a repeated scalar wins. The tags are literals so that the
-compiler can inline them: the field number times 8, plus 2 for a length-delimited field. tests/storage/test_decoder.py
-compares the results with the library's. Pure.
+Every client's library writes that, and the canonical form is plain. For other bytes the decoder raises Malformed, and
+the caller tries again with the result of storage.state.normalizer. The request is not validated
+(storage.state.validation).
+
+The tags are literals so that the compiler can inline them: the field number times 8, plus 2 for a length-delimited
+field. Pure.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from kvorum import errors
+from storage.state.normalizer import DEPTH_MAX
 from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
+
+_INT64_MIN: Final = -(1 << 63)
 
 _BYTES: Final = 2
 _KEY: Final = 1 << 3 | _BYTES
@@ -25,6 +31,8 @@ _RANGE_END: Final = 2 << 3 | _BYTES
 _PUT_VALUE: Final = 2 << 3 | _BYTES
 _PUT_LEASE: Final = 3 << 3
 _PUT_PREV_KV: Final = 4 << 3
+_PUT_IGNORE_VALUE: Final = 5 << 3
+_PUT_IGNORE_LEASE: Final = 6 << 3
 
 _DELETE_PREV_KV: Final = 3 << 3
 
@@ -35,6 +43,10 @@ _GET_SORT_TARGET: Final = 6 << 3
 _GET_SERIALIZABLE: Final = 7 << 3
 _GET_KEYS_ONLY: Final = 8 << 3
 _GET_COUNT_ONLY: Final = 9 << 3
+_GET_MIN_MOD: Final = 10 << 3
+_GET_MAX_MOD: Final = 11 << 3
+_GET_MIN_CREATE: Final = 12 << 3
+_GET_MAX_CREATE: Final = 13 << 3
 
 _COMPARE_RESULT: Final = 1 << 3
 _COMPARE_TARGET: Final = 2 << 3
@@ -51,56 +63,49 @@ _FIRST_UNION_FIELD: Final = 4
 _OP_GET: Final = 1 << 3 | _BYTES
 _OP_PUT: Final = 2 << 3 | _BYTES
 _OP_DELETE: Final = 3 << 3 | _BYTES
+_OP_TXN: Final = 4 << 3 | _BYTES
 
 _TXN_COMPARE: Final = 1 << 3 | _BYTES
 _TXN_SUCCESS: Final = 2 << 3 | _BYTES
 _TXN_FAILURE: Final = 3 << 3 | _BYTES
 
 
-def put(payload: bytes) -> Put | None:
-    try:
-        return _Decoder(payload).put(len(payload))
-    except _Declined:
-        return None
+def put(payload: bytes) -> Put:
+    return _Decoder(payload).put(len(payload))
 
 
-def delete(payload: bytes) -> Delete | None:
-    try:
-        return _Decoder(payload).delete(len(payload))
-    except _Declined:
-        return None
+def delete(payload: bytes) -> Delete:
+    return _Decoder(payload).delete(len(payload))
 
 
-def txn(payload: bytes, ops_max: int | None) -> Txn | None:
-    """Also returns None if one of the three lists is longer than `ops_max`."""
-    try:
-        return _Decoder(payload).txn(len(payload) if ops_max is None else ops_max)
-    except _Declined:
-        return None
-
-
-class _Declined(Exception):
-    pass
+def txn(payload: bytes, ops_max: int | None) -> Txn:
+    """Raises TooManyOps as soon as one of the three outermost lists is longer than `ops_max`."""
+    return _Decoder(payload).txn(len(payload), 0, len(payload) if ops_max is None else ops_max)
 
 
 class _Decoder:
-    """A method that takes `end` reads the message from the current position up to that offset."""
+    """A method that takes `end` reads the message from the current position up to that offset. `depth` is the number of
+    messages around it."""
 
     def __init__(self, data: bytes) -> None:
         self._data, self._at = data, 0
 
-    def txn(self, ops_max: int) -> Txn:
-        end, found = len(self._data), Txn([], [], [])
+    def txn(self, end: int, depth: int, ops_max: int) -> Txn:
+        found = Txn([], [], [])
         while self._at < end:
+            if depth >= DEPTH_MAX:  # an even limit, so the request inside an operation is within it too
+                raise errors.Malformed
             tag = self._number(end)
-            if tag == _TXN_COMPARE and len(found.compare) < ops_max:
+            if tag == _TXN_COMPARE:
                 found.compare.append(self._compare(self._field_end(end)))
-            elif tag == _TXN_SUCCESS and len(found.success) < ops_max:
-                found.success.append(self._op(self._field_end(end)))
-            elif tag == _TXN_FAILURE and len(found.failure) < ops_max:
-                found.failure.append(self._op(self._field_end(end)))
+            elif tag == _TXN_SUCCESS:
+                found.success.append(self._op(self._field_end(end), depth + 1))
+            elif tag == _TXN_FAILURE:
+                found.failure.append(self._op(self._field_end(end), depth + 1))
             else:
-                raise _Declined
+                raise errors.Malformed
+            if len(found.compare) > ops_max or len(found.success) > ops_max or len(found.failure) > ops_max:
+                raise errors.TooManyOps
         return found
 
     def _compare(self, end: int) -> Compare:
@@ -111,9 +116,9 @@ class _Decoder:
             if tag == _COMPARE_KEY:
                 key = self._bytes(end)
             elif tag == _COMPARE_TARGET:
-                target = self._enum(end, 4)
+                target = self._enum(end)
             elif tag == _COMPARE_RESULT:
-                result = self._enum(end, 3)
+                result = self._enum(end)
             elif tag in (_COMPARE_MOD, _COMPARE_CREATE, _COMPARE_VERSION, _COMPARE_LEASE):
                 union_tag, number, value = tag, self._number(end), b""
             elif tag == _COMPARE_VALUE:
@@ -121,14 +126,14 @@ class _Decoder:
             elif tag == _COMPARE_RANGE_END:
                 range_end = self._bytes(end)
             else:
-                raise _Declined
-        if not key:
-            raise _Declined
+                raise errors.Malformed
         if union_tag >> 3 != _FIRST_UNION_FIELD + target:
             number, value = 0, b""
         return Compare(key, range_end, target, result, number, value)
 
-    def _op(self, end: int) -> Op:
+    def _op(self, end: int, depth: int) -> Op:
+        if self._at == end:
+            return Op()
         tag = self._number(end)
         if self._field_end(end) == end:
             if tag == _OP_PUT:
@@ -137,11 +142,13 @@ class _Decoder:
                 return self._get(end)
             if tag == _OP_DELETE:
                 return self.delete(end)
-        raise _Declined
+            if tag == _OP_TXN:
+                return self.txn(end, depth + 1, end)
+        raise errors.Malformed
 
     def put(self, end: int) -> Put:
         key = value = b""
-        lease, prev_kv = 0, False
+        lease, prev_kv, ignore_value, ignore_lease = 0, False, False, False
         while self._at < end:
             tag = self._number(end)
             if tag == _KEY:
@@ -152,11 +159,13 @@ class _Decoder:
                 lease = self._number(end)
             elif tag == _PUT_PREV_KV:
                 prev_kv = self._bool(end)
+            elif tag == _PUT_IGNORE_VALUE:
+                ignore_value = self._bool(end)
+            elif tag == _PUT_IGNORE_LEASE:
+                ignore_lease = self._bool(end)
             else:
-                raise _Declined
-        if not key:
-            raise _Declined
-        return Put(key, value, lease, prev_kv, False, False)
+                raise errors.Malformed
+        return Put(key, value, lease, prev_kv, ignore_value, ignore_lease)
 
     def delete(self, end: int) -> Delete:
         key = range_end = b""
@@ -170,13 +179,12 @@ class _Decoder:
             elif tag == _DELETE_PREV_KV:
                 prev_kv = self._bool(end)
             else:
-                raise _Declined
-        if not key:
-            raise _Declined
+                raise errors.Malformed
         return Delete(key, range_end, prev_kv)
 
     def _get(self, end: int) -> Get:
         get = Get(b"", b"", self._data[self._at : end])
+        min_mod = max_mod = min_create = max_create = 0
         while self._at < end:
             tag = self._number(end)
             if tag == _KEY:
@@ -188,25 +196,32 @@ class _Decoder:
             elif tag == _GET_REVISION:
                 get.revision = self._number(end)
             elif tag == _GET_SORT_ORDER:
-                self._enum(end, 2)
+                get.sort_order = self._enum(end)
             elif tag == _GET_SORT_TARGET:
-                self._enum(end, 4)
+                get.sort_target = self._enum(end)
             elif tag == _GET_SERIALIZABLE:
                 get.serializable = self._bool(end)
             elif tag == _GET_KEYS_ONLY:
                 get.keys_only = self._bool(end)
             elif tag == _GET_COUNT_ONLY:
                 get.count_only = self._bool(end)
+            elif tag == _GET_MIN_MOD:
+                min_mod = self._number(end)
+            elif tag == _GET_MAX_MOD:
+                max_mod = self._number(end)
+            elif tag == _GET_MIN_CREATE:
+                min_create = self._number(end)
+            elif tag == _GET_MAX_CREATE:
+                max_create = self._number(end)
             else:
-                raise _Declined
-        if not get.key:
-            raise _Declined
+                raise errors.Malformed
+        get.filtered = bool(min_mod or max_mod or min_create or max_create)
         return get
 
     # ---- the parts of a field, which must not extend beyond `end`
 
     def _number(self, end: int) -> int:
-        """A varint of at most 63 bits, in its shortest form."""
+        """An int64, in its shortest form."""
         data, at = self._data, self._at
         if at < end and data[at] < 128:
             self._at = at + 1
@@ -221,22 +236,28 @@ class _Decoder:
             if byte < 128:
                 self._at = at
                 return number
-        raise _Declined
+            if shift == 63 and at < end and data[at] == 1:  # the sign
+                self._at = at + 1
+                return number + _INT64_MIN
+        raise errors.Malformed
 
-    def _enum(self, end: int, highest: int) -> int:
+    def _enum(self, end: int) -> int:
         number = self._number(end)
-        if number > highest:
-            raise _Declined
+        if not -0x80000000 <= number <= 0x7FFFFFFF:
+            raise errors.Malformed
         return number
 
     def _bool(self, end: int) -> bool:
-        return self._enum(end, 1) == 1
+        number = self._number(end)
+        if not 0 <= number <= 1:
+            raise errors.Malformed
+        return number == 1
 
     def _field_end(self, end: int) -> int:
         """Read the length of a length-delimited field, and return where the field ends."""
         length = self._number(end)
-        if length > end - self._at:
-            raise _Declined
+        if not 0 <= length <= end - self._at:
+            raise errors.Malformed
         return self._at + length
 
     def _bytes(self, end: int) -> bytes:

@@ -1,7 +1,7 @@
 """The table of methods that the state machine executes, and the functions that look a request up in it.
 
-    payload ──parse()──▶ validated request        the same on every member; applying an entry relies on it
-       └─────admit()───▶ path: write or read      also enforces this member's limits
+    payload ──parse()──▶ validated request                     the same on every member; applying an entry relies on it
+       └─────admit()───▶ path (write or read), plain payload   also enforces this member's limits
 
 To add a method that reads or writes the replicated state, define its messages (kvorum.wire.METHODS), write its handler
 (storage.state.writes or storage.state.queries), and add a row to STORE_METHODS. The apply process includes every row in
@@ -9,7 +9,11 @@ its own table (cluster/apply/methods.py).
 
 A member calls `admit` when it receives a request. `parse` runs again when the entry is applied, because another
 process, possibly of another version, wrote the entry. There it must give the same result on every member, so it ignores
-the limits, which are local configuration. Pure.
+the limits, which are local configuration.
+
+storage.state.normalizer defines what a payload means, and the protobuf library parses only its output. Plain puts,
+deletions and transactions (storage.state.decoder) need neither. `admit` normalizes every other payload, so a new entry
+also has one meaning for members of earlier releases, whose parsers differ on unusual encodings. Pure.
 """
 
 from __future__ import annotations
@@ -18,15 +22,14 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Any, Final
 
-from google.protobuf.message import DecodeError
-
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.mvcc.reads import ResponseBody
-from storage.state import auth, decoder, queries, requests, writes
+from storage.state import auth, decoder, queries, requests, validation, writes
 from storage.state.changes import Changes
-from storage.state.ops import Delete, Put, Txn
+from storage.state.normalizer import normalize
+from storage.state.ops import Delete, Op, Put, Txn
 from storage.state.queries import ReadView, Store
 from storage.state.requests import Limits, Path, StoredSize
 
@@ -52,7 +55,7 @@ class StoreMethod:
 
     Args:
       request: the protobuf class of the request.
-      parsed: the class of storage.state.ops to which `parse` converts it, if there is one. `parse` also validates it.
+      parsed: the class of storage.state.ops as which `parse` decodes and validates it, if there is one.
       write: applies the request as part of a log entry.
       read: serves the request from the last commit.
       validate: raises the client's error if the request is invalid regardless of the stored data.
@@ -103,7 +106,7 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
         pb.RangeRequest,
         Access.KEYS,
         read=queries.read_range,
-        validate=requests.validate_range,
+        validate=validation.validate_range,
         route=requests.route_range,
         reads_data=True,
     ),
@@ -191,53 +194,60 @@ BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {row.parsed: row for row in ST
 
 _RANGE: Final = int(Method.RANGE)
 _PUT: Final = int(Method.PUT)
-_DELETE_RANGE: Final = int(Method.DELETE_RANGE)
 _TXN: Final = int(Method.TXN)
 
 
 def parse(method: int, payload: bytes, max_txn_ops: int | None = None) -> Any:
     """Return the validated request: its message, or an operation of storage.state.ops. Without `max_txn_ops`, a
     transaction can have any size."""
-    if method == _TXN:
-        txn = decoder.txn(payload, max_txn_ops) or requests.validated_txn(_message(method, payload), max_txn_ops)
-        requests.check_duplicates(txn)
-        return txn
-    if method == _PUT:
-        return decoder.put(payload) or requests.validated_put(_message(method, payload))
-    if method == _DELETE_RANGE:
-        return decoder.delete(payload) or requests.validated_delete(_message(method, payload))
-    return _message(method, payload)
+    return _parse(method, payload, max_txn_ops, True)[0]
 
 
-def _message(method: int, payload: bytes) -> Any:
-    """The protobuf message, checked by its row's `validate`."""
+def _parse(method: int, payload: bytes, max_txn_ops: int | None, keep_unknown: bool) -> tuple[Any, bytes]:
+    """The validated request, and its payload in a plain encoding."""
     row = STORE_METHODS.get(method)
     if row is None:
         raise errors.Unimplemented
+    if not issubclass(row.parsed, Op):
+        payload = normalize(row.request, payload, keep_unknown)
+        message = row.request.FromString(payload)
+        if row.validate is not None:
+            row.validate(message)
+        return message, payload
     try:
-        request = row.request.FromString(payload)
-    except DecodeError:
-        raise errors.Malformed from None
-    if row.validate is not None:
-        row.validate(request)
-    return request
+        op = _decode(method, payload, max_txn_ops)
+    except errors.Malformed:
+        payload = normalize(row.request, payload)
+        op = _decode(method, payload, max_txn_ops)
+    validation.validate(op, max_txn_ops)
+    if isinstance(op, Txn):
+        requests.check_duplicates(op)
+    return op, payload
 
 
-def admit(method: int, payload: bytes, limits: Limits) -> Path:
-    """Validate a client's request against this member's limits, and return its path.
+def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
+    if method == _TXN:
+        return decoder.txn(payload, max_txn_ops)
+    return decoder.put(payload) if method == _PUT else decoder.delete(payload)
 
-    Raises the client's error: Malformed (also for transactions nested deeper than protobuf's recursion limit),
-    EmptyKey, KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
+
+def admit(method: int, payload: bytes, limits: Limits) -> tuple[Path, bytes]:
+    """Validate a client's request against this member's limits. Returns its path, and the payload to propose or to
+    read, which is `payload` itself unless its encoding is unusual.
+
+    Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
+    KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
     DuplicateKey, LeaseTTLTooLarge, RequestTooLarge, Unimplemented, Refused (an unknown alarm action).
     """
     key = requests.single_key(payload) if method == _RANGE else None
     if key is not None:
-        return Path.SERIALIZABLE if payload[len(key) + 2 :] == requests.SERIALIZABLE else Path.LINEARIZABLE
-    request = parse(method, payload, limits.max_txn_ops)
+        serializable = payload[len(key) + 2 :] == requests.SERIALIZABLE
+        return Path.SERIALIZABLE if serializable else Path.LINEARIZABLE, payload
+    request, plain = _parse(method, payload, limits.max_txn_ops, False)
     path = STORE_METHODS[method].path(request)
     if path is Path.WRITE and len(payload) > limits.max_request_bytes:
         raise errors.RequestTooLarge
-    return path
+    return path, plain
 
 
 def cost(method: int, payload: bytes, stored: StoredSize = len) -> int:

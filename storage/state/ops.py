@@ -10,7 +10,7 @@ from kvorum import etcd_pb2 as pb
 
 
 class Op:
-    """An operation of a transaction."""
+    """An operation of a transaction. An instance of this class itself has no request, and is invalid."""
 
 
 class Put(Op):
@@ -32,7 +32,7 @@ class Get(Op):
 
     def __init__(self, key: bytes, range_end: bytes, encoded: bytes) -> None:
         self.key, self.range_end, self.encoded = key, range_end, encoded
-        self.limit = self.revision = 0
+        self.limit = self.revision = self.sort_order = self.sort_target = 0
         self.serializable = self.keys_only = self.count_only = self.filtered = False
 
     def message(self) -> pb.RangeRequest:

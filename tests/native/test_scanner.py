@@ -14,6 +14,7 @@ from native.scanner import CAPACITY_MAX, DELETE, GET, LIST_MAX, OTHER, PUT, TXN,
 from storage.state import methods, requests
 from storage.state.ops import Delete, Get, Put, Txn
 from tests.native.batches import some_batch, usual_txn
+from tests.storage.parser_trial import by_library
 from tests.storage.requests_at_random import Dice
 
 
@@ -56,14 +57,14 @@ def shown(batch: bytes, numbers: list[int]) -> list[Any]:
     return found
 
 
-def expected(record: wire.Record, ops_max: int | None = None) -> Any:
+def expected(record: wire.Record) -> Any:
     """What protobuf makes of a record, in the same form. Raises KvorumError where it is refused."""
     request: Put | Txn
     if record.method == Method.PUT:
-        request = requests.validated_put(pb.PutRequest.FromString(record.payload))
+        request = by_library(pb.PutRequest.FromString(record.payload))
     else:
         assert record.method == Method.TXN
-        request = requests.validated_txn(pb.TxnRequest.FromString(record.payload), ops_max)
+        request = by_library(pb.TxnRequest.FromString(record.payload))
         requests.check_duplicates(request)
     if isinstance(request, Put):
         assert not any([request.lease, request.prev_kv, request.ignore_value, request.ignore_lease])

@@ -42,7 +42,7 @@ static uint64_t little(const uint8_t *from, int bytes) {
     return n;
 }
 
-/* A varint of at most 63 bits. False: it is longer, or broken. */
+/* A varint of at most 63 bits, in its shortest form. False: it is longer, padded or broken. */
 static bool varint(struct span *s, uint64_t *n) {
     uint64_t found = 0;
     for (int shift = 0; shift < 63; shift += 7) {
@@ -51,7 +51,7 @@ static bool varint(struct span *s, uint64_t *n) {
         found |= (uint64_t)(byte & 0x7f) << shift;
         if (byte < 0x80) {
             *n = found;
-            return true;
+            return byte || !shift;
         }
     }
     return false;

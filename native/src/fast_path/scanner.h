@@ -7,8 +7,8 @@
  * the member that takes them in nor the members that apply them parse them as protobuf messages.
  *
  * For a usual request the result is exactly what protobuf and the rules of etcd's API would make of the bytes. Any
- * other request (with a field that is not listed below or is there twice, with an empty key or a number over 63 bits,
- * or one that breaks a rule) is SCAN_OTHER, and the caller handles it the general way. So the scanner has no errors
+ * other request (with a field that is not listed below or is there twice, with an empty key, a padded varint or one
+ * over 63 bits, or that breaks a rule) is SCAN_OTHER, and the caller handles it the general way. So the scanner has no errors
  * that a client could see. What is usual depends on the bytes and the two limits alone, and both ways must give the
  * same result on every member.
  *
