@@ -81,8 +81,8 @@ def wal_ffi() -> FFI:
 
 
 def fast_path_ffi() -> FFI:
-    """The builder of `native._fast_path`: scans a batch, applies its fast-path requests, and counts its calls."""
-    parts = "scanner", "key_cache", "key_ranges", "row_encoder", "fast_path", "call_tracker", "call_meter"
+    """The builder of `native._fast_path`: scans a batch, applies its plain puts, and counts its calls."""
+    parts = "scanner", "key_cache", "row_encoder", "fast_path", "call_tracker", "call_meter"
     return _module("fast_path", [f"{part}.h" for part in parts], [f"{part}.c" for part in parts])
 
 

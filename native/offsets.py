@@ -13,30 +13,9 @@ RECORD_KIND: Final = 0
 RECORD_ID: Final = 1
 RECORD_PAYLOAD: Final = 2
 RECORD_PAYLOAD_END: Final = 3
-
-# scanner.h: a transaction, counted from the start of its record
-TXN_NEXT: Final = 4
-"""Holds the index of the next record."""
-TXN_COMPARE_COUNT: Final = 5
-TXN_COMPARES: Final = 6
-
-# scanner.h: a comparison
-COMPARE_TARGET: Final = 0
-COMPARE_RESULT: Final = 1
-COMPARE_KEY: Final = 2
-COMPARE_KEY_END: Final = 3
-COMPARE_VALUE: Final = 4
-COMPARE_VALUE_END: Final = 5
-
-# scanner.h: the branches, which follow the comparisons
-BRANCHES_SUCCESS_COUNT: Final = 0
-BRANCHES_FAILURE_COUNT: Final = 1
-BRANCHES_OPS: Final = 2
-
-# scanner.h: an operation
-OP_KIND: Final = 0
-OP_KEY: Final = 1
-OP_KEY_END: Final = 2
+RECORD_KEY: Final = 4
+RECORD_KEY_END: Final = 5
+RECORD_NUMBERS: Final = 8
 
 # row_encoder.h: where the parts of one change end in the encoded rows
 LATEST_KEY_END: Final = 0
@@ -44,8 +23,6 @@ HISTORY_KEY_END: Final = 1
 EVENT_HEAD_END: Final = 2
 EVENT_END: Final = 3
 
-# fast_path.h: the fields of a change that follow the four above
-CHANGE_REVISION: Final = 4
-"""Relative to the first revision of the call."""
-CHANGE_AGE: Final = 5
+# fast_path.h: the field of a put that follows the four above
+CHANGE_AGE: Final = 4
 """Revisions since the key's previous change, or 0 if the key did not exist."""

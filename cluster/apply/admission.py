@@ -1,6 +1,6 @@
 """Admits client requests: refuses them, starts reads, and collects writes to propose them together.
 
-    frame ──▶ only plain writes, and quota for all ──▶ unchanged ─────────────────┐
+    frame ──▶ only plain puts, and quota for all ──▶ unchanged ───────────────────┐
           └─▶ record by record ──▶ refused, or served by this member              ├──▶ drain_entries: the writes of a
                                ──▶ read: passed to the reader                     │    turn, grouped into log entries
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
@@ -39,7 +39,7 @@ from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
-from native import offsets, scanner
+from native import offsets
 from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
 from storage.state import session_writes
@@ -123,7 +123,7 @@ class Admission:
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
-        self._scanner = Scanner(limits.max_request_bytes, limits.max_txn_ops)
+        self._scanner = Scanner(limits.max_request_bytes, wire.BATCH_RECORDS_MAX)
         self.now = session.clock()
         """When the frames of this turn arrived."""
         self.writes: list[tuple[bytes, list[Caller]]] = []
@@ -132,7 +132,7 @@ class Admission:
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._audited or not self._admit_plain_writes(client):
+        elif self._audited or not self._admit_plain_puts(client):
             self._admit_records(client)
 
     def turn(self, applied: int) -> None:
@@ -187,8 +187,8 @@ class Admission:
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
 
-    def _admit_plain_writes(self, client: ClientFrame) -> bool:
-        """Admit a frame that has only plain writes (native/scanner.py), if all of them are within the limits. Returns
+    def _admit_plain_puts(self, client: ClientFrame) -> bool:
+        """Admit a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
         False if the records must be checked one by one."""
         identity, frame, context = client.identity, client.frame, b""
         resendable = frame.startswith(_SESSION_HEAD)
@@ -197,22 +197,16 @@ class Admission:
             if len(frame) > self._batch_bytes_max or not self._client_sessions.accepts(name):
                 return False
             context, frame = in_session(name, int.from_bytes(frame[8:_NAME_START], "little")), frame[_NAME_END:]
-        scanned = self._scanner.scan(frame)
-        if scanned is None or scanned[1] or len(frame) > self._batch_bytes_max:
+        if len(frame) > self._batch_bytes_max or not self._scanner.load(frame) or self._scanner.others:
             return False
-        numbers, at, end = scanned[0], 0, len(scanned[0])
-        callers: list[Caller] = []
-        while at < end:
-            id = numbers[at + offsets.RECORD_ID]
-            if numbers[at] == scanner.PUT:
-                callers.append(Caller(identity, id, _PUT, arrived=self.now, resendable=resendable))
-                at += scanner.PUT_NUMBERS
-            else:
-                callers.append(Caller(identity, id, _TXN, arrived=self.now, resendable=resendable))
-                at = numbers[at + offsets.TXN_NEXT]
+        numbers = self._scanner.numbers()
+        callers = [
+            Caller(identity, numbers[at + offsets.RECORD_ID], _PUT, arrived=self.now, resendable=resendable)
+            for at in range(0, len(numbers), offsets.RECORD_NUMBERS)
+        ]
         if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
-        if self._quota.headroom() < len(frame) + 256 * scanner.LIST_MAX * len(callers):
+        if self._quota.headroom() < len(frame) + 256 * len(callers):
             return False
         if not callers:
             return True

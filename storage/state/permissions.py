@@ -8,8 +8,7 @@ Returning previous values counts as a read, and so does a comparison. Attaching 
 requires write permission for all of the lease's keys.
 
 The same check runs when a write is applied (storage.state.write_txn), when a read is served
-(cluster/apply/auth/guard.py), and for watches (cluster/watch/guard.py). The fast path has a second implementation in C
-(native/src/fast_path/key_ranges.c), and tests/native/test_key_ranges.py compares the two. Pure.
+(cluster/apply/auth/guard.py), and for watches (cluster/watch/guard.py). Pure.
 """
 
 from __future__ import annotations
@@ -20,7 +19,6 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from native.key_ranges import PermittedRanges
 from storage.row_keys import exclusive_end
 from storage.state.auth import ROOT, Auth
 from storage.state.ops import Delete, Get, Put, Txn
@@ -87,27 +85,16 @@ class Permissions:
     def __init__(self) -> None:
         self._auth: Auth | None = None
         self._rights: dict[str, Rights] = {}
-        self._permitted_ranges: dict[str, PermittedRanges] = {}
 
     def of(self, auth: Auth, name: str) -> Rights:
         """A certificate or a signed token can name a user that does not exist. As in etcd, that user has no
         permissions."""
         if auth is not self._auth:
-            self._auth, self._rights, self._permitted_ranges = auth, {}, {}
+            self._auth, self._rights = auth, {}
         rights = self._rights.get(name)
         if rights is None:
             rights = self._rights[name] = _rights(auth, name)
         return rights
-
-    def permitted_ranges(self, rights: Rights) -> PermittedRanges:
-        """The ranges of `rights` in the form that the fast path checks. `rights` must come from the latest call of
-        `of`."""
-        permitted_ranges = self._permitted_ranges.get(rights.name)
-        if permitted_ranges is None:
-            permitted_ranges = self._permitted_ranges[rights.name] = PermittedRanges(
-                rights.read.pairs, rights.write.pairs
-            )
-        return permitted_ranges
 
 
 def _rights(auth: Auth, name: str) -> Rights:

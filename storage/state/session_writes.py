@@ -80,7 +80,7 @@ class SessionWrites:
     # ---- the fast path; `at` is an index in the scanner's array
 
     def new_until(self, txn: Changes, numbers: list[int], at: int) -> int:
-        """The end of the run of fast-path records from `at` whose IDs are new and ascend."""
+        """The end of the run of plain puts from `at` whose IDs are new and ascend."""
         if at < self._new_until:
             return self._new_until
         try:
@@ -93,20 +93,14 @@ class SessionWrites:
             if kind == scanner.OTHER or id <= highest:
                 break
             highest = id
-            at = at + scanner.PUT_NUMBERS if kind == scanner.PUT else numbers[at + offsets.TXN_NEXT]
+            at += offsets.RECORD_NUMBERS
         self._new_until = at
         return at
 
     def collect(self, numbers: list[int], at: int, end: int, results: list[Result]) -> None:
         """The fast path has applied the records from `at` to `end`, with these results."""
-        if end - at == scanner.PUT_NUMBERS * len(results):  # a transaction takes more numbers than a put
-            self._ids += numbers[at + offsets.RECORD_ID : end : scanner.PUT_NUMBERS]
-            self._results += results
-        else:
-            for result in results:
-                self._ids.append(numbers[at + offsets.RECORD_ID])
-                self._results.append(_stored(result, None))
-                at = at + scanner.PUT_NUMBERS if numbers[at] == scanner.PUT else numbers[at + offsets.TXN_NEXT]
+        self._ids += numbers[at + offsets.RECORD_ID : end : offsets.RECORD_NUMBERS]
+        self._results += results
         self._highest = self._ids[-1]
 
     # ---- the general path

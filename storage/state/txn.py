@@ -1,12 +1,11 @@
-"""Transactions on the general path: compare, choose the branches, check, then execute.
+"""Transactions: compare, choose the branches, check, then execute.
 
     comparisons, nested ones too ──▶ the path: which branch each transaction takes     all against the state before
     preconditions and cost of it ──▶ the first failure rejects the whole transaction   nothing has changed yet
     operations in order          ──▶ each sees what the ones before it wrote           nothing can fail any more
 
-Every error is raised in the first two steps, so a transaction is never partly applied. The fast path
-(storage.state.fast_writes) handles simple transactions with the same result. Only the member whose client is waiting
-executes the reads and builds the response.
+Every error is raised in the first two steps, so a transaction is never partly applied. Only the member whose client is
+waiting executes the reads and builds the response.
 
 The bodies built here are TxnResponses without their header. The headers of nested responses hold only the revision.
 Pure.
@@ -19,7 +18,6 @@ from typing import Final
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from native import scanner
 from native.key_cache import KeyMeta
 from storage import protobuf, row_keys, tags
 from storage.mvcc import limits
@@ -117,17 +115,12 @@ def _range_holds(writer: Changes, compare: Compare) -> bool:
 
 def _holds(compare: Compare, kv: bytes | None) -> bool:
     """Evaluate a comparison for an encoded KeyValue, or for a missing key."""
-    if compare.target == VALUE:
-        return value_holds(compare.result, kv, compare.value)
-    return _number_holds(compare, meta_of(kv))
-
-
-def value_holds(result: int, kv: bytes | None, value: bytes) -> bool:
-    """Evaluate a comparison of the value. For a missing key it is always false."""
+    if compare.target != VALUE:
+        return _number_holds(compare, meta_of(kv))
     if kv is None:
-        return False
-    stored = protobuf.value_of(kv)
-    return _operator_holds(result, 0 if stored == value else 1 if stored > value else -1, 0)
+        return False  # whatever the operator is, as in etcd
+    stored, value = protobuf.value_of(kv), compare.value
+    return _operator_holds(compare.result, 0 if stored == value else 1 if stored > value else -1, 0)
 
 
 def _number_holds(compare: Compare, meta: KeyMeta) -> bool:
@@ -290,19 +283,6 @@ def _append(parts: list[bytes], tag: bytes, header: bytes, body: bytes) -> None:
     inner = tag + protobuf.varint(size)
     parts.append(b"".join([tags.TXN_RESPONSE_RESPONSES, protobuf.varint(len(inner) + size), inner, header]))
     parts.append(body)
-
-
-def response_op(kind: int, revision: int, body: bytes) -> bytes:
-    """Encode the response to a fast-path operation (native.scanner) as an element of TxnResponse.responses. `body` is
-    the part after its header."""
-    return protobuf.field(tags.TXN_RESPONSE_RESPONSES, protobuf.field(_TAGS[kind], _header(revision) + body))
-
-
-_TAGS: Final = {
-    scanner.GET: tags.RESPONSE_OP_RESPONSE_RANGE,
-    scanner.PUT: tags.RESPONSE_OP_RESPONSE_PUT,
-    scanner.DELETE: tags.RESPONSE_OP_RESPONSE_DELETE_RANGE,
-}
 
 
 def _header(revision: int) -> bytes:

@@ -1,6 +1,6 @@
 """Applies log entries. A WriteTxn collects the effects of several entries in one engine batch.
 
-    entry ─▶ records ─▶ fast path: storage.state.fast_writes ─┬▶ overlay (what later records see)
+    entry ─▶ records ─▶ plain puts: storage.state.fast_writes ┬▶ overlay (what later records see)
                    └──▶ general path: storage.state.writes ───┴▶ batch   (what Keyspace.commit writes)
 
 Nothing is visible before Keyspace.commit, and the engine stores either the whole transaction or none of it: data,
@@ -97,7 +97,7 @@ class WriteTxn(Changes):
         self._origins_before = origins
         self._session_writes = SessionWrites()
         self._is_own = True  # callers on this member wait for the current entry's results
-        self._checked_until, self._permitted = 0, False  # the last permission check of fast-path records
+        self._permitted_end = 0  # the end of the last run of plain puts whose permissions were checked
         self._is_upgraded = applied.is_upgraded
         self._needs_padding = False  # an entry was large, so there can be large values
         self._entry_end = 0  # the value of `spent` at which the current entry ends
@@ -144,7 +144,7 @@ class WriteTxn(Changes):
         self._entry_end = self.spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
         self.returned = 0
         first_change = len(self.changes)
-        outcome = self._apply_scanned(batch) if self._fast.scanner.load(batch) else self._apply_unscanned(batch)
+        outcome = self._apply_batch(batch)
         if self._session_writes.current is not None:
             self._session_writes.enter(self, None)
         if self.visits:
@@ -199,64 +199,42 @@ class WriteTxn(Changes):
 
     # ---- the records of an entry
 
-    def _apply_scanned(self, batch: bytes) -> Outcome:
-        """Apply the batch that the scanner has loaded: runs of fast-path records in C, the others one at a time."""
-        fast, session_writes = self._fast, self._session_writes
-        others = self._prefetch(batch)
-        self._checked_until = 0
+    def _apply_batch(self, batch: bytes) -> Outcome:
+        """Apply runs of plain puts in C, and the other records one at a time. `at` indexes the scanner's array."""
         results: list[Result] = []
-        at, end = 0, fast.scanner.count
-        while at < end:
+        scanned = self._fast.scanner
+        if not scanned.load(batch):
+            return Outcome(False, results)  # not a sequence of records, so every member ignores it
+        others = self._prefetch(batch)
+        at = self._permitted_end = 0
+        while at < scanned.count:
             if self.spent >= self._entry_end:
-                return Outcome(False, results, self._rest(batch, fast.scanner.payload(at)[0] - _HEADER_BYTES))
+                start = scanned.numbers()[at + offsets.RECORD_PAYLOAD] - _HEADER_BYTES
+                return Outcome(False, results, self._rest(batch, start))
             request = others.get(at)
-            if request is not None and self._set_context(request):
-                at += scanner.HEAD_NUMBERS
-                continue
-            # C checks neither alarms nor the size of responses.
-            eligible = request is None and not self.alarms.restricts and self._may_return
-            if eligible and (not self.auth.on or self._fast_path_permitted(batch, at)):
-                budget = min(self._entry_end - self.spent, limits.ENTRY_BYTES)
-                if session_writes.current is None:
-                    following = fast_writes.apply(self, fast, batch, at, end, budget, results)
-                else:
-                    following = self._apply_fast_in_session(batch, at, budget, results)
+            if request is None:
+                following = self._apply_puts(batch, at, results)
                 if following != at:
                     at = following
                     continue
-            numbers = fast.scanner.numbers()
-            if request is None:
-                start, stop = numbers[at + offsets.RECORD_PAYLOAD], numbers[at + offsets.RECORD_PAYLOAD_END]
-                request = _parse_at(batch, start, stop)
-            results.append(self._apply_record(numbers[at + offsets.RECORD_ID], request))
-            at = _next_record(numbers, at)
-        return Outcome(False, results)
-
-    def _apply_fast_in_session(self, batch: bytes, at: int, budget: int, results: list[Result]) -> int:
-        """Like fast_writes.apply, for the writes that are certainly new in their session."""
-        numbers, before = self._fast.scanner.numbers(), len(results)
-        until = self._session_writes.new_until(self, numbers, at)
-        following = at if until == at else fast_writes.apply(self, self._fast, batch, at, until, budget, results)
-        if following != at:
-            self._session_writes.collect(numbers, at, following, results[before:])
-        return following
-
-    def _apply_unscanned(self, batch: bytes) -> Outcome:
-        """Apply a batch that is malformed or too large for the scanner."""
-        try:
-            records = wire.decode(batch, bytes_max=len(batch))
-        except wire.MalformedBatch:
-            return Outcome(False, [])
-        results: list[Result] = []
-        start = 0
-        for record in records:
-            if self.spent >= self._entry_end:
-                return Outcome(False, results, self._rest(batch, start))
-            start += _HEADER_BYTES + len(record.payload)
-            request = _parse(record.method, record.payload)
+                request = _parse_at(batch, scanned.numbers(), at)
             if not self._set_context(request):
-                results.append(self._apply_record(record.id, request))
+                results.append(self._apply_record(scanned.numbers()[at + offsets.RECORD_ID], request))
+            at += offsets.RECORD_NUMBERS
         return Outcome(False, results)
+
+    def _apply_puts(self, batch: bytes, at: int, results: list[Result]) -> int:
+        """Like fast_writes.apply, for the plain puts from `at` on that no alarm, permission or session can reject."""
+        if self.alarms.restricts:
+            return at
+        fast, session_writes, before = self._fast, self._session_writes, len(results)
+        until = self._permitted_until(batch, at) if self.auth.on else fast.scanner.count
+        if session_writes.current is not None:
+            until = min(until, session_writes.new_until(self, fast.scanner.numbers(), at))
+        following = fast_writes.apply(self, fast, batch, at, until, self._entry_end - self.spent, results)
+        if session_writes.current is not None and following != at:
+            session_writes.collect(fast.scanner.numbers(), at, following, results[before:])
+        return following
 
     def _set_context(self, request: Any) -> bool:
         """Consume a record that names the user or the session of the next ones. Returns False for any other."""
@@ -276,11 +254,13 @@ class WriteTxn(Changes):
         """Load the keys that the batch needs in bulk. Returns the parsed general-path requests, by record index."""
         others: dict[int, Any] = {}
         keys = self._fast.keys(batch, changed=self.with_prev)
-        for at in self._fast.scanner.other_records():
-            start, end = self._fast.scanner.payload(at)
-            request = others[at] = _parse_at(batch, start, end)
-            if isinstance(request, Op):
-                self._add_likely_keys(request, keys)
+        if self._fast.scanner.others:
+            numbers = self._fast.scanner.numbers()
+            for at in range(0, len(numbers), offsets.RECORD_NUMBERS):
+                if numbers[at + offsets.RECORD_KIND] == scanner.OTHER:
+                    request = others[at] = _parse_at(batch, numbers, at)
+                    if isinstance(request, Op):
+                        self._add_likely_keys(request, keys)
         if keys:
             fast_writes.prefetch(self, keys)
         return others
@@ -311,11 +291,6 @@ class WriteTxn(Changes):
             context += in_session(current.session, current.acknowledged)
         return context + batch[start:]
 
-    @property
-    def _may_return(self) -> bool:
-        """Whether another response can contain stored data. An entry with limits ends before this becomes false."""
-        return self._limited or self.returned < limits.ENTRY_BYTES
-
     # ---- one request on the general path
 
     def _apply_record(self, id: int, request: object) -> Result:
@@ -324,7 +299,8 @@ class WriteTxn(Changes):
         return self._session_writes.apply(self, id, request, self._apply_request)
 
     def _apply_request(self, request: object) -> Result:
-        cost = self.cost = Cost(self._limited, self._may_return)
+        # An entry with limits ends before its responses can contain too much stored data.
+        cost = self.cost = Cost(self._limited, self._limited or self.returned < limits.ENTRY_BYTES)
         self._recent_key = b""  # the fast path may have changed it
         try:
             body = self._dispatch(request)
@@ -342,7 +318,7 @@ class WriteTxn(Changes):
         return Result(0, self.revision, body) if isinstance(body, bytes) else Result(0, self.revision, b"", body)
 
     def _dispatch(self, request: object) -> ResponseBody:
-        """Check alarms and permissions, then run the request's handler. `request` can be an error from `_parse`."""
+        """Check alarms and permissions, then run the request's handler. `request` can be an error from `_parse_at`."""
         row = methods.BY_REQUEST_TYPE.get(type(request))
         if row is None or row.write is None:
             assert isinstance(request, errors.KvorumError)
@@ -375,20 +351,23 @@ class WriteTxn(Changes):
         if rights is not None and row.access is not Access.USER:
             check(rights, request, partial(self._keys_to_check, set()))
 
-    def _fast_path_permitted(self, batch: bytes, at: int) -> bool:
-        """Whether the current user may execute the whole run of fast-path records that begins at index `at`."""
-        if at < self._checked_until:
-            return self._permitted
+    def _permitted_until(self, batch: bytes, at: int) -> int:
+        """The end of the run of plain puts from index `at` whose keys the current user may write."""
+        if at < self._permitted_end:
+            return self._permitted_end
         try:
             rights = self._rights()
         except errors.KvorumError:  # the general path rejects each record
-            return False
+            return at
         if rights is None or rights.root:
-            return True
-        self._permitted, self._checked_until = self._permissions.permitted_ranges(rights).check(
-            self._fast.scanner, batch, at
-        )
-        return self._permitted
+            return self._fast.scanner.count
+        numbers = self._fast.scanner.numbers()
+        while at < len(numbers) and numbers[at + offsets.RECORD_KIND] == scanner.PUT:
+            if not rights.write.has(batch[numbers[at + offsets.RECORD_KEY] : numbers[at + offsets.RECORD_KEY_END]]):
+                break
+            at += offsets.RECORD_NUMBERS
+        self._permitted_end = at
+        return at
 
     def _rights(self) -> Rights | None:
         """The current user's rights, or None for a member, which is unrestricted. Raises the client's error."""
@@ -405,21 +384,10 @@ class WriteTxn(Changes):
             yield key
 
 
-def _next_record(numbers: list[int], at: int) -> int:
-    """The index of the record after the one at index `at`."""
-    kind = numbers[at + offsets.RECORD_KIND]
-    if kind == scanner.TXN:
-        return numbers[at + offsets.TXN_NEXT]
-    return at + (scanner.PUT_NUMBERS if kind == scanner.PUT else scanner.HEAD_NUMBERS)
-
-
-def _parse_at(batch: bytes, start: int, end: int) -> Any:
-    """Like `_parse`, for the record whose payload is batch[start:end]."""
-    return _parse(batch[start - _METHOD_BEFORE_PAYLOAD], batch[start:end])
-
-
-def _parse(method: int, payload: bytes) -> Any:
-    """Return the parsed request, or the error that becomes its result."""
+def _parse_at(batch: bytes, numbers: list[int], at: int) -> Any:
+    """Return the parsed request of the scanned record at index `at`, or the error that becomes its result."""
+    start = numbers[at + offsets.RECORD_PAYLOAD]
+    method, payload = batch[start - _METHOD_BEFORE_PAYLOAD], batch[start : numbers[at + offsets.RECORD_PAYLOAD_END]]
     row = methods.STORE_METHODS.get(method)
     if row is not None and row.write is None and row.read is not None:
         return errors.Unimplemented()  # reads are in the log only inside transactions

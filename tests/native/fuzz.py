@@ -63,10 +63,10 @@ def write_segments(corpus: Path) -> None:
 def write_batches(corpus: Path) -> None:
     """Batches of requests of every kind, most of them plain."""
     for seed in range(30):
-        (corpus / f"seed-{seed}").write_bytes(bytes([128, 1]) + some_batch(seed))
+        (corpus / f"seed-{seed}").write_bytes(bytes([1]) + some_batch(seed))
     put = wire.encode(Method.PUT, Kind.CALL, 0, 1, b"\x0a\x01k")
-    (corpus / "seed-no-room").write_bytes(bytes([0, 4]) + put)
-    (corpus / "seed-too-long").write_bytes(bytes([0, 1]) + put[:-2] + b"\x7fk")
+    (corpus / "seed-no-room").write_bytes(bytes([4]) + put)
+    (corpus / "seed-too-long").write_bytes(bytes([1]) + put[:-2] + b"\x7fk")
 
 
 def write_connections(corpus: Path) -> None:
@@ -116,7 +116,7 @@ class Target(NamedTuple):
 
 TARGETS = {
     "wal": Target(("fuzz_wal.c", "wal_read.c", "crc32c.c"), write_segments),
-    "scanner": Target(("fuzz_scanner.c", "key_ranges.c", "scanner.c"), write_batches),
+    "scanner": Target(("fuzz_scanner.c", "scanner.c"), write_batches),
     "edge": Target(("fuzz_edge.c", *EDGE_SOURCES), write_connections, ("nghttp2", "ssl", "crypto", "z")),
     "zmtp": Target(("fuzz_zmtp.c", *ZMTP_SOURCES), write_openings, ("ssl", "crypto")),
 }

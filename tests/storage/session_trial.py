@@ -125,7 +125,7 @@ class Trial:
 
     def follow(self) -> None:
         peer = Keyspace(self.peer_engine)
-        peer._fast.scanner.load = lambda batch: False  # type: ignore[method-assign]
+        peer._fast.apply = lambda *arguments: None  # type: ignore[method-assign]
         while (applied := peer.applied[0]) < len(self.log):
             txn = peer.begin(prev=False)
             for index in range(applied + 1, min(applied + self.random.randint(1, 5), len(self.log)) + 1):

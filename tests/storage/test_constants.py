@@ -10,6 +10,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native import fast_path, offsets, row_encoder, scanner
+from native._fast_path import lib
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
 from storage import protobuf, row_keys, tags
@@ -35,32 +36,19 @@ def test_tags_match_the_descriptors() -> None:
 
 
 def test_offsets_match_the_sizes_in_the_headers() -> None:
-    assert offsets.RECORD_PAYLOAD_END + 1 == offsets.TXN_NEXT == scanner.HEAD_NUMBERS
-    assert offsets.COMPARE_VALUE_END + 1 == scanner.COMPARE_NUMBERS
-    assert offsets.EVENT_END + 1 == offsets.CHANGE_REVISION == row_encoder.ENDS
+    assert offsets.RECORD_NUMBERS == lib.SCAN_NUMBERS
+    assert offsets.EVENT_END + 1 == offsets.CHANGE_AGE == row_encoder.ENDS
     assert offsets.CHANGE_AGE + 1 == fast_path.ENDS
 
 
-def test_offsets_of_a_scanned_transaction() -> None:
-    compare = pb.Compare(target=pb.Compare.VALUE, result=pb.Compare.LESS, key=b"compared", value=b"bound")
-    put = pb.RequestOp(request_put=pb.PutRequest(key=b"written", value=b"value"))
-    get = pb.RequestOp(request_range=pb.RangeRequest(key=b"read"))
-    payload = pb.TxnRequest(compare=[compare], success=[put, get], failure=[get] * 3).SerializeToString()
-    batch = wire.encode(Method.TXN, Kind.CALL, 0, 77, payload)
-    scanned = scanner.Scanner().scan(batch)
-    assert scanned is not None
-    record = scanned[0]
-    assert (record[offsets.RECORD_KIND], record[offsets.RECORD_ID]) == (scanner.TXN, 77)
+def test_offsets_of_a_scanned_put() -> None:
+    payload = pb.PutRequest(key=b"written", value=b"value").SerializeToString()
+    batch, scanned = wire.encode(Method.PUT, Kind.CALL, 0, 77, payload), scanner.Scanner()
+    assert scanned.load(batch)
+    record = scanned.numbers()
+    assert (record[offsets.RECORD_KIND], record[offsets.RECORD_ID]) == (scanner.PUT, 77)
     assert batch[record[offsets.RECORD_PAYLOAD] : record[offsets.RECORD_PAYLOAD_END]] == payload
-    assert (record[offsets.TXN_NEXT], record[offsets.TXN_COMPARE_COUNT]) == (len(record), 1)
-    found = record[offsets.TXN_COMPARES :]
-    assert (found[offsets.COMPARE_TARGET], found[offsets.COMPARE_RESULT]) == (compare.target, compare.result)
-    assert batch[found[offsets.COMPARE_KEY] : found[offsets.COMPARE_KEY_END]] == b"compared"
-    assert batch[found[offsets.COMPARE_VALUE] : found[offsets.COMPARE_VALUE_END]] == b"bound"
-    branches = found[scanner.COMPARE_NUMBERS :]
-    assert (branches[offsets.BRANCHES_SUCCESS_COUNT], branches[offsets.BRANCHES_FAILURE_COUNT]) == (2, 3)
-    op = branches[offsets.BRANCHES_OPS :]
-    assert (op[offsets.OP_KIND], batch[op[offsets.OP_KEY] : op[offsets.OP_KEY_END]]) == (scanner.PUT, b"written")
+    assert batch[record[offsets.RECORD_KEY] : record[offsets.RECORD_KEY_END]] == b"written"
 
 
 def test_offsets_of_an_applied_change() -> None:
@@ -68,8 +56,8 @@ def test_offsets_of_an_applied_change() -> None:
     cache.set(b"key", version=1, create=3, mod=3)
     fast = FastPath(cache)
     batch = wire.encode(Method.PUT, Kind.CALL, 0, 1, pb.PutRequest(key=b"key", value=b"value").SerializeToString())
-    assert fast.scanner.scan(batch * 2)
-    done = fast.apply(batch * 2, 0, 10)
+    assert fast.scanner.load(batch * 2)
+    done = fast.apply(batch * 2, 0, fast.scanner.count, 10)
     assert done is not None
     rows, first, second = done.rows, done.ends[: fast_path.ENDS], done.ends[fast_path.ENDS :]
     kv = pb.KeyValue(key=b"key", value=b"value", create_revision=3, mod_revision=10, version=2).SerializeToString()
@@ -77,5 +65,4 @@ def test_offsets_of_an_applied_change() -> None:
     assert rows[first[offsets.LATEST_KEY_END] : first[offsets.HISTORY_KEY_END]] == row_keys.history_key(b"key", 10, 0)
     assert rows[first[offsets.HISTORY_KEY_END] : first[offsets.EVENT_END]] == protobuf.put_event(kv)
     assert rows[first[offsets.EVENT_HEAD_END] : first[offsets.EVENT_END]] == kv
-    assert (first[offsets.CHANGE_REVISION], first[offsets.CHANGE_AGE]) == (0, 7)
-    assert (second[offsets.CHANGE_REVISION], second[offsets.CHANGE_AGE]) == (1, 1)
+    assert (first[offsets.CHANGE_AGE], second[offsets.CHANGE_AGE]) == (7, 1)

@@ -31,13 +31,13 @@ class Counted(FastPath):
 
     def apply(self, *arguments) -> FastPathResult | None:
         done = super().apply(*arguments)
-        self.done += len(done.outcomes) if done else 0
+        self.done += done.puts if done else 0
         return done
 
 
 def log(seed: int) -> list[bytes]:
     dice, entries = Dice(seed, alarms=seed % 2 == 1), []
-    for number in range(1, 60):
+    for number in range(1, 100):
         dice.revision = 4 * number
         batch = [wire.encode(*_record(dice, id)) for id in range(dice.random.randint(1, 12))]
         entries.append(pack_proposal(3, 1, number, b"".join(batch)))

@@ -24,7 +24,7 @@
 /* cdef: begin */
 
 enum {
-    KEY_VERSION = 0, /* the numbers of a key, in the order of Compare's targets */
+    KEY_VERSION = 0, /* the numbers of a key */
     KEY_CREATE = 1,
     KEY_MOD = 2,
     KEY_CACHE_WINDOW = 16,

@@ -80,13 +80,3 @@ void encode_put(const uint8_t *key, size_t key_size, const uint8_t *value, size_
     if (lease) o = varint(tag(o, 6, 0), lease);
     ends[3] = (uint32_t)(o - out);
 }
-
-void encode_deletion(const uint8_t *key, size_t key_size, uint64_t main, uint32_t sub, uint8_t *out, uint32_t *ends) {
-    uint8_t *o = row_keys(out, key, key_size, main, sub, ends);
-    o = varint(tag(o, 1, 0), 1); /* Event.DELETE */
-    o = varint(tag(o, 2, 2), 2 + varint_size(key_size) + key_size + varint_size(main));
-    o = varint(tag(o, 1, 2), key_size);
-    o = copy(o, key, key_size);
-    o = varint(tag(o, 3, 0), main);
-    ends[2] = ends[3] = (uint32_t)(o - out);
-}

@@ -1,12 +1,11 @@
-/* Encodes the rows that one change of a key writes (storage/row_keys.py draws the tables).
+/* Encodes the rows that a put writes (storage/row_keys.py draws the tables).
  *
  *   out   | k key | h key | event: tag, size, KeyValue |
  *                 '       '                 '          '
  *   ends          0       1                 2          3
  *
- *   k key -> KeyValue, or gone     h key -> tag and size, or empty     r revision -> event; the caller makes its key
+ *   k key -> KeyValue     h key -> tag and size     r revision -> event; the caller makes its key
  *
- * A deletion's KeyValue is no row of its own: its ends 2 and 3 are both where the event ends, so the KeyValue is empty.
  * KeyValues have protobuf's field order and shortest form. Pure. */
 #ifndef KVORUM_ROW_ENCODER_H
 #define KVORUM_ROW_ENCODER_H
@@ -26,8 +25,5 @@ void encode_put(const uint8_t *key, size_t key_size, const uint8_t *value, size_
                 uint64_t version, uint64_t create, uint64_t main, uint32_t sub, uint8_t *out, uint32_t *ends);
 
 /* cdef: end */
-
-/* Change `sub` of revision `main` is a deletion. `out` has room for it. */
-void encode_deletion(const uint8_t *key, size_t key_size, uint64_t main, uint32_t sub, uint8_t *out, uint32_t *ends);
 
 #endif
