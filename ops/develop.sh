@@ -7,7 +7,7 @@
 #   ops/develop.sh dashboards              also Prometheus and matplotlib
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
-#   ops/develop.sh soak                    only a browser, age, clang and debootstrap
+#   ops/develop.sh soak                    only a browser, age, clang, debootstrap and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -145,6 +145,8 @@ soak)
     has age || optional age
     has debootstrap || optional debootstrap
     has clang || optional clang libclang-rt-dev
+    . ops/locked.sh
+    pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"
     ;;
 run | compile | dashboards | test)
     unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again

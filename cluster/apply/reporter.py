@@ -54,7 +54,7 @@ class Reporter:
         self._metrics, self._keyspace, self._raft, self._flushes = metrics, keyspace, raft, flushes
         self._maintenance, self._ranges, self._open_reads = maintenance, ranges, open_reads
         self._alarms, self._membership, self._version = keyspace.alarms.with_local, keyspace.membership, ""
-        self._put_seconds, self._txn_seconds = metrics.apply_seconds["Put", True], metrics.apply_seconds["Txn", True]
+        self._put_seconds = metrics.apply_seconds["Put", True]
         self._swept, self._swept_changes = keyspace.swept, keyspace.swept_changes
         self._compaction_began: float | None = None
 
@@ -84,14 +84,12 @@ class Reporter:
 
     def _count_requests(self, counts: RequestCounts, seconds: float) -> None:
         """Each request gets an equal share of the batch's time."""
-        total = counts.fast_puts + counts.fast_txns + counts.expired
+        total = counts.fast_puts + counts.expired
         for count in counts.requests.values():
             total += count
         each = seconds / max(total, 1)
         if counts.fast_puts:
             self._put_seconds.add(each, counts.fast_puts, each * counts.fast_puts)
-        if counts.fast_txns:
-            self._txn_seconds.add(each, counts.fast_txns, each * counts.fast_txns)
         if counts.expired:  # etcd's leader revokes an expired lease
             self._metrics.apply_seconds["LeaseRevoke", True].add(each, counts.expired, each * counts.expired)
         for (kind, succeeded), count in counts.requests.items():

@@ -40,7 +40,7 @@ CASES = {
     "kubernetes": Case("Kubernetes", "transactions"),
     "patroni": Case("Patroni", "requests"),
 }
-"""By their names in etcdload. Only `prev_kv` keeps the second one off kvorum's fast path."""
+"""By their names in etcdload."""
 
 
 def run(options: Options) -> list[Table]:

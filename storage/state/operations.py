@@ -46,7 +46,6 @@ class RequestCounts:
         self.requests: dict[tuple[type, bool], int] = {}
         """By type of the parsed request and by success. Excludes the requests on the fast path."""
         self.fast_puts = 0
-        self.fast_txns = 0
         self.granted_ttls: list[int] = []
         self.expired = 0
         """Leases that the leader has expired."""

@@ -1,8 +1,7 @@
 """Validation, routing and quota rules for requests, as far as they do not depend on the stored data.
 
-storage.state.methods maps each method to its rules. The checks run in etcd's order, because the client sees the first
-failure. For a transaction that is: the number of operations, empty keys in comparisons, each operation of both branches
-in order, and duplicate keys. Pure.
+storage.state.methods maps each method to its rules. storage.state.validation checks ranges, puts, deletions and
+transactions first. Pure.
 """
 
 from __future__ import annotations
@@ -15,11 +14,10 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import BATCH_BYTES_MAX
 from storage import tags
-from storage.mvcc.reads import revision_filter
 from storage.protobuf import int_field
 from storage.row_keys import exclusive_end
 from storage.state.leases import LEASE_BYTES, TTL_MAX
-from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
+from storage.state.ops import Delete, Get, Op, Put, Txn
 
 GATHERED_BYTES = 5 << 20
 """The gateway adds requests to a batch until it reaches 4 MiB, so the last request can exceed that."""
@@ -118,29 +116,6 @@ def op_growth(request: Op, stored: StoredSize) -> int:
 # ---- validation
 
 
-def validate_range(request: pb.RangeRequest) -> None:
-    if not request.key:
-        raise errors.EmptyKey
-    if not (0 <= request.sort_order <= 2 and 0 <= request.sort_target <= 4):
-        raise errors.InvalidSortOption
-
-
-def validated_put(request: pb.PutRequest) -> Put:
-    if not request.key:
-        raise errors.EmptyKey
-    if request.ignore_value and request.value:
-        raise errors.ValueProvided
-    if request.ignore_lease and request.lease:
-        raise errors.LeaseProvided
-    return Put(request.key, request.value, request.lease, request.prev_kv, request.ignore_value, request.ignore_lease)
-
-
-def validated_delete(request: pb.DeleteRangeRequest) -> Delete:
-    if not request.key:
-        raise errors.EmptyKey
-    return Delete(request.key, request.range_end, request.prev_kv)
-
-
 def validate_grant(request: pb.LeaseGrantRequest) -> None:
     if request.TTL > TTL_MAX:
         raise errors.LeaseTTLTooLarge
@@ -149,55 +124,6 @@ def validate_grant(request: pb.LeaseGrantRequest) -> None:
 def validate_publish(request: pb.MemberPublish) -> None:
     if not request.member.ID:
         raise errors.Malformed
-
-
-def validated_txn(txn: pb.TxnRequest, ops_left: int | None) -> Txn:
-    """Validate a transaction, except for duplicate keys. `ops_left` is the limit on its operations, if there is one."""
-    if ops_left is not None:
-        ops_left -= max(len(txn.compare), len(txn.success), len(txn.failure))
-        if ops_left < 0:
-            raise errors.TooManyOps
-    compare = [_compare(one) for one in txn.compare]
-    return Txn(compare, [_op(op, ops_left) for op in txn.success], [_op(op, ops_left) for op in txn.failure])
-
-
-_NUMBER_FIELDS: Final[dict[int, str]] = {
-    pb.Compare.VERSION: "version",
-    pb.Compare.CREATE: "create_revision",
-    pb.Compare.MOD: "mod_revision",
-    pb.Compare.LEASE: "lease",
-}
-
-
-def _compare(compare: pb.Compare) -> Compare:
-    if not compare.key:
-        raise errors.EmptyKey
-    target = compare.target
-    number = getattr(compare, _NUMBER_FIELDS[target]) if target in _NUMBER_FIELDS else 0
-    value = compare.value if target == pb.Compare.VALUE else b""
-    return Compare(compare.key, compare.range_end, target, compare.result, number, value)
-
-
-def _op(op: pb.RequestOp, ops_left: int | None) -> Op:
-    kind = op.WhichOneof("request")
-    if kind == "request_put":
-        return validated_put(op.request_put)
-    if kind == "request_range":
-        return _get(op.request_range)
-    if kind == "request_delete_range":
-        return validated_delete(op.request_delete_range)
-    if kind == "request_txn":
-        return validated_txn(op.request_txn, ops_left)
-    raise errors.KeyNotFound
-
-
-def _get(request: pb.RangeRequest) -> Get:
-    validate_range(request)
-    get = Get(request.key, request.range_end, request.SerializeToString())
-    get.limit, get.revision, get.serializable = request.limit, request.revision, request.serializable
-    get.keys_only, get.count_only = request.keys_only, request.count_only
-    get.filtered = revision_filter(request) is not None
-    return get
 
 
 def check_duplicates(txn: Txn) -> None:

@@ -21,7 +21,7 @@ LIMITS = Limits()
 
 
 def admitted(request: Any, limits: Limits = LIMITS) -> Path:
-    return admit(METHOD_OF[type(request)], request.SerializeToString(), limits)
+    return admit(METHOD_OF[type(request)], request.SerializeToString(), limits)[0]
 
 
 def txn(*success: pb.RequestOp, failure: Any = (), compare: Any = ()) -> pb.TxnRequest:
@@ -288,7 +288,7 @@ def test_junk_is_malformed_or_understood_and_nothing_else() -> None:
                     good[dice.randrange(len(good))] = dice.randrange(256)
             payload = bytes(good[: dice.randint(0, len(good))])
         try:
-            path = admit(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
+            path, _ = admit(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
         except errors.Refused:
             continue
         assert path in Path
@@ -309,7 +309,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
         key = requests.single_key(payload)
         if key is not None:
             read = pb.RangeRequest.FromString(payload)
-            path = methods.admit(Method.RANGE, payload, requests.Limits())
+            path, _ = methods.admit(Method.RANGE, payload, requests.Limits())
             assert path is (requests.Path.SERIALIZABLE if read.serializable else requests.Path.LINEARIZABLE)
             read.serializable = False
             assert read in (pb.RangeRequest(key=key), pb.RangeRequest(key=key, limit=1))
@@ -318,7 +318,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
     assert requests.single_key(pb.RangeRequest(key=b"k", serializable=True).SerializeToString()) == b"k"
     assert requests.single_key(pb.RangeRequest(key=b"k", limit=1).SerializeToString()) == b"k"
     looks_serializable = pb.RangeRequest(key=b"k\x38\x01").SerializeToString()
-    assert methods.admit(Method.RANGE, looks_serializable, requests.Limits()) is requests.Path.LINEARIZABLE
+    assert methods.admit(Method.RANGE, looks_serializable, requests.Limits())[0] is requests.Path.LINEARIZABLE
 
 
 def test_cost_counts_what_a_request_may_add() -> None:

@@ -124,7 +124,7 @@ def _check_hash(text: str) -> None:
         hash = base64.b64decode(text, validate=True)
     except ValueError:
         hash = b""
-    if not _HASH.fullmatch(hash):
+    if not _HASH.fullmatch(hash) or text.endswith("="):  # only some versions of Python reject excess padding
         raise errors.Refused("kvorum: hashedPassword is not a bcrypt hash", errors.Code.INVALID_ARGUMENT)
 
 

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
-from kvorum import errors
+from storage.state.normalizer import normalize
 
 M = TypeVar("M", bound=Message)
 
 
 def parsed(kind: type[M], payload: bytes) -> M:
     """The message in `payload`. Raises Malformed."""
-    try:
-        return kind.FromString(payload)
-    except DecodeError as error:
-        raise errors.Malformed from error
+    return kind.FromString(normalize(kind, payload))
