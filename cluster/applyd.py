@@ -401,6 +401,8 @@ class Applyd:
         mark.advance(state.applied, state.term, state.revision)
         self.link.set_visible_revision(state.revision)
         seconds = self._clock() - began
+        if commit.damage is not None:
+            self.health.found(commit.damage)
         self._lessor.on_commit(commit, last_own, seconds)
         self._reporter.on_commit(commit, messages, seconds)
         self.space.quota.on_commit(commit, recovering=recovering)

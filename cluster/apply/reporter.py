@@ -62,9 +62,6 @@ class Reporter:
         """Count a commit that applied the entries of `messages` raft messages in `seconds`."""
         metrics, operations = self._metrics, commit.operations
         metrics.batch_entries.observe(messages)
-        if commit.damage is not None:
-            metrics.store_damages.add()
-            log.error(f"the store is damaged, but a write did not need the damaged value: {commit.damage}")
         if operations.puts:
             metrics.puts.add(operations.puts)
             metrics.put_bytes.add(operations.put_bytes)
