@@ -34,6 +34,7 @@ from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import AfterSweep, Caller, Principal
+from cluster.apply.session.features import NESTED_DELETIONS
 from cluster.apply.space.quota import Quota
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
@@ -336,7 +337,8 @@ class Admission:
         self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None
     ) -> bytes | None:
         """Validate a request of STORE_METHODS. Return the payload of a write, or pass a read to the reader."""
-        path, payload = admit(caller.method, payload, self._limits)
+        strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
+        path, payload = admit(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
         if path is Path.WRITE:
             name = None

@@ -231,9 +231,9 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
     return decoder.put(payload) if method == _PUT else decoder.delete(payload)
 
 
-def admit(method: int, payload: bytes, limits: Limits) -> tuple[Path, bytes]:
+def admit(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes]:
     """Validate a client's request against this member's limits. Returns its path, and the payload to propose or to
-    read, which is `payload` itself unless its encoding is unusual.
+    read, which is `payload` itself unless its encoding is unusual. For `strict`, see requests.check_duplicates.
 
     Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
@@ -244,6 +244,8 @@ def admit(method: int, payload: bytes, limits: Limits) -> tuple[Path, bytes]:
         serializable = payload[len(key) + 2 :] == requests.SERIALIZABLE
         return Path.SERIALIZABLE if serializable else Path.LINEARIZABLE, payload
     request, plain = _parse(method, payload, limits.max_txn_ops, False)
+    if strict and isinstance(request, Txn):
+        requests.check_duplicates(request, True)
     path = STORE_METHODS[method].path(request)
     if path is Path.WRITE and len(payload) > limits.max_request_bytes:
         raise errors.RequestTooLarge

@@ -126,12 +126,13 @@ def validate_publish(request: pb.MemberPublish) -> None:
         raise errors.Malformed
 
 
-def check_duplicates(txn: Txn) -> None:
-    """Raise DuplicateKey if the changes of a branch conflict; see `_claims`."""
+def check_duplicates(txn: Txn, strict: bool = False) -> None:
+    """Raise DuplicateKey if the changes of a branch conflict; see `_claims`. `strict` selects the rule of members below
+    feature level 4, which also reject a nested put whose key a later nested transaction deletes."""
     if _can_conflict(txn.success):
-        _claims(txn.success)
+        _claims(txn.success, strict)
     if _can_conflict(txn.failure):
-        _claims(txn.failure)
+        _claims(txn.failure, strict)
 
 
 def _can_conflict(ops: list[Op]) -> bool:
@@ -147,13 +148,14 @@ def _can_conflict(ops: list[Op]) -> bool:
 _Claims = tuple[set[bytes], list[tuple[bytes, bytes]]]
 
 
-def _claims(ops: list[Op]) -> _Claims:
+def _claims(ops: list[Op], strict: bool) -> _Claims:
     """Return the keys that a branch can put and the ranges that it can delete. Raises DuplicateKey if it would put a
     key twice, or both put and delete it. Only one branch of a nested transaction runs, so its two branches can change
     the same key. Deletions can overlap.
 
     As in etcd, an unbounded deletion does not conflict with a put, so one transaction can clear everything from a key
-    on and then write. (etcd allows this by accident: it builds the interval with the end 00.)
+    on and then write. (etcd allows this by accident: it builds the interval with the end 00.) Nor does the
+    deletion in a nested transaction conflict with the put in an earlier nested one.
     """
     parts: list[_Claims] = [(set(), [])]
     puts, deletes = parts[0]
@@ -168,24 +170,24 @@ def _claims(ops: list[Op]) -> _Claims:
             if end is not None and op.key < end:
                 deletes.append((op.key, end))
         elif isinstance(op, Txn):
-            then, otherwise = _claims(op.success), _claims(op.failure)
+            then, otherwise = _claims(op.success, strict), _claims(op.failure, strict)
             parts.append((then[0] | otherwise[0], then[1] + otherwise[1]))
     if len(parts) == 1:
         if deletes and puts:
-            _check_overlap(parts)
+            _check_overlap(parts, strict)
         return parts[0]
     all_puts = set().union(*(part[0] for part in parts))
     if len(all_puts) < sum(len(part[0]) for part in parts):
         raise errors.DuplicateKey
     all_deletes = [deleted for part in parts for deleted in part[1]]
     if all_puts and all_deletes:
-        _check_overlap(parts)
+        _check_overlap(parts, strict)
     return all_puts, all_deletes
 
 
-def _check_overlap(parts: list[_Claims]) -> None:
-    """Raise DuplicateKey if a put lies in a deleted range of another part or, for part 0, of its own. This is a single
-    sweep over the sorted keys and range bounds.
+def _check_overlap(parts: list[_Claims], strict: bool) -> None:
+    """Raise DuplicateKey if a put of part 0 lies in any deleted range, or a nested put in one of an earlier part (with
+    `strict`, of any other part). This is a single sweep over the sorted keys and range bounds.
 
     The recursion has already checked each nested part. Within one, a put can lie in a range that the other branch
     deletes.
@@ -200,5 +202,5 @@ def _check_overlap(parts: list[_Claims]) -> None:
     for _, is_put, part, step in marks:
         open_total += step
         open_in[part] += step
-        if is_put and open_total > (open_in[part] if part else 0):
+        if is_put and open_total > (open_in[part] if part else 0) and (strict or not part or any(open_in[:part])):
             raise errors.DuplicateKey

@@ -8,13 +8,14 @@ import pytest
 
 from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum import wire
+from kvorum.wire import Kind, Method
 from storage.proposal_format import unpack_proposal
-from tests.apply.harness import attached
+from tests.apply.harness import attached, proposals
 from tests.storage.encodings import Encoder
 from tests.storage.parser_trial import METHOD_OF, record
-from tests.storage.support import exists, put_op
+from tests.storage.support import delete_op, exists, put_op, txn_op
 
 WAYS = ["padded tag", "padded length", "padded number", "unknown field", "unknown group"]
 
@@ -52,3 +53,19 @@ def test_a_read_can_have_any_encoding() -> None:
         member.turn(ClientFrame(b"c", record(wire.Method.RANGE, payload, 2)))
         status, body = member.answers()[2]
         assert (status, pb.RangeResponse.FromString(body).count) == (0, 1)
+
+
+@pytest.mark.parametrize(("level", "proposed"), [(3, False), (4, True)])
+def test_nested_put_then_deletion_is_proposed_only_if_every_member_applies_it(level, proposed):
+    harness = attached()
+    harness.keyspace.members = [
+        pb.MemberPublish(member=pb.Member(ID=id), feature_level=4 if id == 1 else level) for id in (1, 2)
+    ]
+    request = pb.TxnRequest(success=[txn_op(success=[put_op(b"k")]), txn_op(success=[delete_op(b"k")])])
+    harness.turn(ClientFrame(b"c", wire.encode(Method.TXN, Kind.CALL, 0, 1, request.SerializeToString())))
+    harness.commit(*proposals(harness))
+    status, payload = harness.answers()[1]
+    if proposed:
+        assert pb.TxnResponse.FromString(payload).responses[1].response_txn.responses[0].response_delete_range.deleted
+    else:
+        assert (status, payload.decode()) == (errors.DuplicateKey.code, errors.DuplicateKey.text)

@@ -97,7 +97,13 @@ class Dice:
 
     def txn(self, depth: int = 0) -> pb.TxnRequest:
         compares = [self.compare() for _ in range(self.random.choice([0, 1, 1, 2]))]
-        return pb.TxnRequest(compare=compares, success=self.ops(depth), failure=self.ops(depth))
+        success = self.ops(depth)
+        if len(success) > 1 and success[0].HasField("request_put") and success[1].HasField("request_txn"):
+            put = pb.TxnRequest(success=[success[0]])  # then deleted in the same revision
+            deletion = pb.DeleteRangeRequest(key=put.success[0].request_put.key, prev_kv=len(success) > 2)
+            success[1].request_txn.success.append(pb.RequestOp(request_delete_range=deletion))
+            success[0] = pb.RequestOp(request_txn=put)
+        return pb.TxnRequest(compare=compares, success=success, failure=self.ops(depth))
 
     def read_only_txn(self) -> pb.TxnRequest:
         compares = [self.compare() for _ in range(self.random.choice([0, 1, 2]))]

@@ -110,8 +110,7 @@ DUPLICATE = [
     (delete_op(b"a", b"c"), txn_op(failure=[put_op(b"b")])),
     (txn_op(success=[delete_op(b"a")]), put_op(b"a")),
     (txn_op(success=[delete_op(b"a")]), txn_op(success=[put_op(b"a")])),
-    (txn_op(success=[put_op(b"a")]), txn_op(success=[delete_op(b"a")])),
-    (txn_op(success=[txn_op(failure=[put_op(b"b")])]), txn_op(failure=[delete_op(b"a", b"c")])),
+    (txn_op(success=[put_op(b"a")]), delete_op(b"a")),
     (txn_op(success=[put_op(b"x"), put_op(b"x")]),),
     (txn_op(failure=[put_op(b"x"), delete_op(b"x")]),),
 ]
@@ -128,6 +127,8 @@ NO_DUPLICATE = [
     (txn_op(success=[put_op(b"a"), txn_op(failure=[put_op(b"b")])], failure=[delete_op(b"a", b"z")]),),
     (delete_op(b"a", b"\0"), put_op(b"b")),
     (put_op(b"b"), delete_op(b"\0", b"\0")),
+    (txn_op(success=[put_op(b"a")]), txn_op(success=[delete_op(b"a")])),
+    (txn_op(success=[txn_op(failure=[put_op(b"b")])]), txn_op(failure=[delete_op(b"a", b"c")])),
 ]
 
 
@@ -147,7 +148,8 @@ def test_what_is_no_duplicate(number: int) -> None:
     assert admitted(txn(failure=NO_DUPLICATE[number])) == Path.WRITE
 
 
-def test_duplicates_are_found_as_by_looking_at_each_pair() -> None:
+@pytest.mark.parametrize("strict", [False, True])
+def test_duplicates_are_found_as_by_looking_at_each_pair(strict: bool) -> None:
     """The sweep over sorted marks against the rule, spelled out."""
 
     def leaves(ops: Any, path: tuple[Any, ...]) -> Any:
@@ -158,10 +160,10 @@ def test_duplicates_are_found_as_by_looking_at_each_pair() -> None:
             else:
                 yield path, op
 
-    def exclusive(one: Any, other: Any) -> bool:
+    def exclusive(one: Any, other: Any, deletes: bool) -> bool:
         for (at, name), (other_at, other_name) in zip(one, other, strict=False):
             if at != other_at:
-                return False
+                return deletes and at < other_at and not strict
             if name != other_name:
                 return True
         return False
@@ -183,13 +185,13 @@ def test_duplicates_are_found_as_by_looking_at_each_pair() -> None:
         request = pb.TxnRequest(success=dice.ops(0))
         ops = list(leaves(request.success, ()))
         duplicate = any(
-            clashes(a, b) and not exclusive(path, other)
+            clashes(a, b) and not exclusive(path, other, b.HasField("request_delete_range"))
             for i, (path, a) in enumerate(ops)
             for j, (other, b) in enumerate(ops)
             if i != j
         )
         try:
-            requests._claims(methods.parse(Method.TXN, request.SerializeToString()).success)
+            methods.admit(Method.TXN, request.SerializeToString(), requests.Limits(), strict)
             got = False
         except errors.DuplicateKey:
             got = True

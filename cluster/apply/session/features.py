@@ -22,6 +22,8 @@ SESSIONS: Final = 2
 """The level from which members apply storage/state/client_sessions.py."""
 JOURNAL: Final = journal.LEVEL
 """The level from which entries have a time, and members keep storage/state/journal.py."""
+NESTED_DELETIONS: Final = 4
+"""The level from which a nested transaction can delete a key that an earlier nested one puts."""
 
 
 class Features:
