@@ -83,7 +83,8 @@ def over_zmtp(address: tuple[str, int]) -> set[str]:
     """What a client without a key gets. It does not begin with Hello, as a well-behaved one would."""
     watch = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString()
     batch = wire.encode(Method.RANGE, Kind.CALL, 0, 1, pb.RangeRequest(key=b"k").SerializeToString())
-    stream = wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 1, watch)
+    stream = wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 1, b"")
+    stream += wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, watch)
     found = set()
     for what, kind, request in ("calls", b"DEALER", batch), ("watches", b"DEALER", stream), ("broadcasts", b"SUB", b""):
         with socket.create_connection(address, WAIT) as connection, contextlib.suppress(ConnectionError):
@@ -110,10 +111,12 @@ def probe(address: tuple[str, int], ca: str, credentials: dict[str, list[str] | 
     """What each credential gets at one listener, if anything."""
     with socket.create_connection(address, WAIT) as connection:
         connection.sendall(b"GET /health HTTP/1.0\r\n\r\n")
-        is_zmtp = False
+        start = b""
         with contextlib.suppress(ConnectionError):
-            is_zmtp = connection.recv(1) == b"\xff"
-    if is_zmtp:
+            start = connection.recv(12)
+    if start.endswith(b" 200"):  # a TLS handshake with a plain HTTP server would only time out
+        credentials = {"none": None}
+    if start.startswith(b"\xff"):
         found = {"none": over_zmtp(address)}
     else:
         found = {

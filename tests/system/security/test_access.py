@@ -110,7 +110,7 @@ def survey(server: list[str], row: Row, directory: Path, *, is_kvorum: bool) -> 
     own = files.issue("127.0.0.1", "127.0.0.2", name="own")
     names = {"cert": own[0], "key": own[1], "ca": files.ca_file}
     names |= dict(zip(("server_cert", "server_key"), for_servers(files), strict=True))
-    settings = {"data-dir": str(data_dir), "heartbeat-interval": "20", "election-timeout": "100"}
+    settings = {"data-dir": str(data_dir), "heartbeat-interval": "50", "election-timeout": "500"}
     settings |= {
         name: text.format(**names) for name, text in row.settings.items() if is_kvorum or name not in NOT_IN_ETCD
     }

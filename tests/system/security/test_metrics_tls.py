@@ -68,7 +68,7 @@ def kvorum(directory: Path, port: int, settings: dict[str, str]) -> Cluster:
 
 def certified(files: TlsFiles, name: str = "127.0.0.1") -> ssl.SSLContext:
     way = ssl.create_default_context(cafile=files.ca_file)
-    way.load_cert_chain(*files.issue(name, name=f"client of {name}"))
+    way.load_cert_chain(*files.issue(name, "127.0.0.1", name=f"client of {name}"))
     return way
 
 
@@ -143,7 +143,7 @@ def test_https_without_a_certificate_is_refused(tmp_path: Path, ports: PortBlock
 
 def test_only_allowed_hostnames_that_are_not_revoked_can_connect(files: TlsFiles, tmp_path: Path) -> None:
     settings = mutual(files) | {"client-cert-allowed-hostname": "web.host.example"}
-    settings["client-crl-file"] = files.revoke(files.issue("web.host.example", name="revoked")[0])
+    settings["client-crl-file"] = files.revoke(files.issue("web.host.example", "127.0.0.1", name="revoked")[0])
     block = PortBlock(200)
     gone = ssl.create_default_context(cafile=files.ca_file)
     gone.load_cert_chain(str(files.directory / "revoked.pem"), str(files.directory / "revoked.key"))
