@@ -95,6 +95,7 @@ def test_dashboards_and_alerts_find_what_they_ask_for(pair: Cluster) -> None:
         call(pb.RangeRequest(key=b"k").SerializeToString(), timeout=20, wait_for_ready=True)
     calls = 'grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"'
     eventually(lambda: pair.metric(0, f"grpc_server_handled_total{{{calls}}}") == 1)
+    pair.request(0, wire.Method.RANGE, pb.RangeRequest(key=b"k"))  # a native histogram appears with its first call
     found = asked.scraped(pair.http(0, "/metrics")[1] + BackupMetrics().render())
     for place, query in asked.queries():
         for name, wanted in asked.asked_by(query):

@@ -103,8 +103,10 @@ def over_zmtp(address: tuple[str, int]) -> set[str]:
 
 
 def next_frame(connection: socket.socket) -> bytes:
+    """The next frame other than an empty liveness probe."""
     flags = zmtp.receive(connection, 1)[0]
-    return zmtp.receive(connection, int.from_bytes(zmtp.receive(connection, 8 if flags & zmtp.LONG else 1)))
+    size = int.from_bytes(zmtp.receive(connection, 8 if flags & zmtp.LONG else 1))
+    return zmtp.receive(connection, size) or next_frame(connection)
 
 
 def probe(address: tuple[str, int], ca: str, credentials: dict[str, list[str] | None]) -> dict[str, list[str]]:
