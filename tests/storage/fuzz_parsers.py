@@ -1,28 +1,32 @@
 """Coverage-guided fuzzing of the write parsers: `python -m tests.storage.fuzz_parsers [libFuzzer's options]`.
 
-An input is a byte that selects the method, and a payload. Each passes the checks of tests/storage/parser_trial.py.
+An input is a byte that selects the method, and a payload. tests/storage/parser_trial.py has the checks.
 Mutations change bytes or re-encode the message. The corpus and any failing input are kept in build/fuzz/parsers/.
 """
 
 from __future__ import annotations
 
+import inspect
 import random
 import sys
+import zlib
 from pathlib import Path
 
 import atheris
 
-with atheris.instrument_imports(include=["storage.state"]):
-    from kvorum import errors
-    from kvorum import etcd_pb2 as pb
-    from storage.state.normalizer import normalize
-    from tests.storage import parser_trial
-    from tests.storage.encodings import Encoder
-    from tests.storage.parser_trial import IN_LOG, METHOD_OF, SESSION, act_for, record, records
-    from tests.storage.requests_at_random import KEYS, Dice
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from storage.state import decoder, methods, normalizer, requests, validation
+from storage.state.normalizer import normalize
+from tests.storage import parser_trial
+from tests.storage.encodings import Encoder
+from tests.storage.parser_trial import IN_LOG, METHOD_OF, SESSION, act_for, record, records
+from tests.storage.requests_at_random import KEYS, Dice
 
 WORK = Path(__file__).parents[2] / "build" / "fuzz" / "parsers"
 METHODS = list(IN_LOG)
+APPLIED_EVERY = 16
+"""Members apply only this share of the valid inputs, because that takes far longer than parsing."""
 
 
 def split(data: bytes) -> tuple[int, bytes]:
@@ -31,7 +35,7 @@ def split(data: bytes) -> tuple[int, bytes]:
 
 def check(data: bytes) -> None:
     method, payload = split(data)
-    if not parser_trial.compare_parsers(method, payload):
+    if not parser_trial.compare_parsers(method, payload) or zlib.crc32(data) % APPLIED_EVERY:
         return
     members = parser_trial.with_users()
     stored = [pb.PutRequest(key=key, value=b"x") for key in KEYS[:3]]
@@ -52,7 +56,17 @@ def mutate(data: bytes, size_max: int, seed: int) -> bytes:
     return (data[:1] + Encoder(rng).encode(message))[:size_max]
 
 
+def instrument(module) -> None:
+    """Atheris's import hook can only select whole top-level packages."""
+    own = [each for each in vars(module).values() if getattr(each, "__module__", None) == module.__name__]
+    for each in own + [method for kind in own if inspect.isclass(kind) for method in vars(kind).values()]:
+        if inspect.isfunction(each):
+            atheris.instrument_func(each)
+
+
 def main() -> None:
+    for module in (decoder, methods, normalizer, requests, validation):
+        instrument(module)
     corpus, dice = WORK / "corpus", Dice(1)
     corpus.mkdir(parents=True, exist_ok=True)
     seeds = [parser_trial.any_message(dice, kind) for kind in IN_LOG.values()]
