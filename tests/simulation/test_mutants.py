@@ -23,6 +23,7 @@ KNOWN = {
     "InstallsBeforeTheLogBeginsThere": 27,
     "PassesOnLateReplies": 3,
     "ReadsBeforeItsFirstCommit": 1,
+    "RepairsOnlyUnderALeader": 3,
     "SkipsTheLogCheck": 1,
     "StaysAlone": 4,
     "TakesAnyCompletion": 1,

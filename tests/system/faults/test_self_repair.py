@@ -132,11 +132,22 @@ def shorten_all(cluster: Cluster) -> None:
     shorten_logs(cluster, *nodes)
 
 
-@pytest.mark.parametrize("left_by", ["this release", pytest.param("0.2.0", marks=soak)])
+def delete_first_segments(cluster: Cluster) -> None:
+    """After a restart, a log that `shorten_all` has compacted begins at entry 1 again while that segment exists."""
+    first = [cluster.data_dir(node) / "wal/0000000000000001.wal" for node in range(3)]
+    with tied(cluster, 0) as client:
+        for size in [1_000_000] * (first[0].stat().st_size // 1_000_000 + 2) + [1] * 20:
+            retry(lambda size=size: client.put("filler", bytes(size)))
+    shorten_all(cluster)
+    eventually(lambda: not any(path.exists() for path in first), what="the deletion of the first segments")
+
+
+@soak
+@pytest.mark.parametrize("left_by", ["this release", "0.2.0"])
 def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path: Path, left_by: str) -> None:
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
         put_keys(cluster)
-        shorten_all(cluster)
+        delete_first_segments(cluster)
         cluster.kill(1, "supervisor"), cluster.kill(2, "supervisor")
         store = cluster.data_dir(0) / "store"
         flip_a_value(store)
@@ -157,7 +168,7 @@ def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path
 def test_two_members_recover_although_the_longer_log_has_a_store_that_does_not_open(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
         put_keys(cluster)
-        shorten_all(cluster)
+        delete_first_segments(cluster)
         cluster.stop(1)
         with tied(cluster, 0) as client:
             retry(lambda: client.put("last", "acknowledged"))
