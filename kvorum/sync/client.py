@@ -484,7 +484,7 @@ class Client(WatchMethods, BrowseMethods):
                     self._hello_via,
                     discover=self._discover,
                     has_user=has_user,
-                    keys=self._keys,
+                    curve=self._keys,
                     on_leaderless=self._channel.avoid,
                 )
             return self._watches

@@ -25,7 +25,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
-from kvorum.keys import Keyring
+from kvorum.keys import Curve, Keyring
 from kvorum.sync.wakeup import Wakeup
 from kvorum.transport import WatchTransport
 
@@ -47,7 +47,7 @@ class WatchThread:
         response, its endpoint, and the client's token, which is renewed if it was the refused one.
       discover: watch on any member. False: only on the member that responds to Hello.
       has_user: the client can log in.
-      keys: the client's keys.
+      curve: the client's keys.
       on_leaderless: see WatchChannel. It is called in this thread.
     """
 
@@ -57,13 +57,14 @@ class WatchThread:
         *,
         discover: bool,
         has_user: bool,
-        keys: Keyring,
+        curve: Keyring | Curve | None,
         on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
         self._hello = hello
         self._discover = discover
         self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless)
         self._poll = select.poll()
+        keys = curve if isinstance(curve, Keyring) else Keyring(curve)
         self._transport: WatchTransport[Connection] = WatchTransport(
             self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, keys
         )
