@@ -38,7 +38,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     43: (types.Discard, struct.Struct("<QQ")),
     46: (types.Damaged, struct.Struct("<QB")),
     20: (types.WatchAttach, struct.Struct("<QB")),
-    21: (types.WatchAck, struct.Struct("<QQ")),
+    21: (types.WatchAck, struct.Struct("<QQq")),
     23: (types.WatchDetach, struct.Struct("<Q")),
     22: (types.HistoryRequest, struct.Struct("<QQqQ")),
     24: (types.RevisionRequest, struct.Struct("<QQq")),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import typing
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -77,7 +79,7 @@ any_message = st.one_of(
     st.builds(ReadFailed, u64, u64),
     st.builds(Rejected, u64, u64, st.text(max_size=20)),
     st.builds(WatchAttach, u64, bit),
-    st.builds(WatchAck, u64, u64),
+    st.builds(WatchAck, u64, u64, i64),
     st.builds(WatchDetach, u64),
     st.builds(HistoryRequest, u64, u64, i64, u64),
     st.builds(WatchAttached, u64, i64, i64, u64, bit, bit),
@@ -95,6 +97,13 @@ any_message = st.one_of(
 
 @given(any_message)
 def test_decoding_gives_the_encoded_message(message: message_types.Message) -> None:
+    assert messages.decode(*messages.encode(message)) == message
+
+
+@pytest.mark.parametrize("kind", typing.get_args(message_types.Message), ids=lambda kind: kind.__name__)
+def test_every_field_of_every_message_is_encoded(kind) -> None:
+    examples = {int: 1, bytes: b"x", str: "x"}
+    message = kind(*(examples.get(field, []) for field in typing.get_type_hints(kind).values()))
     assert messages.decode(*messages.encode(message)) == message
 
 
