@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import stat
 
 from cluster.config import curve
 from cluster.config.curve import Curve
@@ -40,7 +41,9 @@ def prepare(config: NodeConfig) -> NodeConfig:
 
 def _create(path: str) -> None:
     with contextlib.suppress(OSError):  # missing or damaged
-        if curve.read(path).secret:
+        if os.stat(path).st_mode & stat.S_IROTH:
+            log.warn(f"replacing {path}, because its mode lets every account read it")
+        elif curve.read(path).secret:
             return
     _remove(path)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "w") as file:
