@@ -6,6 +6,7 @@ a command fails unless it has reached every member (targets.py).
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter_ns
@@ -69,12 +70,9 @@ def _health(settings: Settings, target: Target) -> Health:
 
 def _unwell(client: Client) -> str:
     """The reason why a node is unhealthy, or "" if it is healthy."""
-    try:
+    # A user's lack of permission has gone through consensus like any other response, so the node is healthy.
+    with contextlib.suppress(errors.PermissionDenied):
         client.get("health")
-    except errors.KvorumError as failure:
-        # A permission error has gone through consensus like any other response, so the node is healthy.
-        if failure.code is not errors.Code.PERMISSION_DENIED:
-            raise
     try:
         alarms = client.alarm_response().alarms
     except errors.KvorumError:

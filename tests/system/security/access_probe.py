@@ -134,9 +134,9 @@ def with_files() -> str:
         return next(events).value.decode()
 
 
-def without_files(data_dir: str) -> str:
+def without_files(data_dir: str, command: str) -> str:
     """The output of kvorumctl as uid 0 in a container that shares the network, but not the data directory."""
-    script = 'mount -t tmpfs none "$0" && exec "$1" -m kvorum.ctl.main --dial-timeout=20s get k --print-value-only'
+    script = f'mount -t tmpfs none "$0" && exec "$1" -m kvorum.ctl.main --dial-timeout=20s {command}'
     done = subprocess.run(["unshare", "--mount", "sh", "-c", script, data_dir, sys.executable], capture_output=True)
     return (done.stdout + done.stderr).decode().strip()
 
@@ -155,7 +155,9 @@ def main(spec: dict) -> None:
             jobs = [(at[1], pool.submit(probe, at, spec["ca"], spec["credentials"])) for at in listeners()]
         result = {"listeners": [{port: job.result()} for port, job in jobs]}
         if spec["data_dir"]:
-            result |= {"with files": with_files(), "without files": without_files(spec["data_dir"])}
+            result["with files"] = with_files()
+            result["without files"] = without_files(spec["data_dir"], "get k --print-value-only")
+            result["health without files"] = without_files(spec["data_dir"], "endpoint health")
         print(json.dumps(result))
     finally:
         server.terminate()

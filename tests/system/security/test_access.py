@@ -161,6 +161,7 @@ def test_kvorum(name: str, tmp_path: Path) -> None:
         assert found["without files"] == "v"
     else:
         assert "the node requires its key" in found["without files"]
+        assert "the node requires its key" in found["health without files"]
         assert f"key={tmp_path}/data/kvorum-native.key" in found["without files"]
         assert (tmp_path / "data/kvorum-native.key").stat().st_mode & 0o777 == 0o600
 
