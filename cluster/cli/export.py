@@ -75,6 +75,11 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
 def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
     """Why no kind of export can begin, or ""."""
     store = data_dir / "store"
+    for directory in (data_dir, target.parent):
+        if not os.path.isdir(directory):
+            return f"{directory}: no such directory"
+    if not os.access(data_dir, os.R_OK | os.X_OK):
+        return f"cannot read {data_dir}: run this command as the node's user"
     if reason := format_obstacle(data_dir, wal):
         return reason
     if (data_dir / MEMBER_RESTORING).exists():

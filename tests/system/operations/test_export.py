@@ -103,3 +103,11 @@ def test_etcd_knows_the_users_of_a_snapshot(tmp_path: Path) -> None:
         for user, key in ("ada:secret", "x"), ("ada:wrong", "a"):
             with pytest.raises(subprocess.CalledProcessError):
                 etcdctl_json(etcd, f"--user={user}", "get", key)
+
+
+@pytest.mark.parametrize("flags", [[], ["--salvage"]])
+@pytest.mark.parametrize("paths", [("absent", "x"), (".", "absent/x")])
+def test_missing_directory_is_named(tmp_path: Path, flags: list[str], paths: tuple[str, str]) -> None:
+    command = [sys.executable, "-m", "cluster.cli.main", "export", *flags, *(str(tmp_path / path) for path in paths)]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
+    assert (done.returncode, done.stderr) == (64, f"kvorum: {tmp_path}/absent: no such directory\n")
