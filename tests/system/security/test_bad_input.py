@@ -120,7 +120,7 @@ def descriptors(pid: int) -> int:
 
 def test_zeromq_at_the_http_port_and_http_at_a_zeromq_port_lead_nowhere(cluster: Cluster) -> None:
     """libzmq takes HTTP for ZMTP 1.0 of 2010, and GET for an identity. Such a client may stay connected, like any idle
-    one."""
+    one. The metrics port refuses a native call, and names the right port."""
     with undisturbed(cluster), zmq.Context() as context:
         for name in ("peer", "native", "watch"):
             with zmtp.connect(port(cluster, name)) as connection:
@@ -132,7 +132,10 @@ def test_zeromq_at_the_http_port_and_http_at_a_zeromq_port_lead_nowhere(cluster:
         asker.setsockopt(zmq.LINGER, 0)
         asker.connect(f"tcp://127.0.0.1:{port(cluster, 'metrics')}")
         asker.send(wire.encode(Method.STATUS, Kind.CALL, 0, 1, b""))
-        assert not asker.poll(1000)
+        assert asker.poll(int(10_000 * slowness()))
+        (refusal,) = wire.decode(asker.recv())
+        assert refusal.status == Code.PERMISSION_DENIED
+        assert f"metrics port; connect to tcp://127.0.0.1:{port(cluster, 'native')}".encode() in refusal.payload
         asker.close()
         assert cluster.http(0, "/health")[0] == 200
 
