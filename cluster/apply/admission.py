@@ -10,7 +10,7 @@ The method table (cluster/apply/methods.py) decides who may make each call and w
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
 writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
 client are deferred until then. They are also deferred if a signed token arrives after this turn has reached its limit
-of signature checks.
+of signature checks, and if a request is valid only at a feature level that this member does not know yet.
 
 A client's session record becomes an InSession record in the log. Its effect must not reach the next client's writes,
 which can be in the same entry.
@@ -65,6 +65,8 @@ DEFERRED_BYTES_MAX = 16 << 20
 """The time limit and the size limit for deferred frames. Beyond them, the tokens are treated as invalid."""
 DEFERRED_RECORDS = 64
 """Deferred records are split into frames of this many, because a frame is copied each time it is deferred."""
+_PUBLICATION: Final = -1
+"""Stands for the unknown index of the entry that publishes this member."""
 
 
 def act_for(principal: Principal) -> bytes:
@@ -95,7 +97,7 @@ def _batch(callers: list[Caller], payloads: list[bytes], sessions: list[wire.Rec
 
 class _Deferred(NamedTuple):
     """A client's frames that wait for entry `index`, which creates their token. If `index` is 0, the token only waits
-    for its signature check in the next turn."""
+    for its signature check in the next turn. If it is _PUBLICATION, they wait for the feature level."""
 
     index: int  # type: ignore[assignment]  # hides tuple.index
     until: float
@@ -143,7 +145,8 @@ class Admission:
             now, full = self._clock(), self._deferred_bytes > DEFERRED_BYTES_MAX
             self.now = now
             for identity, deferred in list(self._deferred.items()):
-                if deferred.index <= applied or deferred.until <= now or full:
+                is_ready = self._raft.features.known() if deferred.index == _PUBLICATION else deferred.index <= applied
+                if is_ready or deferred.until <= now or full:
                     del self._deferred[identity]
                     self._deferred_bytes -= sum(map(len, deferred.frames))
                     first, *others = deferred.frames
@@ -221,7 +224,7 @@ class Admission:
         return True
 
     def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
-        """Admit the records one by one. If `may_wait` is false, the first token cannot defer the frame again."""
+        """Admit the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
         identity, frame = client.identity, client.frame
         try:
             records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
@@ -261,6 +264,10 @@ class Admission:
                     self._authorize(caller, route, record, users)
                 proposed = self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
+                if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
+                    self._deferred[identity] = _Deferred(_PUBLICATION, self._clock() + DEFER_SECONDS, [])
+                    self._defer_records(identity, records[number:], session)
+                    break
                 self._replies.fail(caller, error)
                 continue
             if proposed is not None:
@@ -296,6 +303,16 @@ class Admission:
         if not (index or self._logins.exhausted) or self._deferred_bytes > DEFERRED_BYTES_MAX:
             return False
         self._deferred[identity] = _Deferred(index, self._clock() + DEFER_SECONDS, [])
+        return True
+
+    def _awaits_feature_level(self, record: wire.Record) -> bool:
+        """Whether a request was refused only because this member has not applied its own publication yet."""
+        if self._raft.features.known() or self._deferred_bytes > DEFERRED_BYTES_MAX:
+            return False
+        try:
+            admit(record.method, record.payload, self._limits)
+        except errors.KvorumError:
+            return False
         return True
 
     def _authorize(self, caller: Caller, route: Route | None, record: wire.Record, users: dict[int, Principal]) -> None:

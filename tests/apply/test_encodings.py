@@ -55,14 +55,19 @@ def test_a_read_can_have_any_encoding() -> None:
         assert (status, pb.RangeResponse.FromString(body).count) == (0, 1)
 
 
+@pytest.mark.parametrize("published_first", [True, False])
 @pytest.mark.parametrize(("level", "proposed"), [(3, False), (4, True)])
-def test_nested_put_then_deletion_is_proposed_only_if_every_member_applies_it(level, proposed):
+def test_nested_put_then_deletion_is_proposed_only_if_every_member_applies_it(level, proposed, published_first):
     harness = attached()
-    harness.keyspace.members = [
-        pb.MemberPublish(member=pb.Member(ID=id), feature_level=4 if id == 1 else level) for id in (1, 2)
-    ]
+    members = [pb.MemberPublish(member=pb.Member(ID=id), feature_level=4 if id == 1 else level) for id in (1, 2)]
+    harness.keyspace.members = members if published_first else []
     request = pb.TxnRequest(success=[txn_op(success=[put_op(b"k")]), txn_op(success=[delete_op(b"k")])])
     harness.turn(ClientFrame(b"c", wire.encode(Method.TXN, Kind.CALL, 0, 1, request.SerializeToString())))
+    if not published_first:
+        harness.turn()
+        assert (harness.answers(), proposals(harness)) == ({}, [])
+        harness.keyspace.members = members
+        harness.turn()
     harness.commit(*proposals(harness))
     status, payload = harness.answers()[1]
     if proposed:

@@ -30,13 +30,18 @@ class Features:
     def __init__(self, keyspace: Keyspace, member_id: int) -> None:
         self._keyspace, self._member_id = keyspace, member_id
         self._members: list[pb.MemberPublish] = []
-        self._level, self._others_level = 0, FEATURE_LEVEL
+        self._level, self._others_level, self._known = 0, FEATURE_LEVEL, False
 
     def level(self) -> int:
         """The lowest level of all members. It is 0 until the store has this member's own publication, because a member
         that is still catching up does not know the others."""
         self._update()
         return self._level
+
+    def known(self) -> bool:
+        """Whether the store has this member's own publication."""
+        self._update()
+        return self._known
 
     def others_level(self) -> int:
         """The lowest level that another member has published, and at most that of this release."""
@@ -51,8 +56,8 @@ class Features:
         members = self._keyspace.members
         if members is not self._members:
             self._members = members
-            known = any(self._member_id == each.member.ID for each in members)
-            self._level = min([each.feature_level for each in members]) if known else 0
+            self._known = any(self._member_id == each.member.ID for each in members)
+            self._level = min([each.feature_level for each in members]) if self._known else 0
             others = [each.feature_level for each in members if self._member_id != each.member.ID]
             self._others_level = min([FEATURE_LEVEL, *others])
 
