@@ -1,0 +1,146 @@
+"""Shares one process's time and memory fairly among its clients. Apply, watch and the gateway each have a scheduler.
+
+    root ─┬─ account "ada" ─┬─ connection ─┬─ job        an account is a user, or an address if there is no user
+          │                 │              └─ job        a job does its work in steps of bounded cost
+          │                 └─ connection ─── job
+          └─ account "10.0.0.7" ─── ...
+
+**Time** is shared by start-time fair queuing (Goyal, Vin and Cheng, 1996) at every level of the tree. Each share has a
+tag: the cost of its steps so far. Among the children that have work, the one with the lowest tag is next. A share that
+was idle begins at its parent's `now`, the tag that was served last. So idleness earns no credit, and a short request
+waits only for the step in progress and for the first steps of other newcomers. A newcomer's step also advances `now`,
+so no stream of newcomers can starve a job. Costs are measured after the step, and need no estimate.
+
+**A turn** runs steps until they have cost TURN_SECONDS. It therefore exceeds that by less than one step, however many
+jobs wait, and whatever the process does outside of jobs (Raft's messages, keep-alives, probes) is never held up longer.
+
+**Memory** is shared by dynamic thresholds (Choudhury and Hahne, 1998): a share may grow while it holds less than is
+free. One client can take half of the budget, n clients 1/(n + 1) each, and a light client still finds room. The owner
+decides whether a job without room waits or fails. Pure: the caller supplies the clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from heapq import heappop, heappush
+from typing import Final
+
+TURN_SECONDS = 0.004
+STEP_SECONDS_MIN: Final = 0.000_002
+"""The least that a step costs, so that a turn ends even if the clock is coarse."""
+
+
+class Share:
+    """A node of the tree. With a `step` it is a *job*: `step` does a bounded amount of work, and returns whether it can
+    continue at once. A job that returns False runs again after the next `Scheduler.wake`. To end a job, set its `step`
+    to None."""
+
+    def __init__(self, parent: Share | None, step: Callable[[], bool] | None = None) -> None:
+        self.parent, self.step = parent, step
+        self.held = 0
+        """The bytes that this share and its descendants hold."""
+        self.seconds = 0.0
+        """What their steps have cost. The owner may reset it."""
+        self.active = False
+        """It has work: it is in its parent's `ready`, or its step is running."""
+        self.ready: list[tuple[float, int, Share]] = []
+        self.tag = self.now = 0.0
+        self.is_new = self.woken = False
+
+    def hold(self, size: int) -> None:
+        """Count `size` more bytes, or fewer if it is negative."""
+        share: Share | None = self
+        while share is not None:
+            share.held += size
+            share = share.parent
+
+
+class Scheduler:
+    """Args:
+    clock: the cost of all work so far, in seconds. A node uses its thread's CPU time, so that a job does not pay for
+      being preempted.
+    bytes_max: the memory budget.
+    """
+
+    def __init__(self, clock: Callable[[], float], bytes_max: int) -> None:
+        self.clock, self.bytes_max = clock, bytes_max
+        self.root = Share(None)
+        self._accounts: dict[str, tuple[Share, int]] = {}  # each with the number of its connections
+        self._sequence = 0
+
+    def connect(self, account: str) -> Share:
+        """The share of a new connection. Pass its account to `disconnect` once it has no work and holds nothing."""
+        share, connections = self._accounts.get(account) or (Share(self.root), 0)
+        self._accounts[account] = (share, connections + 1)
+        return Share(share)
+
+    def disconnect(self, account: str) -> None:
+        share, connections = self._accounts.pop(account)
+        if connections > 1:
+            self._accounts[account] = (share, connections - 1)
+
+    # ---- time
+
+    @property
+    def busy(self) -> bool:
+        """Whether a job is ready."""
+        return bool(self.root.ready)
+
+    def wake(self, job: Share) -> None:
+        """The job has work."""
+        job.woken = True
+        share, parent = job, job.parent
+        while parent is not None and not share.active:
+            share.active, share.is_new = True, share.tag <= parent.now
+            if share.is_new:
+                share.tag = parent.now
+            self._enqueue(parent, share)
+            share, parent = parent, parent.parent
+
+    def turn(self) -> None:
+        """Run the steps that fit into one turn."""
+        spent, before = 0.0, self.clock() if self.root.ready else 0.0
+        while self.root.ready and spent < TURN_SECONDS:
+            job = self.pop()
+            more = job.step is not None and job.step()
+            now = self.clock()
+            cost, before = max(now - before, STEP_SECONDS_MIN), now
+            spent += cost
+            self.charge(job, cost, more)
+
+    def pop(self) -> Share:
+        """The job whose step is next. Call `charge` after that step. There must be a ready job."""
+        share = self.root
+        while share.ready:
+            share = heappop(share.ready)[2]
+        share.woken = False
+        return share
+
+    def charge(self, job: Share, cost: float, more: bool) -> None:
+        """Account for the step of the job from `pop`. `more`: it can continue at once."""
+        share, parent, more = job, job.parent, more or job.woken
+        while parent is not None:
+            parent.now = max(parent.now, share.tag)
+            if share.is_new:
+                parent.now += cost / (len(parent.ready) + 1)
+            share.tag += cost
+            share.seconds += cost
+            share.active, share.is_new = more, False
+            if more:
+                self._enqueue(parent, share)
+            share, more = parent, bool(parent.ready)
+            parent = share.parent
+
+    def _enqueue(self, parent: Share, share: Share) -> None:
+        self._sequence += 1  # equal tags are served in order of arrival
+        heappush(parent.ready, (share.tag, self._sequence, share))
+
+    # ---- memory
+
+    def has_room(self, share: Share) -> bool:
+        """Whether the share may hold more. Its weight is the mean of what it and its ancestors below the root hold, so
+        the heaviest job of the heaviest connection of the heaviest account is the first without room."""
+        weight = levels = 0
+        while share.parent is not None:
+            weight, levels, share = weight + share.held, levels + 1, share.parent
+        return weight < levels * (self.bytes_max - share.held)
