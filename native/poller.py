@@ -196,6 +196,19 @@ class Poller:
         chunk records, without copying them first. No effect if the connection is local or gone."""
         lib.poller_enable_chunks(self._poller, source, name, len(name))
 
+    def queued_bytes(self, source: int, name: bytes) -> int:
+        """What waits to be written to this connection of a Router; 0 if it is gone."""
+        size: int = lib.poller_queued(self._poller, source, name, len(name))
+        return size
+
+    def disconnect(self, source: int, name: bytes) -> None:
+        """End this connection of a Router, and drop what waits to be written to it."""
+        lib.poller_disconnect(self._poller, source, name, len(name))
+
+    def pause(self, source: int, name: bytes, paused: bool) -> None:
+        """Stop or resume taking the messages of this connection of a Router. `wait` may spin while one is paused."""
+        lib.poller_pause(self._poller, source, name, len(name), paused)
+
     def remove(self, source: int) -> None:
         """Close a Router or a Dealer, or forget a file descriptor. Its number may be given to another source."""
         lib.poller_remove(self._poller, source)

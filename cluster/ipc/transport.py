@@ -340,6 +340,15 @@ class ApplyLink:
             self._metrics.sent_bytes.add(len(frame))
         return records[sent:]
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return self._sockets.poller.queued_bytes(self._clients, identity)
+
+    def disconnect(self, identity: bytes) -> None:
+        self._sockets.poller.disconnect(self._clients, identity)
+
+    def pause(self, identity: bytes, paused: bool) -> None:
+        self._sockets.poller.pause(self._clients, identity, paused)
+
 
 class WatchLink:
     """Links the watch process to watch streams, subscribers of broadcasts, and this node's apply process."""

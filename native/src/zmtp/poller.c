@@ -178,6 +178,18 @@ void poller_enable_chunks(struct poller *p, int source, const char *name, size_t
     zmtp_enable_chunks(p->sources[source].zmtp, name, name_size);
 }
 
+uint64_t poller_queued(struct poller *p, int source, const char *name, size_t name_size) {
+    return zmtp_queued(p->sources[source].zmtp, name, name_size);
+}
+
+void poller_disconnect(struct poller *p, int source, const char *name, size_t name_size) {
+    zmtp_disconnect(p->sources[source].zmtp, name, name_size);
+}
+
+void poller_pause(struct poller *p, int source, const char *name, size_t name_size, int paused) {
+    zmtp_pause(p->sources[source].zmtp, name, name_size, paused);
+}
+
 struct zmtp *poller_zmtp(struct poller *p, int source) {
     return p->sources[source].zmtp;
 }

@@ -62,6 +62,9 @@ uint64_t poller_refusals(struct poller *p, int source);
 const char *poller_refusal(struct poller *p, int source);
 const char *poller_address(struct poller *p, int source, const char *name, size_t name_size);
 void poller_enable_chunks(struct poller *p, int source, const char *name, size_t name_size);
+uint64_t poller_queued(struct poller *p, int source, const char *name, size_t name_size);
+void poller_disconnect(struct poller *p, int source, const char *name, size_t name_size);
+void poller_pause(struct poller *p, int source, const char *name, size_t name_size, int paused);
 
 /* Close a socket of zmtp.h, or forget a file descriptor, which stays open. A source that is added later may get its
  * number. */

@@ -255,10 +255,6 @@ bool zmtp_serve(struct zmtp *z) {
     return has_room || zmtp_has_something(z);
 }
 
-bool zmtp_has_messages(const struct zmtp *z) {
-    return !TAILQ_EMPTY(&z->ready);
-}
-
 bool zmtp_has_something(const struct zmtp *z) {
     return zmtp_has_messages(z) || (z->broken && z->limits.notify_disconnect);
 }

@@ -127,6 +127,14 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
  * zmtp_borrows. A local connection is fast, and gets none: so a gateway's client cannot enable them for the gateway. */
 void zmtp_enable_chunks(struct zmtp *z, const void *name, size_t name_size);
 
+/* The bytes that wait to be written to this connection of a ROUTER; 0 if it is gone. */
+uint64_t zmtp_queued(struct zmtp *z, const void *name, size_t name_size);
+/* End this connection of a ROUTER, and drop what waits to be written to it. */
+void zmtp_disconnect(struct zmtp *z, const void *name, size_t name_size);
+/* While a connection of a ROUTER is paused, zmtp_take skips it. Its descriptor can stay readable, so the owner must not
+ * expect to sleep meanwhile. */
+void zmtp_pause(struct zmtp *z, const void *name, size_t name_size, bool paused);
+
 /* A message that stays valid and unchanged until `release(owner)` is called. */
 struct zmtp_loan {
     const void *data;

@@ -43,6 +43,23 @@ void zmtp_clear_backlog(struct connection *c) {
     while (c->backlog.count) drop_first(&c->backlog);
 }
 
+uint64_t zmtp_queued(struct zmtp *z, const void *name, size_t name_size) {
+    pthread_mutex_lock(&z->lock);
+    const struct connection *c = zmtp_named(z, name, name_size);
+    uint64_t bytes = c ? c->out.bytes + c->backlog.bytes : 0;
+    if (c && !STAILQ_EMPTY(&c->out.pieces)) bytes -= STAILQ_FIRST(&c->out.pieces)->sent;
+    if (c && c->backlog.count) bytes -= STAILQ_FIRST(&c->backlog.batches)->sent;
+    pthread_mutex_unlock(&z->lock);
+    return bytes;
+}
+
+void zmtp_disconnect(struct zmtp *z, const void *name, size_t name_size) {
+    pthread_mutex_lock(&z->lock);
+    struct connection *c = zmtp_named(z, name, name_size);
+    if (c) zmtp_stop_writing(c); /* not zmtp_end: the owner may still use taken messages, until the next zmtp_serve */
+    pthread_mutex_unlock(&z->lock);
+}
+
 static void write_record_head(unsigned char *to, size_t size, bool more) {
     uint32_t length = htole32((uint32_t)size);
     memset(to, 0, RECORD_HEAD_BYTES);

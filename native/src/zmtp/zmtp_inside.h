@@ -68,6 +68,7 @@ struct connection {
     TAILQ_ENTRY(connection) ready;    /* while messages > 0 */
     STAILQ_ENTRY(connection) emptied; /* until the next zmtp_serve */
     bool is_emptied;
+    bool paused; /* see zmtp_pause */
 
     struct queue out;
     bool chunks; /* see zmtp_enable_chunks */

@@ -184,8 +184,23 @@ void zmtp_release_taken(struct zmtp *z) {
     }
 }
 
-int zmtp_take(struct zmtp *z, struct zmtp_part *parts, int room) {
+void zmtp_pause(struct zmtp *z, const void *name, size_t name_size, bool paused) {
+    struct connection *c = zmtp_named(z, name, name_size);
+    if (c) c->paused = paused;
+}
+
+static struct connection *first_ready(const struct zmtp *z) {
     struct connection *c = TAILQ_FIRST(&z->ready);
+    while (c && c->paused) c = TAILQ_NEXT(c, ready);
+    return c;
+}
+
+bool zmtp_has_messages(const struct zmtp *z) {
+    return first_ready(z) != NULL;
+}
+
+int zmtp_take(struct zmtp *z, struct zmtp_part *parts, int room) {
+    struct connection *c = first_ready(z);
     if (!c) return 0;
     int count = 0;
     if (!z->dial) parts[count++] = (struct zmtp_part){&c->slot, ZMTP_NAME_BYTES, false};
