@@ -35,11 +35,13 @@ from cluster.apply.admission import Admission
 from cluster.apply.auth.builder import AuthOptions, build_auth
 from cluster.apply.auth_sharing import AuthSharing
 from cluster.apply.calls.builder import CallOptions, build_calls
+from cluster.apply.calls.outbox import Connections
 from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.damaged_history import DamagedHistory
 from cluster.apply.feed import Feed
+from cluster.apply.intake import Intake
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
@@ -94,7 +96,7 @@ REPORT_BYTES: Final = 1 << 20
 """Size of applied entries after which raft gets a report before the next tick."""
 
 
-class Link(Protocol):
+class Link(Connections, Protocol):
     """The apply process's connections."""
 
     def receive(self) -> Iterable[Tick | ClientFrame | Message]:
@@ -108,8 +110,8 @@ class Link(Protocol):
         """Announce that responses can reveal this revision from now on (cluster/ipc/visible_revision.py)."""
         ...
 
-    def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
-        """Send records to a client. Returns those that do not fit into its queue, or None if it has disconnected."""
+    def pause(self, identity: bytes, paused: bool) -> None:
+        """Stop or resume receiving the frames of a client."""
         ...
 
 
@@ -154,7 +156,7 @@ class Applyd:
         link.set_visible_revision(keyspace.revision)
 
         session = build_session(options.session, keyspace, node, metrics, link.to_raft)
-        calls = build_calls(options.calls, session, link.reply, self._on_disconnect, self._on_stream_failure)
+        calls = build_calls(options.calls, session, link, self._on_disconnect, self._on_stream_failure)
         auth = build_auth(options.auth, session, calls, self._propose_prepared)
         reads = build_reads(session, calls, auth.guard.check_read, health)
         space = build_space(options.space, session, calls, health, self._on_sweep_step)
@@ -167,13 +169,14 @@ class Applyd:
 
         self.feed = Feed(keyspace, link.to_watch, first_session=raft.epoch << 32)
         self._history = DamagedHistory(self.feed, health, link.to_watch, raft.election_ticks)
-        self.shutdown = Shutdown(keyspace, raft, reads.pending, calls.outbox)
+        self.shutdown = Shutdown(keyspace, raft, self._has_requests, calls.outbox)
         self._corruption = CorruptionCheck(keyspace, raft, health, *member.corruption_check, clock)
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies)
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
+        self._intake = Intake(calls, member.limits.batch_bytes_max, self._admission.admit_frame, link.pause)
         self._maintenance = maintenance = Maintenance(
             session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure
         )
@@ -204,7 +207,12 @@ class Applyd:
         self._admission.propose(caller, payload, method)
 
     def _open_reads(self) -> int:
-        return self._reads.reader.scans + len(self._reads.ranges) + len(self._snapshots)
+        return self._reads.reader.long.count + len(self._reads.ranges) + len(self._snapshots)
+
+    def _has_requests(self) -> bool:
+        reads = self._reads
+        waiting = reads.pending.waiting + reads.reader.queued + reads.reader.long.count + self._admission.queue.waiting
+        return waiting > 0 or self._intake.busy
 
     # ---- the turn
 
@@ -227,10 +235,9 @@ class Applyd:
             self.feed.changed(changes)
         if self._reads.recovery.active:
             frames = self._reads.recovery.admit(frames)
-        if frames:
-            self._admission.now = self._clock()
+        self._admission.now = self._reads.reader.now = self._clock()
         for client in frames:
-            self._admission.admit_frame(client)
+            self._intake.add(client)
         if frames:
             self.metrics.batch_requests.observe(len(frames))
             if self.shutdown.begun:
@@ -238,14 +245,19 @@ class Applyd:
         self._admission.turn(self.keyspace.applied[0])
         self._auth_sharing.turn()
         self._auth.passwords.turn()
-        if self._admission.writes:
-            self._propose()  # before the lessor's proposals, for which no client waits
+        self._propose()  # before the lessor's proposals, for which no client waits
         self._lessor.turn()
+        self._reads.reader.drop_cancelled()
         self._request_read_index()
         self._serve_reads()
-        self._reads.reader.turn()
+        self._reads.reader.long.unpark()
+        if self._calls.scheduler.busy:
+            self._calls.scheduler.turn()
+            self._reads.reader.long.unpark()
+            self._propose()  # what the jobs have admitted
+            self._lessor.turn()
+            self._request_read_index()
         self._snapshots.turn()
-        self._reads.ranges.turn()
         self._corruption.turn()
         self._calls.outbox.flush()
         if self.space.sweeper.turn(served=applies or bool(frames)):
@@ -257,17 +269,16 @@ class Applyd:
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
-        serves = (
-            self._auth.logins.exhausted or self._reads.reader.busy or self._calls.outbox.busy or self._reads.ranges.busy
-        )
+        serves = self._auth.logins.exhausted or self._calls.scheduler.busy
         works = self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
         return not (serves or works or self._backlog or self.space.reclaimer.busy)
 
     @property
     def retry(self) -> bool:
-        """Whether the next turn must run soon although no event will trigger it: a client's queue is full, or the lease
-        timer or the sweep is throttled."""
-        return self._calls.outbox.blocked or self._lessor.throttled or self.space.sweeper.paused
+        """Whether the next turn must run soon although no event will trigger it: a client's queue is full, reads wait
+        for memory, or the lease timer or the sweep is throttled."""
+        waits = self._calls.outbox.blocked or self._reads.reader.long.lacks_memory
+        return waits or self._lessor.throttled or self.space.sweeper.paused
 
     def _handle(self, item: Tick | Message) -> None:
         session = self.raft.session
@@ -339,9 +350,10 @@ class Applyd:
 
     def _propose(self) -> None:
         """Propose all writes of this turn."""
-        raft = self.raft
-        for batches, callers in self._admission.drain_entries():
-            raft.proposals.add(batches, callers, raft.ticks)
+        raft, admission = self.raft, self._admission
+        if admission.writes or admission.queue.waiting:
+            for batches, callers in admission.drain_entries():
+                raft.proposals.add(batches, callers, raft.ticks)
 
     def _apply(self, committed: list[Committed]) -> list[Change]:
         """Apply the entries and respond to this member's own callers. Returns the changes. After a full store batch,
@@ -370,13 +382,14 @@ class Applyd:
         the store exactly as of its entry. `messages` is the number of raft messages that carried the entries."""
         proposals, began = self.raft.proposals, self._clock()
         txn = self.keyspace.begin(prev=self.feed.wants_prev)
-        own: list[tuple[int, Outcome]] = []
+        own: list[tuple[int, Outcome, float]] = []
         for entry in entries:
             if entry.kind:  # CONFIG is the only kind besides NORMAL, which is 0
                 txn.configure(entry.index, entry.term, entry.data)
                 continue
             origin, epoch, number = origin_of(entry.data)
             is_own = proposals.is_own(origin, epoch)
+            before = self._clock()
             try:
                 outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
             except StoreDamaged as found:  # the transaction has a part of this entry, so it is discarded
@@ -384,14 +397,14 @@ class Applyd:
                 self.health.stalled = True
                 return self._apply_batch(entries[: entry.index - entries[0].index], messages)
             if is_own and not outcome.skipped:
-                own.append((number, outcome))
+                own.append((number, outcome, self._clock() - before))
             if txn.checks or txn.full:
                 break
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
         self._publish(commit, messages, own[-1][0] if own else 0, began)
-        for number, outcome in own:
-            self._respond_to_writes(number, outcome)
+        for number, outcome, seconds in own:
+            self._respond_to_writes(number, outcome, seconds)
         return commit
 
     def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:
@@ -413,14 +426,16 @@ class Applyd:
         self.space.sweeper.on_commit(commit)
         self.feed.on_commit(commit, mark.term)
 
-    def _respond_to_writes(self, number: int, outcome: Outcome) -> None:
-        """Respond to the callers of this process's batch `number`, which was applied in whole or in part."""
+    def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float) -> None:
+        """Respond to the callers of this process's batch `number`, which was applied in whole or in part in
+        `seconds`."""
         results = outcome.results
         callers = self.raft.proposals.complete(number, self.raft.ticks, outcome.rest, len(results))
         if callers and len(callers) != len(results):  # not our batch: another process has used the number
             for caller in callers:
                 self._calls.replies.fail(caller, errors.TimedOut())
             return
+        self._calls.clients.count_writes(callers, seconds)
         for at, caller in enumerate(callers):
             result = results[at]
             if result.status == 0 and isinstance(caller, AfterSweep):
@@ -446,13 +461,13 @@ class Applyd:
                 raft.send(ReadIndex(raft.session, context))
 
     def _serve_reads(self) -> None:
-        """Serve the reads for which the store is now recent enough."""
+        """Queue the reads for which the store is now recent enough."""
         ready = self._reads.pending.pop_ready(self.keyspace.applied[0])
-        for caller, payload, _ in ready:
-            if isinstance(caller, Confirmation):
-                self._lessor.confirmed(caller)
+        for read in ready:
+            if isinstance(read.caller, Confirmation):
+                self._lessor.confirmed(read.caller)
             else:
-                self._reads.reader.read(caller, payload)
+                self._reads.reader.confirmed(read)
         if not self._reads.pending.recovering:
             self.feed.recovered(self.raft.high_water.term)
 
@@ -473,6 +488,8 @@ class Applyd:
         self.space.quota.tick()
         self._expire()
         self._client_sessions.tick()
+        self._admission.queue.tick(cut_off=self._client_sessions.cut_off)
+        self._tend_clients()
         self._change_feed.tick()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
         raft.proposals.resend(raft.ticks, all=False)
@@ -491,6 +508,16 @@ class Applyd:
         self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)
 
+    def _tend_clients(self) -> None:
+        """Drop the work of clients that have disconnected or stopped reading, and forget the idle ones."""
+        calls = self._calls
+        for identity in calls.clients.with_work():
+            if calls.origins.is_gone(identity):
+                self._on_disconnect(identity)
+        self.metrics.clients_dropped.add(calls.outbox.tick(memory_is_short=self._reads.reader.long.lacks_memory))
+        calls.clients.tick()
+        self.metrics.held_bytes.set(calls.scheduler.root.held)
+
     def _expire(self) -> None:
         """Fail the requests that have timed out."""
         raft = self.raft
@@ -506,4 +533,5 @@ class Applyd:
             if isinstance(read.caller, Confirmation):
                 self._lessor.unconfirmed(read.caller)
             else:
+                self._reads.reader.release(read)
                 self._calls.replies.fail(read.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())

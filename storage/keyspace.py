@@ -68,6 +68,11 @@ class Scan:
         self._view = view
         self._steps = steps
 
+    @property
+    def kept_bytes(self) -> int:
+        """The size of the response so far, if the read is a range or a transaction."""
+        return self._view.meter.kept
+
     def step(self) -> Result | None:
         """Run one slice (about 2000 keys or 1 MiB). Returns the result, or None if there is more to do.
 
@@ -278,7 +283,7 @@ class Keyspace:
         """Read the first page of a validated range (storage.mvcc.reads.page_steps). Returns like `read`."""
         view = self._view()
         try:
-            steps = page_steps(view, request, Meter(), page, keys_max, bytes_max)
+            steps = page_steps(view, request, view.meter, page, keys_max, bytes_max)
         except errors.KvorumError as error:
             return error_result(error, view.revision)
         return self._start_scan(view, steps)

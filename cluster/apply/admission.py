@@ -5,7 +5,8 @@
                                ──▶ read: passed to the reader                     │    turn, grouped into log entries
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
 
-The method table (cluster/apply/methods.py) decides who may make each call and what handles it.
+The method table (cluster/apply/methods.py) decides who may make each call and what handles it. While many writes are in
+flight, further ones wait for their clients' share (cluster/apply/write_queue.py).
 
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
 writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
@@ -36,6 +37,7 @@ from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import AfterSweep, Caller, Principal
 from cluster.apply.session.features import NESTED_DELETIONS
 from cluster.apply.space.quota import Quota
+from cluster.apply.write_queue import Write, WriteQueue, ranges_read
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -47,6 +49,7 @@ from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.methods import STORE_METHODS, Access, admit, cost
 from storage.state.normalizer import normalize
+from storage.state.ops import Txn
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import NO_SESSION, in_session
 
@@ -79,19 +82,20 @@ def _in_session(caller: Caller) -> bool:
     return caller.resendable and caller.method in session_writes.METHODS
 
 
-def _batch(callers: list[Caller], payloads: list[bytes], sessions: list[wire.Record | None]) -> bytes:
+def _batch(writes: list[Write]) -> bytes:
     """The records of these writes, each preceded by its user and its session if they differ from the last."""
     batch: list[bytes] = []
     last_user: Principal | None = None
     last_session: wire.Record | None = None
-    for caller, payload, session in zip(callers, payloads, sessions, strict=True):
+    for write in writes:
+        caller, session = write.caller, write.session
         if session is not last_session:
             last_session = session
             batch.append(NO_SESSION if session is None else in_session(session.payload, session.id))
         if caller.principal is not None and caller.principal != last_user:
             last_user = caller.principal
             batch.append(act_for(last_user))
-        batch.append(wire.encode(caller.method, Kind.CALL, 0, caller.id, payload))
+        batch.append(wire.encode(caller.method, Kind.CALL, 0, caller.id, write.payload))
     return b"".join(batch)
 
 
@@ -127,6 +131,7 @@ class Admission:
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
         self._scanner = Scanner(limits.max_request_bytes, wire.BATCH_RECORDS_MAX)
+        self.queue = WriteQueue(session, calls)
         self.now = session.clock()
         """When the frames of this turn arrived."""
         self.writes: list[tuple[bytes, list[Caller]]] = []
@@ -160,6 +165,11 @@ class Admission:
 
     def drain_entries(self) -> Iterator[tuple[list[bytes], list[Caller]]]:
         """Remove and yield the collected writes: the batches of each entry, and their callers."""
+        for write in self.queue.release():
+            if self._logins.on and write.caller.principal is None:  # auth was enabled while it waited
+                self._replies.fail(write.caller, errors.UserEmpty())
+            else:
+                self.writes.append((_batch([write]), [write.caller]))
         writes, self.writes = self.writes, []
         batches: list[bytes] = []
         callers: list[Caller] = []
@@ -220,6 +230,10 @@ class Admission:
             if principal is None:  # several users, or authentication failed
                 return False
             context += act_for(principal)
+            for caller in callers:
+                caller.principal = principal
+        if not self.queue.passes(len(callers), len(frame)):
+            return False
         self.writes.append((context + frame if context else frame, callers))
         return True
 
@@ -231,9 +245,7 @@ class Admission:
         except wire.MalformedBatch as malformed:
             self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
             return
-        callers: list[Caller] = []
-        payloads: list[bytes] = []
-        sessions: list[wire.Record | None] = []  # the session record that covers each write
+        writes: list[Write] = []
         session: wire.Record | None = None
         auth_enabled = self._logins.on
         unchanged = not auth_enabled
@@ -262,7 +274,7 @@ class Admission:
                 route = self._routes.get(record.method)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
-                proposed = self._dispatch(caller, route, record.kind, record.payload, session)
+                write = self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
                 if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
                     self._deferred[identity] = _Deferred(_PUBLICATION, self._clock() + DEFER_SECONDS, [])
@@ -270,20 +282,25 @@ class Admission:
                     break
                 self._replies.fail(caller, error)
                 continue
-            if proposed is not None:
-                if record.method == Method.COMPACT and parsed(pb.CompactionRequest, record.payload).physical:
-                    caller = AfterSweep(
-                        identity, caller.id, caller.method, caller.principal, caller.origin, caller.payload
-                    )
-                    caller.arrived = self.now
-                callers.append(caller)
-                payloads.append(proposed)
-                sessions.append(session if caller.resendable else None)
-                unchanged &= proposed is record.payload
-        if unchanged and len(callers) == len(records) and callers:
-            self.writes.append((frame, callers))
-        elif callers:
-            self.writes.append((_batch(callers, payloads, sessions), callers))
+            if write is None:
+                continue
+            if record.method == Method.COMPACT and parsed(pb.CompactionRequest, record.payload).physical:
+                write.caller = AfterSweep(
+                    identity, caller.id, caller.method, caller.principal, caller.origin, caller.payload, self.now
+                )
+            if write.ranges:
+                self.queue.add(write)
+            else:
+                writes.append(write)
+                unchanged &= write.payload is record.payload
+        if not writes:
+            return
+        if not self.queue.passes(len(writes), sum([len(write.payload) for write in writes])):
+            for write in writes:
+                self.queue.add(write)
+        else:
+            batch = frame if unchanged and len(writes) == len(records) else _batch(writes)
+            self.writes.append((batch, [write.caller for write in writes]))
 
     def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
         """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""
@@ -330,12 +347,15 @@ class Admission:
 
     def _dispatch(
         self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
-    ) -> bytes | None:
-        """Pass a request to its handler. For a write, return the payload to propose. Raises the caller's error."""
+    ) -> Write | None:
+        """Pass a request to its handler. Returns a write, to be proposed. Raises the caller's error."""
         if route is not None and (stream := route.stream) is not None:
             if len(payload) > self._limits.max_request_bytes:
                 raise errors.RequestTooLarge
             stream(caller, kind, payload)
+            return None
+        if kind == Kind.STREAM_CLOSE:
+            self._reader.cancel(caller)
             return None
         if kind != Kind.CALL:
             raise errors.Unimplemented(f"kvorum: a record of kind {kind} is not a call")
@@ -352,10 +372,10 @@ class Admission:
 
     def _dispatch_to_store(
         self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None
-    ) -> bytes | None:
-        """Validate a request of STORE_METHODS. Return the payload of a write, or pass a read to the reader."""
+    ) -> Write | None:
+        """Validate a request of STORE_METHODS. Return a write, or pass a read to the reader."""
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
-        path, payload = admit(caller.method, payload, self._limits, strict)
+        path, payload, request = admit(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
         if path is Path.WRITE:
             name = None
@@ -364,8 +384,8 @@ class Admission:
                 self._client_sessions.check(name)
             if not self._may_propose(caller, payload, name):
                 return None
-            prepare = route.prepare
-            return payload if prepare is None else prepare(payload)
+            prepare, ranges = route.prepare, ranges_read(request, []) if isinstance(request, Txn) else None
+            return Write(caller, payload if prepare is None else prepare(payload), session if name else None, ranges)
         if len(payload) > self._limits.max_request_bytes:
             raise errors.RequestTooLarge
         caller.read_only = caller.method == _TXN

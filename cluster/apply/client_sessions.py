@@ -58,7 +58,7 @@ class ClientSessions:
         return True if waited or features.all_published() else None
 
     @property
-    def _cut_off(self) -> bool:
+    def cut_off(self) -> bool:
         return self._patience <= 0 and not self._raft.status.leader
 
     # ---- calls
@@ -75,7 +75,7 @@ class ClientSessions:
         supported = self._supported()
         if supported is False:
             self._replies.fail(caller, errors.SessionsUnsupported())
-        elif self._cut_off:
+        elif self.cut_off:
             self._replies.fail(caller, errors.NoLeader())
         elif supported:
             caller.resendable = True  # an extra session only expires
@@ -93,7 +93,7 @@ class ClientSessions:
 
     def accepts(self, name: bytes) -> bool:
         """Whether records of this session can be proposed now."""
-        return len(name) == NAME_BYTES and self._supported() is True and not self._cut_off
+        return len(name) == NAME_BYTES and self._supported() is True and not self.cut_off
 
     def check(self, name: bytes) -> None:
         """Raise the client's error unless `accepts` is true."""
@@ -114,7 +114,7 @@ class ClientSessions:
         self._patience = raft.election_ticks if raft.status.leader else self._patience - 1
         if self._waiting:
             self._waiting = [(caller, since) for caller, since in self._waiting if self._still_waits(caller, since)]
-        if self._cut_off:
+        if self.cut_off:
             for caller, may_apply in raft.proposals.release_resendable():
                 self._metrics.proposals_failed.add()
                 self._replies.fail(caller, errors.TimedOutLeaderFailure() if may_apply else errors.NoLeader())

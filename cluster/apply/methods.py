@@ -67,7 +67,12 @@ def method_table(
             Access.USER, call=maintenance.member_list, read=maintenance.read_members, needs_current_store=True
         ),
         Method.RANGE_STREAM: Route(
-            Access.KEYS, stream=ranges.handle_record, read=ranges.begin, check_read=guard.check_range, reads_data=True
+            Access.KEYS,
+            stream=ranges.handle_record,
+            read=ranges.read_part,
+            respond=ranges.send_part,
+            check_read=guard.check_range,
+            reads_data=True,
         ),
         Method.LEASE_KEEP_ALIVE: Route(
             Access.KEYS, call=lessor.keep_alive, check_call=guard.check_keep_alive, needs_current_store=True
@@ -92,8 +97,8 @@ def method_table(
         # Methods of the store to which the member adds a step.
         Method.SESSION_CLOSE: store[Method.SESSION_CLOSE]._replace(call=sessions.close),
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),
-        Method.HASH: store[Method.HASH]._replace(call=reader.hash, read=reader.read_hash),
-        Method.HASH_KV: store[Method.HASH_KV]._replace(call=reader.hash, read=reader.read_hash),
+        Method.HASH: store[Method.HASH]._replace(call=reader.hash),
+        Method.HASH_KV: store[Method.HASH_KV]._replace(call=reader.hash),
         Method.ALARM: store[Method.ALARM]._replace(prepare=operators_alarm),
         Method.LEASE_GRANT: store[Method.LEASE_GRANT]._replace(prepare=lessor.complete_grant),
         Method.AUTHENTICATE: store[Method.AUTHENTICATE]._replace(read=passwords.login, needs_origin=True),

@@ -12,10 +12,9 @@ Correctness does not depend on it: if the process is killed instead, every ackno
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from cluster.apply.calls.outbox import Outbox
-from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.session.raft_client import RaftClient
 from cluster.ipc.message_types import MoveLeader
 from kvorum import wire
@@ -28,8 +27,8 @@ QUIET_TICKS = 2
 
 
 class Shutdown:
-    def __init__(self, keyspace: Keyspace, raft: RaftClient, reads: PendingReads, outbox: Outbox) -> None:
-        self._keyspace, self._raft, self._reads, self._outbox = keyspace, raft, reads, outbox
+    def __init__(self, keyspace: Keyspace, raft: RaftClient, has_requests: Callable[[], bool], outbox: Outbox) -> None:
+        self._keyspace, self._raft, self._has_requests, self._outbox = keyspace, raft, has_requests, outbox
         self.begun = False
         self._began = self._last_request = 0  # ticks
 
@@ -50,7 +49,7 @@ class Shutdown:
         raft = self._raft
         if not self.begun or raft.ticks - self._began >= raft.election_ticks:
             return self.begun
-        pending = self._reads.waiting or len(raft.proposals) or self._outbox.blocked
+        pending = self._has_requests() or len(raft.proposals) or self._outbox.blocked
         return not pending and raft.ticks - self._last_request >= QUIET_TICKS and not self._must_transfer_leadership()
 
     def _must_transfer_leadership(self) -> bool:

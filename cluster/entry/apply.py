@@ -132,7 +132,7 @@ def _options(
             wall_clock=time.time,
             rng=random.SystemRandom(),
         ),
-        CallOptions(address=link.address, audit=audit),
+        CallOptions(address=link.address, audit=audit, work_clock=time.thread_time),
         AuthOptions(
             secret=config.node_token.encode(),
             token_seconds=config.auth_token_seconds,

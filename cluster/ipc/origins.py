@@ -73,6 +73,17 @@ class Origins:
             return None
         return Origin(clients.get(id >> 32, ""), via_gateway(id))
 
+    def connection(self, identity: bytes, id: int) -> int:
+        """The connection of the gateway's client that has made this call; 0 for any other caller."""
+        return id >> 32 if identity in self._clients else 0
+
+    def is_local(self, identity: bytes) -> bool:
+        """Whether the sender is a process of this node."""
+        return self._address(identity) == ""
+
+    def is_gone(self, identity: bytes) -> bool:
+        return self._address(identity) is None
+
     def last_address(self, identity: bytes, connection: int) -> str:
         """The address of a gateway's client, also if it has disconnected recently; "" if it is unknown."""
         clients, key = self._clients.get(identity), (identity, connection)

@@ -257,7 +257,25 @@ class ApplyMetrics(MemberMetricSet):
             "Responses dropped because the client had disconnected or was not reading.",
         )
         self.refused = self.counter(
-            "kvorum_apply_too_many_requests_total", "Writes rejected because too many were in flight."
+            "kvorum_apply_too_many_requests_total", "Requests rejected because too many were in flight."
+        )
+        self.read_queue_seconds, self.write_queue_seconds = (
+            self.histogram(
+                "kvorum_apply_queue_seconds",
+                "Time that the oldest of each group of requests waited for its client's share, in seconds.",
+                _MILLISECONDS,
+                (("kind", kind),),
+            )
+            for kind in ("read", "write")
+        )
+        self.reads_abandoned = self.counter(
+            "kvorum_apply_abandoned_reads_total", "Reads dropped because their client had cancelled or disconnected."
+        )
+        self.clients_dropped = self.counter(
+            "kvorum_apply_dropped_clients_total", "Native clients disconnected for not reading while memory was short."
+        )
+        self.held_bytes = self.gauge(
+            "kvorum_apply_held_bytes", "Memory of queued requests and of responses, which has a budget of 64 MiB."
         )
         self.batch_entries = self.histogram(
             "kvorum_apply_batch_entries", "Raft entries applied per event loop turn.", exponential_buckets(1, 10)

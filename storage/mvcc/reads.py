@@ -28,6 +28,7 @@ from storage import protobuf, row_keys, tags
 from storage.engine.base import Engine, Values
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import is_ended
+from storage.mvcc.sorted_runs import SortedRuns
 from storage.protobuf import varint
 from storage.row_keys import exclusive_end
 
@@ -161,12 +162,13 @@ def _without(ending: dict[int, int], entries: Iterator[tuple[bytes, bytes]]) -> 
 
 
 class Meter:
-    """Counts the work of a slice."""
+    """Counts the work of a slice, and the bytes that the read has `kept` for its response. The first slice is short, so
+    that a read shows cheaply whether it is a long one."""
 
-    __slots__ = ("_slice", "_spent")
+    __slots__ = ("_slice", "_spent", "kept")
 
     def __init__(self) -> None:
-        self._slice, self._spent = SLICE_BYTES, 0
+        self._slice, self._spent, self.kept = SLICE_BYTES, SLICE_BYTES - SLICE_BYTES // 16, 0
 
     def charge(self, cost: int) -> bool:
         """Add the cost of completed work. Returns True if the slice is used up: the caller must then yield."""
@@ -230,7 +232,7 @@ def range_steps(
     parts: list[bytes] | None = None,
 ) -> Steps[bytes]:
     """Execute a validated RangeRequest. This call raises FutureRevision or Compacted; the steps raise only engine
-    errors. If `parts` is given, a response in key order that exceeds LONG_BYTES is appended to it, and the result is
+    errors. If `parts` is given, a response that exceeds LONG_BYTES is appended to it, and the result is
     b""."""
     state = _state(view, request)
     if not request.range_end:
@@ -244,7 +246,7 @@ def range_steps(
         return _counted(state.entries(request.key, end) if keys is None else keys, meter)
     passes, rank = revision_filter(request), _rank(request)
     if passes is not None or rank is not None:
-        return _selected(state.entries(request.key, end), state, request, meter, passes, rank)
+        return _selected(state.entries(request.key, end), state, request, meter, passes, rank, parts)
     limited = request.limit > 0
     known = state.count(request.key, end) if limited else None
     keys = state.keys(request.key, end) if limited and known is None else None
@@ -281,6 +283,7 @@ def _page_of_values(
         last = kvs[-1]
         parts.append(_fields(kvs, keys_only))
         size += len(parts[-1])
+        meter.kept += len(parts[-1])
         if meter.charge(KEY_COST * len(kvs) + sum(map(len, kvs))):
             yield
     else:
@@ -305,6 +308,7 @@ def _page_of_entries(
             returned = protobuf.without_value(kv) if keys_only else kv
             parts.append(protobuf.field(tags.RANGE_RESPONSE_KVS, returned))
             size += len(returned)
+            meter.kept += len(returned)
         handles.clear()
 
     for entry in entries:
@@ -405,6 +409,7 @@ def _page(
         count += len(kvs)
         last = kvs[-1]
         body.append(_fields(kvs, keys_only))
+        meter.kept += len(body[-1])
         if meter.charge(KEY_COST * len(kvs) + sum(map(len, kvs))):
             yield
     for entry in entries:
@@ -419,6 +424,7 @@ def _page(
                 if len(handles) == _LOAD_KEYS or size > PIECE_BYTES:
                     kvs = state.load(handles)
                     body.append(_fields(kvs, keys_only))
+                    meter.kept += len(body[-1])
                     cost += sum(map(len, kvs)) - size  # the bytes that the handles did not account for
                     last, handles, size = kvs[-1], [], 0
             elif known is not None:
@@ -437,6 +443,10 @@ def _page(
         counts.remember(pb.KeyValue.FromString(last).key + b"\0", end, revision, count - limit)
         body.append(_MORE)
     body.append(_count(count))
+    return _joined(body, parts)
+
+
+def _joined(body: list[bytes], parts: list[bytes] | None) -> bytes:
     if parts is None or sum(map(len, body)) <= LONG_BYTES:
         return b"".join(body)
     parts += body
@@ -461,13 +471,12 @@ def _selected(
     meter: Meter,
     passes: Callable[[pb.KeyValue], bool] | None,
     rank: Callable[[pb.KeyValue], Any] | None,
+    parts: list[bytes] | None,
 ) -> Steps[bytes]:
     """Build the response to a range that is filtered, sorted or both."""
     limit = request.limit if request.limit > 0 else NO_LIMIT
-    backwards = request.sort_order == pb.RangeRequest.DESCEND
-    count, passed, added = 0, 0, 0  # `added`: bytes, since `kept` was last pruned
-    strips = request.keys_only
-    kept: list[tuple[Any, bytes]] = []  # rank and handle, or rank and KeyValue if it is stripped of its value
+    count, passed, strips = 0, 0, request.keys_only
+    best = SortedRuns(limit, request.sort_order == pb.RangeRequest.DESCEND)
     for entry in entries:
         loaded = b"" if entry is None else state.load([entry[1]])[0]
         if meter.charge(_SKIP_COST if entry is None else KEY_COST + len(loaded)):
@@ -479,42 +488,28 @@ def _selected(
         if passes is not None and not passes(kv):
             continue
         passed += 1
-        kept.append((rank(kv) if rank is not None else passed, protobuf.without_value(loaded) if strips else entry[1]))
-        added += len(loaded)
-        # Only the first `limit` in sort order can be in the response.
-        if len(kept) > 2 * limit + (0 if added > LONG_BYTES else 1000):
-            kept, added = _best(kept, limit, backwards), 0
-    kvs = [item for _, item in _best(kept, limit, backwards)]
-    if not strips:
-        kvs = yield from _loaded(kvs, state, meter)
-    return (yield from _response(kvs, passed > limit, count, meter))
-
-
-def _best(kept: list[tuple[Any, bytes]], limit: int, backwards: bool) -> list[tuple[Any, bytes]]:
-    return sorted(kept, key=lambda pair: pair[0], reverse=backwards)[:limit]  # ties stay in key order
-
-
-def _loaded(handles: list[bytes], state: State, meter: Meter) -> Steps[list[bytes]]:
-    kvs: list[bytes] = []
-    for at in range(0, len(handles), _LOAD_KEYS):
-        loaded = state.load(handles[at : at + _LOAD_KEYS])
-        kvs += loaded
-        if meter.charge(_LOAD_KEYS * _SKIP_COST + sum(map(len, loaded))):
+        item = protobuf.without_value(loaded) if strips else entry[1]
+        meter.kept += best.add(rank(kv) if rank is not None else passed, item)
+        if best.is_worth_pruning:
+            for freed in best.prune():
+                meter.kept -= freed
+                if meter.charge(_SKIP_COST):
+                    yield
+    body: list[bytes] = []
+    piece: list[bytes] = []
+    size = 0
+    for item in best.items():
+        piece.append(item if strips else state.load([item])[0])
+        size += len(piece[-1])
+        cost = KEY_COST + len(piece[-1])
+        if len(piece) == _BATCH_KEYS or size > PIECE_BYTES:
+            body.append(_fields(piece, False))
+            meter.kept += len(body[-1])
+            piece, size = [], 0
+        if meter.charge(cost):
             yield
-    return kvs
-
-
-def _response(kvs: list[bytes], more: bool, count: int, meter: Meter) -> Steps[bytes]:
-    body = []
-    for kv in kvs:
-        body.append(protobuf.field(tags.RANGE_RESPONSE_KVS, kv))
-        if meter.charge(_SKIP_COST + len(kv)):
-            yield
-    if more:
-        body.append(_MORE)
-    if count:
-        body.append(tags.RANGE_RESPONSE_COUNT + varint(count))
-    return b"".join(body)
+    body += [_fields(piece, False), _MORE if passed > limit else b"", _count(count)]
+    return _joined(body, parts)
 
 
 def revision_filter(request: pb.RangeRequest) -> Callable[[pb.KeyValue], bool] | None:

@@ -231,9 +231,10 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
     return decoder.put(payload) if method == _PUT else decoder.delete(payload)
 
 
-def admit(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes]:
-    """Validate a client's request against this member's limits. Returns its path, and the payload to propose or to
-    read, which is `payload` itself unless its encoding is unusual. For `strict`, see requests.check_duplicates.
+def admit(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
+    """Validate a client's request against this member's limits. Returns its path, the payload to propose or to
+    read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write. For `strict`, see
+    requests.check_duplicates.
 
     Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
@@ -242,14 +243,14 @@ def admit(method: int, payload: bytes, limits: Limits, strict: bool = False) -> 
     key = requests.single_key(payload) if method == _RANGE else None
     if key is not None:
         serializable = payload[len(key) + 2 :] == requests.SERIALIZABLE
-        return Path.SERIALIZABLE if serializable else Path.LINEARIZABLE, payload
+        return Path.SERIALIZABLE if serializable else Path.LINEARIZABLE, payload, None
     request, plain = _parse(method, payload, limits.max_txn_ops, False)
     if strict and isinstance(request, Txn):
         requests.check_duplicates(request, True)
     path = STORE_METHODS[method].path(request)
     if path is Path.WRITE and len(payload) > limits.max_request_bytes:
         raise errors.RequestTooLarge
-    return path, plain
+    return path, plain, request
 
 
 def cost(method: int, payload: bytes, stored: StoredSize = len) -> int:

@@ -52,6 +52,7 @@ class ReadView:
         self.latest: State = LatestState(engine, tombstones.ending, key_counts)
         self.oldest = _NO_REVISION
         """The oldest past revision that the read uses."""
+        self.meter = Meter()
         self.parts: list[bytes] | None = None
         """If this is a list, a long range response is appended to it instead of being joined."""
 
@@ -61,13 +62,13 @@ class ReadView:
 
 
 def read_range(store: Store, view: ReadView, request: pb.RangeRequest) -> Steps[bytes]:
-    return range_steps(view, request, Meter(), store.page_counts, view.parts)
+    return range_steps(view, request, view.meter, store.page_counts, view.parts)
 
 
 def read_txn(store: Store, view: ReadView, request: Txn) -> Steps[bytes]:
     if not requests.read_only(request):
         raise errors.Unimplemented
-    return txn.read(view, request, Meter(), store.read_operations)
+    return txn.read(view, request, view.meter, store.read_operations)
 
 
 def hash_all(store: Store, view: ReadView, request: pb.HashRequest) -> Steps[bytes]:

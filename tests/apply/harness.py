@@ -82,6 +82,15 @@ class ApplydHarness:
         self.inbox.setdefault(identity, []).extend(wire.decode(b"".join(records)))
         return []
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return 0
+
+    def disconnect(self, identity: bytes) -> None:
+        raise AssertionError("every client reads")
+
+    def pause(self, identity: bytes, paused: bool) -> None:
+        """Frames that arrive all the same are queued behind the others."""
+
     def export(self, order: ExportOptions) -> Export:
         self.exports.append(Export(order))
         return self.exports[-1]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 import time
+from functools import partial
+from itertools import count
 from typing import Any
 
 from cluster.apply.auth.builder import AuthOptions
@@ -23,6 +25,9 @@ from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents
 from storage.state.requests import Limits
+
+STEP_SECONDS = 0.0005
+"""What every step of a job costs, so that a turn has eight."""
 
 
 class NoFetcher:
@@ -71,6 +76,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "rng": random.Random(),
         "address": lambda identity: "",
         "audit": None,
+        "work_clock": partial(next, count(0, STEP_SECONDS)),
         "secret": b"",
         "token_seconds": 300,
         "jwt": None,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.reads.reader import HASHES_MAX
 from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -41,7 +40,7 @@ def test_a_physical_compaction_is_answered_after_the_sweep(harness: ApplydHarnes
 
 
 def test_long_answers_about_leases_are_made_in_slices_while_others_are_answered(harness: ApplydHarness) -> None:
-    """A lease with many keys, and many leases; a client's second long answer waits for the first."""
+    """A lease with many keys, and many leases."""
     harness.apply._lessor._lead_proposed = (0, -ELECTION)
     harness.turn()
     harness.commit(*harness.sent_to_raft(Propose))  # makes it the lessor
@@ -64,9 +63,7 @@ def test_long_answers_about_leases_are_made_in_slices_while_others_are_answered(
     while len(came) < 2:
         assert not harness.apply.idle
         harness.turn()
-        found = harness.answers(b"keys")
-        assert len(found) < 2
-        came += found.items()
+        came += harness.answers(b"keys").items()
     for number, (id, (status, payload)) in enumerate(came):
         answer = pb.LeaseTimeToLiveResponse.FromString(payload)
         assert (id, status, answer.ID, answer.grantedTTL, len(answer.keys)) == (number + 1, 0, 7, 60, 18_000)
@@ -74,16 +71,14 @@ def test_long_answers_about_leases_are_made_in_slices_while_others_are_answered(
     assert (status, len(pb.LeaseLeasesResponse.FromString(payload).leases)) == (0, 5000)
 
 
-def test_hashes_are_made_one_at_a_time_and_delay_no_other_request(harness: ApplydHarness) -> None:
-    """They do not even delay other long reads of the same client, because all clients of the gateway are one client
-    here."""
+def test_hashes_delay_no_other_request(harness: ApplydHarness) -> None:
     puts = [pb.PutRequest(key=b"%05d" % n).SerializeToString() for n in range(9000)]
     harness.turn(ClientFrame(b"w", b"".join(wire.encode(Method.PUT, Kind.CALL, 0, 1, one) for one in puts)))
     harness.commit(*harness.sent_to_raft(Propose))
     harness.catch_up()
-    calls = [wire.encode(Method.HASH_KV, Kind.CALL, 0, id, b"") for id in range(1, HASHES_MAX + 3)]
+    calls = [wire.encode(Method.HASH_KV, Kind.CALL, 0, id, b"") for id in range(1, 5)]
     harness.turn(ClientFrame(b"c", b"".join(calls)))
-    assert harness.answers() == {HASHES_MAX + 2: (Code.RESOURCE_EXHAUSTED, b"etcdserver: too many requests")}
+    assert harness.answers() == {}
     few = pb.RangeRequest(key=b"0", range_end=b"00009", serializable=True).SerializeToString()
     harness.turn(ClientFrame(b"c", wire.encode(Method.RANGE, Kind.CALL, 0, 1000, few)))
     ((id, (status, payload)),) = harness.answers().items()
@@ -91,10 +86,8 @@ def test_hashes_are_made_one_at_a_time_and_delay_no_other_request(harness: Apply
     came: list[tuple[int, tuple[int, bytes]]] = []
     while not harness.apply.idle:
         harness.turn()
-        found = harness.answers()
-        assert len(found) < 2
-        came += found.items()
-    assert [id for id, _ in came] == list(range(1, HASHES_MAX + 2))
+        came += harness.answers().items()
+    assert [id for id, _ in came] == [1, 2, 3, 4]
     assert len({(status, payload) for _, (status, payload) in came}) == 1
     assert pb.HashKVResponse.FromString(came[0][1][1]).hash_revision == 9001
 

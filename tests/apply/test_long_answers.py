@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.reads import long_responses
+from cluster.apply.calls import outbox
+from cluster.apply.reads import long_reads
 from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -23,7 +24,8 @@ def harness(monkeypatch: pytest.MonkeyPatch) -> ApplydHarness:
     """A process whose store has 40 keys, and for which 1000 bytes are much."""
     monkeypatch.setattr(reads, "LONG_BYTES", 1000)
     monkeypatch.setattr(reads, "_BATCH_KEYS", 2)
-    monkeypatch.setattr(long_responses, "PART_BYTES", 300)
+    monkeypatch.setattr(long_reads, "PART_BYTES", 300)
+    monkeypatch.setattr(outbox, "SPACE_BYTES", 300)
     made = attached()
     for number in range(40):
         made.turn(ClientFrame(b"gateway", put(number, b"key-%02d" % number, b"x" * 40)))
@@ -66,16 +68,15 @@ def test_a_gateway_gets_parts_and_the_others_the_same_in_one_piece(harness: Appl
 
 
 def test_others_are_served_between_two_parts(harness: ApplydHarness) -> None:
-    """Also with lists, as long as they are not long ones, too: two of those at a time are enough to hold."""
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     few = pb.RangeRequest(key=b"key-01", range_end=b"key-03", serializable=True).SerializeToString()
     one = get(CLIENT | 2, b"key-01", serializable=True)
     harness.turn(ClientFrame(b"gateway", one + wire.encode(Method.RANGE, Kind.CALL, 0, CLIENT | 3, few)))
+    harness.turn()
     replies = [record.id & 7 for record in harness.inbox[b"gateway"] if record.kind == Kind.REPLY]
     assert replies == [2, 3]
     for id in (4, 5):
         harness.turn(ClientFrame(b"gateway", everything(CLIENT | id)))
-    assert {record.id & 7 for record in harness.inbox[b"gateway"]} == {1, 2, 3, 4}
     while not harness.apply.idle:
         harness.turn()
     for id in (1, 4, 5):
@@ -88,14 +89,14 @@ def test_a_client_without_room_gets_the_next_part_later(
 ) -> None:
     took, reply = [], harness.reply
     monkeypatch.setattr(
-        harness.apply._calls.outbox, "_reply", lambda identity, records: took.append(len(records)) or records
+        harness, "reply", lambda identity, records: took.append(len(records)) or records
     )
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     for _ in range(20):
         harness.turn()
     assert max(took) == 1, "nothing is produced for a client that doesn't read"
     assert harness.apply.retry
-    monkeypatch.setattr(harness.apply._calls.outbox, "_reply", reply)
+    monkeypatch.setattr(harness, "reply", reply)
     for _ in range(40):
         harness.turn()
     assert len(whole(harness.inbox[b"gateway"]).kvs) == 40
@@ -104,8 +105,8 @@ def test_a_client_without_room_gets_the_next_part_later(
 def test_the_answer_of_a_client_that_is_gone_is_forgotten(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(harness.apply._calls.outbox, "_reply", lambda identity, records: None)
+    monkeypatch.setattr(harness, "reply", lambda identity, records: None)
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     harness.turn()
-    assert not harness.apply._reads.reader._long._responses
+    assert not harness.apply._reads.reader.long.count
     assert harness.apply.idle

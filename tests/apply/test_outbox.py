@@ -7,13 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from cluster.apply.calls import outbox
-from cluster.apply.calls.outbox import TURN_BYTES, UNSENT_BYTES_MAX, Outbox
-from cluster.apply.session.callers import Caller
-from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
-
-ONE = pb.RangeRequest(key=b"a").SerializeToString()
-MANY = pb.RangeRequest(key=b"a", range_end=b"z").SerializeToString()
+from cluster.apply.calls.outbox import SPACE_BYTES, STALLED_TICKS, UNSENT_BYTES_MAX, Outbox
+from cluster.scheduler import Scheduler, Share
 
 
 class OutboxHarness:
@@ -22,9 +17,13 @@ class OutboxHarness:
     def __init__(self) -> None:
         self.room: dict[bytes, int | None] = {}
         self.sent: dict[bytes, list[bytes]] = {}
+        self.queued: dict[bytes, int] = {}
         self.tried: list[bytes] = []
+        self.gone: list[bytes] = []
         self.dropped = 0
-        self.outbox = Outbox(self.reply, self.drop)
+        self.scheduler = Scheduler(float, 1 << 20)
+        self.job = Share(self.scheduler.connect(""))
+        self.outbox = Outbox(self, self.scheduler, self.drop, self.gone.append, lambda identity: identity == b"gateway")
 
     def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes] | None:
         self.tried.append(identity)
@@ -34,15 +33,14 @@ class OutboxHarness:
         self.sent.setdefault(identity, []).extend(records[:room])
         return list(records[room:])
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return self.queued.get(identity, 0)
+
+    def disconnect(self, identity: bytes) -> None:
+        self.room[identity] = None
+
     def drop(self, count: int) -> None:
         self.dropped += count
-
-    def due(self) -> list[int]:
-        return [caller.id for caller, _ in self.outbox.due()]
-
-
-def caller(identity: bytes = b"c", id: int = 1) -> Caller:
-    return Caller(identity, id, Method.RANGE)
 
 
 @pytest.fixture
@@ -87,98 +85,59 @@ def test_beyond_the_bound_the_newest_answers_are_dropped_and_counted(harness: Ou
 
 def test_one_answer_is_kept_however_large_and_costs_the_others_nothing(harness: OutboxHarness) -> None:
     harness.room[b"c"] = 0
-    for size in (10, 3 * UNSENT_BYTES_MAX, TURN_BYTES):
+    for size in (10, 3 * UNSENT_BYTES_MAX, UNSENT_BYTES_MAX // 2):
         harness.outbox.put(b"c", bytes(size))
     harness.outbox.flush()
     assert harness.dropped == 0
 
 
-def test_a_client_that_takes_nothing_gets_no_further_read_done(harness: OutboxHarness) -> None:
+@pytest.mark.parametrize("room_later", [1000, None])
+def test_job_waits_until_its_connection_has_no_unsent_responses(harness: OutboxHarness, room_later) -> None:
     harness.room[b"c"] = 0
-    harness.outbox.put(b"c", b"answer")
+    harness.outbox.put(b"c", b"response")
     harness.outbox.flush()
-    for payload in (ONE, MANY):
-        assert not harness.outbox.may_read(caller(), payload)
-        assert harness.outbox.may_read(caller(b"d"), payload)
-    assert harness.outbox.wait(caller(), MANY)
-    assert harness.due() == []
-    assert not harness.outbox.busy
-    harness.room[b"c"] = 1000
+    assert harness.outbox.has_space(b"d", harness.job)
+    assert not harness.outbox.has_space(b"c", harness.job)
     harness.outbox.flush()
-    assert harness.outbox.busy
-    assert harness.due() == [1]
-
-
-def test_a_client_has_one_long_read_at_a_time_and_reads_of_one_key_beside_it(harness: OutboxHarness) -> None:
-    harness.outbox.begin_scan(b"c")
-    assert not harness.outbox.may_read(caller(), MANY)
-    assert harness.outbox.may_read(caller(), ONE)
-    harness.outbox.wait(caller(), MANY)
-    assert harness.due() == []
-    harness.outbox.end_scan(b"c")
-    assert harness.due() == [1]
-
-
-def test_a_turn_that_has_produced_enough_begins_no_more_reads(harness: OutboxHarness) -> None:
-    harness.outbox.put(b"d", bytes(TURN_BYTES))
-    assert not harness.outbox.may_read(caller(), ONE)
-    harness.outbox.wait(caller(), ONE)
-    assert harness.due() == []
+    assert not harness.scheduler.busy
+    harness.room[b"c"] = room_later
     harness.outbox.flush()
-    assert harness.outbox.busy
-    assert harness.due() == [1]
-    harness.outbox.put(b"c", b"its answer")
-    harness.outbox.flush()
-    assert harness.outbox.may_read(caller(), MANY)
-
-
-def test_clients_that_wait_take_turns(harness: OutboxHarness) -> None:
-    for id in range(4):
-        harness.outbox.wait(caller(b"c", id), MANY)
-    harness.outbox.wait(caller(b"d", 10), MANY)
-    assert harness.due() == [0, 10, 1, 2, 3]
-
-
-def test_a_client_whose_last_read_had_no_answer_yet_takes_the_parts_of_it(harness: OutboxHarness) -> None:
-    """It would never be asked for one: nothing leaves for it that could settle it."""
-    harness.room[b"c"] = 0
-    harness.outbox.put(b"c", b"1")
-    harness.outbox.flush()
-    assert harness.outbox.wait(caller(), MANY)
-    assert not harness.outbox.has_space(b"c")
-    harness.room[b"c"] = 1000
-    harness.outbox.flush()
-    assert harness.due() == [1]
-    assert harness.outbox.has_space(b"c")
-    harness.outbox.flush()
-    assert harness.outbox.unlimited
-
-
-def test_too_many_reads_that_wait_are_refused(harness: OutboxHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outbox, "WAITING_MAX", 2)
-    assert harness.outbox.wait(caller(), MANY)
-    assert harness.outbox.wait(caller(), MANY)
-    assert not harness.outbox.wait(caller(), MANY)
-    assert harness.due() == [1, 1]
-    assert harness.outbox.wait(caller(), MANY)
-    monkeypatch.setattr(outbox, "WAITING_BYTES_MAX", 2 * len(MANY))
-    assert harness.outbox.wait(caller(), MANY)
-    assert not harness.outbox.wait(caller(), MANY)
-
-
-def test_the_reads_of_a_client_that_is_gone_are_forgotten(
-    harness: OutboxHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(outbox, "WAITING_MAX", 1)
-    harness.room[b"c"] = 0
-    harness.outbox.put(b"c", b"answer")
-    harness.outbox.flush()
-    harness.outbox.wait(caller(), MANY)
-    harness.room[b"c"] = None
-    harness.outbox.flush()
+    assert harness.scheduler.busy
     assert not harness.outbox.blocked
-    assert not harness.outbox.busy
-    assert harness.outbox.wait(caller(b"d"), MANY), "its place is free"
+    assert harness.gone == ([] if room_later else [b"c"])
+
+
+def test_job_waits_for_the_flush_once_its_connection_has_enough(harness: OutboxHarness) -> None:
+    harness.outbox.put(b"c", bytes(SPACE_BYTES))
+    assert harness.outbox.has_space(b"d", harness.job)
+    assert not harness.outbox.has_space(b"c", harness.job)
+    harness.outbox.flush()
+    assert harness.scheduler.busy
+    assert harness.outbox.has_space(b"c", harness.job)
+
+
+def test_queued_responses_count_against_the_budget_except_for_the_largest(harness: OutboxHarness) -> None:
+    for identity, size in ((b"c", 100_000), (b"d", 200_000), (b"e", 9_000_000)):
+        harness.queued[identity] = size
+        harness.outbox.put(identity, bytes(size))
+    harness.outbox.flush()
+    assert harness.scheduler.root.held == 300_000
+    harness.queued.clear()
+    harness.outbox.flush()
+    assert harness.scheduler.root.held == 0
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+def test_only_a_stalled_client_is_disconnected_and_only_if_memory_is_short(harness: OutboxHarness, is_short) -> None:
+    for identity in (b"stalled", b"slow", b"gateway"):
+        harness.queued[identity] = 100_000
+        harness.outbox.put(identity, bytes(100_000))
+    harness.outbox.flush()
+    count = 0
+    for _ in range(3 * STALLED_TICKS):
+        harness.queued[b"slow"] -= 1
+        count += harness.outbox.tick(memory_is_short=is_short)
+    assert (count, harness.gone) == ((1, [b"stalled"]) if is_short else (0, []))
 
 
 def test_of_many_clients_that_take_nothing_some_are_tried_each_turn(harness: OutboxHarness) -> None:

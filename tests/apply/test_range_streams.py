@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
-
 import pytest
 
 from cluster.apply.reads import range_streams
@@ -12,7 +10,7 @@ from cluster.apply.session.callers import Caller
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
-from storage.keyspace import Keyspace
+from storage.keyspace import Keyspace, Scan
 from storage.mvcc import reads
 from storage.protobuf import field, varint
 from tests.storage.memory_engine import MemoryEngine
@@ -22,28 +20,40 @@ ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 class Host:
-    """The reader, the replies and the outbox of the apply process."""
+    """The reader, the replies and the outbox of the apply process. A turn runs one slice."""
 
     def __init__(self) -> None:
         self.store = Store(MemoryEngine())
         self.keyspace: Keyspace = self.store.keyspace
         self.asked: list[Caller] = []
+        self.reads: list[tuple[Caller, Scan | None]] = []
         self.said: dict[int, list[wire.Record]] = {}
-        self.room = True
         self.away: set[bytes] = set()
-        self.streams = RangeStreams(self.keyspace, self, self, self)  # type: ignore[arg-type]
+        self.replies = self.outbox = self
+        self.streams = RangeStreams(self.keyspace, self, self)  # type: ignore[arg-type]
 
     def header(self, revision: int) -> bytes:
         return field(b"\x0a", b"\x18" + varint(revision))
 
     def add(self, caller: Caller, payload: bytes, *, serializable: bool) -> None:
         if serializable:
-            self.streams.begin(caller, payload)
+            self.read(caller, payload)
         else:
             self.asked.append(caller)
 
-    def has_space(self, identity: bytes) -> bool:
-        return self.room
+    def read(self, caller: Caller, payload: bytes) -> None:
+        self.reads.append((caller, None))
+
+    def cancel(self, caller: Caller) -> None:
+        self.reads = [read for read in self.reads if read[0] != caller]
+
+    def turn(self) -> None:
+        caller, scan = self.reads.pop(0)
+        work = self.streams.read_part(caller, b"") if scan is None else scan.step() or scan
+        if isinstance(work, Scan):
+            self.reads.append((caller, work))
+        elif work is not None:
+            self.streams.send_part(caller, work)
 
     def put(self, identity: bytes, record: bytes) -> None:
         (one,) = wire.decode(record)
@@ -65,12 +75,12 @@ class Host:
 
     def confirm(self) -> None:
         for caller in self.asked:
-            self.streams.begin(caller, b"")
+            self.read(caller, b"")
         self.asked.clear()
 
     def run(self) -> None:
-        while self.streams.busy:
-            self.streams.turn()
+        while self.reads:
+            self.turn()
 
     def parts(self, id: int = 1) -> list[pb.RangeResponse]:
         """Of a stream that has come to its end."""
@@ -158,7 +168,7 @@ def test_all_parts_are_of_the_revision_of_the_first(host: Host) -> None:
     assert host.said == {}
     host.confirm()
     before = host.store.range(b"\0", b"\0")
-    host.streams.turn()
+    host.turn()
     assert len(host.said[1]) == 1
     host.store.delete(b"k01", b"k03")
     host.store.put(b"k005", b"later")
@@ -170,7 +180,7 @@ def test_all_parts_are_of_the_revision_of_the_first(host: Host) -> None:
 def test_a_compaction_of_its_revision_ends_it(host: Host) -> None:
     fill(host, 30)
     host.open(serializable=True, **ALL)
-    host.streams.turn()
+    host.turn()
     host.store.put(b"k000", b"later")
     host.store.compact(host.keyspace.revision)
     host.run()
@@ -218,30 +228,17 @@ def test_a_revision_that_is_not_there_ends_it(host: Host) -> None:
     assert (end.kind, end.status) == (Kind.STREAM_CLOSE, errors.FutureRevision.code)
 
 
-def test_nothing_is_made_for_who_takes_nothing(host: Host) -> None:
-    fill(host, 30)
-    host.open(1, serializable=True, **ALL)
-    host.room = False
-    assert not host.streams.busy
-    host.streams.turn()
-    assert host.said == {}
-    host.room = True
-    host.run()
-    assert len(joined(host.parts()).kvs) == 30
-
-
 def test_a_paused_stream_says_nothing_until_it_is_resumed(host: Host) -> None:
     fill(host, 30)
     host.open(1, serializable=True, **ALL)
     host.say(Kind.STREAM_PAUSE)
-    assert not host.streams.busy
     host.open(2, serializable=True, **ALL)
     host.run()
     assert len(joined(host.parts(2)).kvs) == 30, "others go on"
     assert host.said == {}
     host.say(Kind.STREAM_RESUME)
     host.say(Kind.STREAM_RESUME)
-    host.streams.turn()
+    host.turn()
     host.say(Kind.STREAM_PAUSE)
     host.run()
     assert len(host.said[1]) == 1
@@ -305,7 +302,7 @@ def test_streams_take_turns(host: Host, monkeypatch: pytest.MonkeyPatch) -> None
     host.open(1, serializable=True, **ALL)
     host.open(2, serializable=True, **ALL)
     for _ in range(4):
-        host.streams.turn()
+        host.turn()
     assert [len(said) for said in host.said.values()] == [2, 2]
 
 
@@ -317,15 +314,16 @@ def test_a_stream_that_was_closed_is_forgotten_whatever_it_was_doing(
     host.open(1, **ALL)
     host.say(Kind.STREAM_CLOSE)
     host.confirm()
+    host.run()
     host.open(2, serializable=True, **ALL)
-    host.streams.turn()
-    assert host.streams._working is not None, "in the middle of a part"
+    host.turn()
+    assert host.reads[-1][1] is not None, "in the middle of a part"
     host.say(Kind.STREAM_CLOSE, 2)
     host.open(3, serializable=True, **ALL)
     host.say(Kind.STREAM_PAUSE, 3)
     host.say(Kind.STREAM_CLOSE, 3)
     host.say(Kind.STREAM_CLOSE, 4)
-    assert not host.streams.busy
+    assert not host.reads
     assert (host.said, len(host.streams), host.streams._bytes) == ({}, 0, 0)
 
 
@@ -361,37 +359,6 @@ def test_there_are_bounds(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_streams, "REQUESTS_BYTES_MAX", 1000)
     with pytest.raises(errors.TooManyRequests):
         host.open(3, key=bytes(1000))
-
-
-def test_a_stream_ends_when_its_user_loses_the_permission(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(range_streams, "FIRST_KEYS", 2)
-    host = Host()
-    for number in range(10):
-        host.store.put(b"%d" % number, b"v")
-    hash = b64encode(b"hash").decode()
-    for request in (
-        pb.AuthRoleAddRequest(name="root"),
-        pb.AuthUserAddRequest(name="root", hashedPassword=hash),
-        pb.AuthUserGrantRoleRequest(user="root", role="root"),
-        pb.AuthEnableRequest(),
-    ):
-        host.store.write(request)
-    permitted = iter([True, False])
-
-    def guard(caller: Caller, payload: bytes) -> None:
-        if not next(permitted):
-            raise errors.PermissionDenied
-
-    monkeypatch.setattr(host, "guard", guard, raising=False)
-    host.open(**ALL, serializable=True)
-    host.run()
-    *parts, end = host.said[1]
-    assert len(parts) == 1
-    assert (end.kind, end.status, end.payload.decode()) == (
-        Kind.STREAM_CLOSE,
-        errors.PermissionDenied.code,
-        errors.PermissionDenied.text,
-    )
 
 
 @pytest.mark.parametrize("options", [{}, {"limit": 12}, {"keys_only": True}, {"count_only": True}])

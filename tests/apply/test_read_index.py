@@ -31,7 +31,7 @@ def test_a_read_is_answered_when_all_up_to_its_index_is_applied() -> None:
     reads.confirmed(context, 5)
     assert reads.pop_ready(4) == []
     assert names(reads.pop_ready(5)) == [b"a"]
-    assert (reads.pop_ready(5), reads.waiting, reads.bytes) == ([], 0, 0)
+    assert (reads.pop_ready(5), reads.waiting) == ([], 0)
 
 
 def test_a_read_joins_no_question_that_was_asked_before_it() -> None:
@@ -118,5 +118,5 @@ def test_a_read_is_given_up_by_its_age_whatever_it_waits_for() -> None:
     reads.add(read(b"young", 5))
     assert reads.expire(0) == []
     assert sorted(names(reads.expire(4))) == [b"arrived", b"asked", b"confirmed", b"early"]
-    assert (reads.waiting, reads.bytes) == (1, len(b"young"))
+    assert reads.waiting == 1
     assert reads.expire(4) == []

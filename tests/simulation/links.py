@@ -160,9 +160,19 @@ class ApplyLink:
     def set_visible_revision(self, revision: int) -> None:
         self.node.shown = max(self.node.shown, revision)
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> None:
+    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
         for frame, _ in frames_of(records):
             self.node.reply(identity, frame)
+        return []
+
+    def queued_bytes(self, identity: bytes) -> int:
+        return 0
+
+    def disconnect(self, identity: bytes) -> None:
+        raise AssertionError("every client reads")
+
+    def pause(self, identity: bytes, paused: bool) -> None:
+        """Frames that arrive all the same are queued behind the others."""
 
 
 class WatchLink:

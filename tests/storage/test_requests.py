@@ -290,7 +290,7 @@ def test_junk_is_malformed_or_understood_and_nothing_else() -> None:
                     good[dice.randrange(len(good))] = dice.randrange(256)
             payload = bytes(good[: dice.randint(0, len(good))])
         try:
-            path, _ = admit(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
+            path, *_ = admit(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
         except errors.Refused:
             continue
         assert path in Path
@@ -311,7 +311,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
         key = requests.single_key(payload)
         if key is not None:
             read = pb.RangeRequest.FromString(payload)
-            path, _ = methods.admit(Method.RANGE, payload, requests.Limits())
+            path, *_ = methods.admit(Method.RANGE, payload, requests.Limits())
             assert path is (requests.Path.SERIALIZABLE if read.serializable else requests.Path.LINEARIZABLE)
             read.serializable = False
             assert read in (pb.RangeRequest(key=key), pb.RangeRequest(key=key, limit=1))

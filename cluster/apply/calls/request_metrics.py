@@ -17,7 +17,6 @@ from kvorum.wire import Method
 from storage.state.operations import Operations
 
 _RANGE: Final = int(Method.RANGE)
-_RANGE_STREAM: Final = int(Method.RANGE_STREAM)
 _PROMOTE: Final = int(Method.MEMBER_PROMOTE)
 _FAST_SECONDS: Final = 0.0001
 """The first bucket of the range latency histogram. Ranges that fall into it are added once per turn."""
@@ -87,11 +86,6 @@ class RequestMetrics:
             self._metrics.hash_seconds.observe(seconds)
         elif succeeded and method == Method.HASH_KV:
             self._metrics.hash_kv_seconds.observe(seconds)
-
-    def streamed(self, method: int) -> None:
-        """Count a read whose handler sends the response itself."""
-        if method == _RANGE_STREAM:
-            self._reads.ranges += 1
 
     def flush(self) -> None:
         """Add this turn's counts to the metrics."""

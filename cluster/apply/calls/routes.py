@@ -30,7 +30,10 @@ class Route(NamedTuple):
     stream: StreamHandler | None = None
     """Handles every record of a streaming method, instead of `call`."""
     read: ReadHandler | None = None
-    """Replaces Keyspace.read. It runs when the store is recent enough for the request."""
+    """Replaces Keyspace.read. It runs when the store is recent enough for the request. If it returns a large result
+    or a Scan, it can run again later."""
+    respond: Callable[[Caller, Result], None] | None = None
+    """Receives the result of the read, instead of its caller."""
     prepare: Callable[[bytes], bytes] | None = None
     """Completes a write before it is proposed, so that applying it is deterministic."""
     check_call: PermissionCheck | None = None

@@ -10,6 +10,7 @@ from cluster.apply.reads.range_streams import RangeStreams
 from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.reads.reader import Reader
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS, Recovery
+from cluster.apply.reads.store_reads import StoreReads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.store_health import StoreHealth
 from storage.keyspace import Keyspace
@@ -27,5 +28,5 @@ def build_reads(session: Session, calls: Calls, guard: CallHandler, health: Stor
     """`guard` raises an error if the caller may not perform a read."""
     keyspace, raft, pending = session.keyspace, session.raft, PendingReads()
     recovery = Recovery(keyspace, raft, pending, RECOVERY_ELECTIONS * raft.election_ticks)
-    reader = Reader(session, calls, pending, guard, health)
-    return Reads(pending, recovery, reader, RangeStreams(keyspace, reader, calls.replies, calls.outbox), keyspace)
+    reader = Reader(session, calls, pending, StoreReads(session, calls, guard, health))
+    return Reads(pending, recovery, reader, RangeStreams(keyspace, reader, calls), keyspace)

@@ -7,8 +7,7 @@ All parts have the same revision: the requested one, or the newest when the firs
 stream holds only the next key, and no iterator or snapshot. So a stream that its client does not read costs a hundred
 bytes, however long it stays open. If its revision is compacted meanwhile, it ends with that error.
 
-Across all streams, one part is produced at a time, in one slice of work (storage/mvcc/reads.py) per turn, and only if
-its client's queue has space. So the memory for all streams is one part plus the unsent responses in the outbox. A
+Each part is a read of its own (cluster/apply/reads/reader.py), so it gets its client's share of time and memory. A
 client can apply backpressure in three ways: it pauses the stream (as the gateway does when its own client reads
 slowly), it stops reading, or it limits the number of parts that it accepts.
 
@@ -20,19 +19,16 @@ from __future__ import annotations
 
 import struct
 
-from cluster.apply.calls.outbox import Outbox
-from cluster.apply.calls.replies import Replies
+from cluster.apply.calls.builder import Calls
 from cluster.apply.reads.reader import Reader
 from cluster.apply.session.callers import Caller
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage import protobuf, tags
-from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace, Result, Scan
 from storage.mvcc.reads import Page
 from storage.state import methods
-from storage.state.results import error_result
 
 FIRST_KEYS = 10
 """Keys in the first part. It is small, as in etcd, so that the client gets it soon."""
@@ -48,17 +44,16 @@ _PARTS = struct.Struct("<I")
 
 
 class _Stream:
-    __slots__ = ("caller", "count", "held", "left", "page", "request", "revision", "size", "tail", "window", "work")
-
-    def __init__(self, caller: Caller, request: pb.RangeRequest, size: int) -> None:
-        self.caller, self.request, self.size = caller, request, size
+    def __init__(self, caller: Caller, request: pb.RangeRequest, payload: bytes) -> None:
+        self.caller, self.request, self.payload = caller, request, payload
+        self.is_latest = request.revision <= 0
         self.left = request.limit if request.limit > 0 else 1 << 63
-        self.revision = 0  # in the header of the last part; 0 until the read can start
+        self.revision = 0  # in the header of the last part
         self.count = 0  # keys in the parts so far
         self.held = False  # paused by STREAM_PAUSE
         self.window: int | None = None  # the parts that the client still accepts; None: no limit
         self.page = Page()
-        self.work: Scan | None = None
+        self.reading = True  # the reader has its next part
         self.tail: bytes | None = None  # the last part, while the keys beyond the limit are counted
 
     @property
@@ -69,22 +64,15 @@ class _Stream:
 class RangeStreams:
     """All open streams."""
 
-    def __init__(self, keyspace: Keyspace, reader: Reader, replies: Replies, outbox: Outbox) -> None:
-        self._keyspace, self._reader, self._replies, self._outbox = keyspace, reader, replies, outbox
+    def __init__(self, keyspace: Keyspace, reader: Reader, calls: Calls) -> None:
+        self._keyspace, self._reader, self._replies, self._outbox = keyspace, reader, calls.replies, calls.outbox
         self._streams: dict[bytes, dict[int, _Stream]] = {}  # by client and id
         self._count = 0
-        self._ready: dict[bytes, dict[_Stream, None]] = {}  # streams that need a part, by client, in order
-        self._working: _Stream | None = None
         self._ticks = 0
         self._bytes = 0
 
     def __len__(self) -> int:
         return self._count
-
-    @property
-    def busy(self) -> bool:
-        """Whether the next turn can work on a part."""
-        return self._working is not None or any(self._outbox.has_space(identity) for identity in self._ready)
 
     # ---- requests
 
@@ -107,10 +95,7 @@ class RangeStreams:
                 if kind != Kind.STREAM_RESUME or len(payload) != _PARTS.size:
                     raise errors.Malformed
                 stream.window = (stream.window or 0) + _PARTS.unpack(payload)[0]
-            if stream.paused:
-                self._not_ready(stream)
-            elif stream.revision and stream is not self._working:
-                self._needs_part(stream)
+            self._read_next(stream)
 
     def _open(self, caller: Caller, payload: bytes) -> None:
         request = methods.parse(Method.RANGE, payload)
@@ -128,22 +113,15 @@ class RangeStreams:
             raise errors.Unimplemented("RangeStream does not support revision filters")
         if self._count >= STREAMS_MAX or self._bytes + len(payload) > REQUESTS_BYTES_MAX:
             raise errors.TooManyRequests
-        self._streams.setdefault(caller.identity, {})[caller.id] = _Stream(caller, request, len(payload))
+        self._streams.setdefault(caller.identity, {})[caller.id] = _Stream(caller, request, payload)
         self._count += 1
+        self._keyspace.read_operations.ranges += 1
         self._bytes += len(payload)
         try:
             self._reader.add(caller, payload, serializable=request.serializable)
         except errors.KvorumError:
             self.drop(caller)
             raise
-
-    def begin(self, caller: Caller, payload: bytes) -> None:
-        """Start producing parts: the store is now recent enough."""
-        stream = self._find(caller)
-        if stream is not None:
-            stream.revision = self._keyspace.revision
-            if not stream.paused:
-                self._needs_part(stream)
 
     def drop(self, caller: Caller) -> None:
         """Forget the stream, if it is open."""
@@ -154,10 +132,9 @@ class RangeStreams:
             if not of_client:
                 del self._streams[caller.identity]
             self._count -= 1
-            self._bytes -= stream.size
-            self._not_ready(stream)
-            if self._working is stream:
-                self._working = None
+            self._bytes -= len(stream.payload)
+            if stream.reading:
+                self._reader.cancel(caller)
 
     def on_disconnect(self, identity: bytes) -> None:
         """Forget the streams of a client that has disconnected."""
@@ -167,29 +144,6 @@ class RangeStreams:
     def _find(self, caller: Caller) -> _Stream | None:
         return self._streams.get(caller.identity, {}).get(caller.id)
 
-    def _needs_part(self, stream: _Stream) -> None:
-        self._ready.setdefault(stream.caller.identity, {})[stream] = None
-
-    def _not_ready(self, stream: _Stream) -> None:
-        of_client = self._ready.get(stream.caller.identity, {})
-        if stream in of_client:
-            del of_client[stream]
-            if not of_client:
-                del self._ready[stream.caller.identity]
-
-    # ---- the work
-
-    def turn(self) -> None:
-        """Do one slice of work on a part, if a stream needs one and its client's queue has space."""
-        if self._working is None and self._ready:
-            identity = next(filter(self._outbox.has_space, self._ready), None)
-            if identity is not None:
-                self._working = next(iter(self._ready[identity]))
-                self._ready[identity] = self._ready.pop(identity)  # the other clients come first next time
-                self._not_ready(self._working)
-        if self._working is not None:
-            self._step(self._working)
-
     def tick(self) -> None:
         self._ticks += 1
         if self._ticks % PROBE_TICKS == 0:
@@ -197,16 +151,34 @@ class RangeStreams:
                 if any(one.paused for one in of_client.values()) and self._outbox.is_gone(identity):
                     self.on_disconnect(identity)
 
-    def _step(self, stream: _Stream) -> None:
-        try:
-            result = stream.work.step() if stream.work is not None else self._read(stream)
-        except StoreDamaged as found:
-            result = error_result(self._reader.health.found(found), stream.revision)
-        if result is None or isinstance(result, Scan):
-            stream.work = result or stream.work
+    # ---- the parts
+
+    def _read_next(self, stream: _Stream) -> None:
+        if not (stream.reading or stream.paused):
+            stream.reading = True
+            self._reader.read(stream.caller, stream.payload)
+
+    def read_part(self, caller: Caller, payload: bytes) -> Result | Scan | None:
+        stream = self._find(caller)
+        if stream is None:
+            return None
+        if stream.paused:
+            stream.reading = False
+            return None
+        request = stream.request
+        if not stream.count:
+            stream.revision = self._keyspace.revision
+            request.revision = stream.revision if stream.is_latest else request.revision
+        if request.count_only or request.sort_target != pb.RangeRequest.KEY:
+            return self._keyspace.read(Method.RANGE, request.SerializeToString())
+        keys = stream.left if stream.count else min(FIRST_KEYS, stream.left)
+        return self._keyspace.read_page(request, stream.page, keys, PART_BYTES)
+
+    def send_part(self, caller: Caller, result: Result) -> None:
+        stream = self._find(caller)
+        if stream is None:
             return
-        stream.work = None
-        self._working = None
+        stream.reading = False
         if result.status:
             self._close(stream, result.status, result.body)
         elif stream.request.count_only:
@@ -219,20 +191,6 @@ class RangeStreams:
             self._finish(stream, result.body, 0, more=False)  # the body has `more` and `count`
         else:
             self._part_done(stream, result)
-
-    def _read(self, stream: _Stream) -> Result | Scan:
-        request = stream.request
-        if self._keyspace.auth.on:  # permissions may have changed since the last part
-            try:
-                self._reader.guard(stream.caller, request.SerializeToString())
-            except errors.KvorumError as error:
-                return error_result(error, stream.revision)
-        if not request.revision > 0 and not stream.count:
-            request.revision = stream.revision = self._keyspace.revision
-        if request.count_only or request.sort_target != pb.RangeRequest.KEY:
-            return self._keyspace.read(Method.RANGE, request.SerializeToString())
-        keys = stream.left if stream.count else min(FIRST_KEYS, stream.left)
-        return self._keyspace.read_page(request, stream.page, keys, PART_BYTES)
 
     def _part_done(self, stream: _Stream, result: Result) -> None:
         page = stream.page
@@ -247,8 +205,7 @@ class RangeStreams:
         else:
             stream.tail = result.body
             stream.request.count_only, stream.request.limit = True, 0
-        if not stream.paused:
-            self._needs_part(stream)
+        self._read_next(stream)
 
     def _finish(self, stream: _Stream, kvs: bytes, count: int, *, more: bool) -> None:
         parts = [self._replies.header(stream.revision), kvs]

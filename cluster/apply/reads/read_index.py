@@ -27,6 +27,7 @@ removes reads by age, whatever they wait for. Pure.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.apply.session.callers import Caller
@@ -56,8 +57,6 @@ class PendingReads:
         """The store can still be older than what this node revealed before its restart."""
         self.waiting = 0
         """The number of waiting reads."""
-        self.bytes = 0
-        """The size of their requests."""
         self._context = 0
         self._arrived: list[Read] = []
         self._serializable: list[Read] = []  # wait for the end of the recovery
@@ -67,7 +66,6 @@ class PendingReads:
     def add(self, read: Read, *, serializable: bool = False) -> None:
         """Let a read wait. Serializable reads wait only while `recovering`."""
         self.waiting += 1
-        self.bytes += len(read.payload)
         (self._serializable if serializable else self._arrived).append(read)
 
     def start_request(self, now: int) -> int | None:
@@ -115,26 +113,32 @@ class PendingReads:
         if self._serializable and not self.recovering:
             ready += self._serializable
             self._serializable = []
-        self._discount(ready)
+        self.waiting -= len(ready)
         return ready
-
-    def _discount(self, reads: list[Read]) -> None:
-        self.waiting -= len(reads)
-        self.bytes -= sum(len(read.payload) for read in reads)
 
     def end_recovery(self) -> None:
         self.recovering = False
 
     def expire(self, limit: int) -> list[Read]:
         """Remove and return the reads that arrived at or before tick `limit`."""
-        expired: list[Read] = []
+        lists = [reads for reads in self._lists() if reads and reads[0].arrived <= limit]  # the first one is the oldest
+        return self._remove(lists, lambda read: read.arrived <= limit)
+
+    def remove(self, ids: dict[bytes, set[int]]) -> list[Read]:
+        """Remove and return the reads with these identities and IDs."""
+        return self._remove(self._lists(), lambda read: read.caller.id in ids.get(read.caller.identity, ()))
+
+    def _lists(self) -> list[list[Read]]:
         request = self._in_flight.reads if self._in_flight is not None else []
-        for reads in (self._arrived, self._serializable, request, *[reads for _, reads in self._confirmed]):
-            if reads and reads[0].arrived <= limit:  # the first one is the oldest
-                expired += [read for read in reads if read.arrived <= limit]
-                reads[:] = [read for read in reads if read.arrived > limit]
-        if expired:
-            self._discount(expired)
+        return [self._arrived, self._serializable, request, *[reads for _, reads in self._confirmed]]
+
+    def _remove(self, lists: list[list[Read]], matches: Callable[[Read], bool]) -> list[Read]:
+        removed: list[Read] = []
+        for reads in lists:
+            removed += [read for read in reads if matches(read)]
+            reads[:] = [read for read in reads if not matches(read)]
+        if removed:
+            self.waiting -= len(removed)
             first = list(self._confirmed)[:1] if self.recovering else []  # the recovery still needs this index
             self._confirmed = deque([one for one in self._confirmed if one[1]] or first)
-        return expired
+        return removed

@@ -1,77 +1,84 @@
-"""Serves reads, either at once or in slices.
+"""Queues the reads of each client, and starts them as jobs of the scheduler (cluster/scheduler.py).
 
-    add  ──▶ the store is recent enough (read_index.py) ──▶ read
-    read ──▶ the client has space for the response (calls/outbox.py) ──▶ first slice ──▶ more slices ──▶ response
+    add ──▶ the store is recent enough (read_index.py) ──▶ read ──▶ the client's queue ──▶ first slice ──▶ response
+                                                                                              └──▶ long_reads.py
 
-A read that needs more than one slice of work continues in the next turns, a few slices per turn. It holds its whole
-response in memory, so other reads of its client wait meanwhile. A hash needs little memory, but reads the whole store:
-other hashes wait until it is done, while their clients' other reads continue. The response to a deletion of very many
-keys is also built in slices, because the keys must be counted. No read waits for it.
+The first slice is small, and a client's reads of single keys have a queue of their own. So a short read never waits for
+a long one, even on the same connection. A queue waits while its connection has no space for responses
+(cluster/apply/calls/outbox.py). Requests count against the memory budget from their arrival, and a client without room
+gets "too many requests". A read whose client cancels it or disconnects is dropped, wherever it is.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Container
 from typing import Final
 
 from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.clients import Client
 from cluster.apply.calls.requests import parsed
-from cluster.apply.calls.routes import CallHandler
-from cluster.apply.reads.long_responses import LongResponses
+from cluster.apply.reads.long_reads import REQUEST_BYTES, LongReads, size_of
 from cluster.apply.reads.read_index import PendingReads, Read
+from cluster.apply.reads.store_reads import StoreReads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
-from cluster.apply.session.store_health import StoreHealth
+from cluster.scheduler import Share
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Result, Scan
-from storage.state.alarms import CORRUPT
-from storage.state.results import error_result
+from storage.state.requests import single_key
 
-READS_MAX: Final = 100_000
-READS_BYTES_MAX: Final = 64 << 20
-SCANS_PER_TURN: Final = 4
-HASHES_MAX = 100
-"""The limit for hashes that wait for the running one."""
-_HASHES = (Method.HASH, Method.HASH_KV)
+SMALL_BYTES = 64 << 10
+"""A response up to this size needs no room, nor do requests that are no larger together."""
+STEP_GETS: Final = 32
+"""The number of single keys that one step reads."""
+_RANGE: Final = int(Method.RANGE)
+
+
+class _Queue:
+    """Reads that can start, each with the time since when."""
+
+    def __init__(self, reader: Reader, client: Client, step_reads: int) -> None:
+        self._reader, self.client, self.step_reads = reader, client, step_reads
+        self.reads: deque[tuple[Caller, bytes, float]] = deque()
+        self.job = Share(client.share, self._step)
+
+    def _step(self) -> bool:
+        return bool(self.reads) and self._reader.step(self)
 
 
 class Reader:
-    """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
+    def __init__(self, session: Session, calls: Calls, pending: PendingReads, store: StoreReads) -> None:
+        self._raft, self._metrics, self._clock = session.raft, session.metrics, session.clock
+        self._scheduler, self._clients, self._outbox = calls.scheduler, calls.clients, calls.outbox
+        self._pending, self._store = pending, store
+        self.long = LongReads(store, calls)
+        self._gets: dict[Client, _Queue] = {}
+        self._others: dict[Client, _Queue] = {}
+        self._cancelled: dict[bytes, set[int]] = {}  # by identity, since the last `drop_cancelled`
+        self.queued = 0
+        """The number of reads that can start."""
+        self.now = session.clock()
+        """When this turn began."""
+        calls.clients.on_forget.append(self._forget)
 
-    def __init__(
-        self, session: Session, calls: Calls, pending: PendingReads, guard: CallHandler, health: StoreHealth
-    ) -> None:
-        self.health = health
-        self._keyspace, self._raft, self._pending = session.keyspace, session.raft, pending
-        self._outbox, self._replies, self._metrics = calls.outbox, calls.replies, calls.request_metrics
-        self._origins, self._routes, self.guard = calls.origins, calls.routes, guard
-        self._long = LongResponses(calls.replies, calls.outbox)
-        self._scans: deque[tuple[Caller, Scan, float]] = deque()  # with their start times
-        self._hashing = False
-        self._hashes: deque[tuple[Caller, bytes]] = deque()
-
-    @property
-    def busy(self) -> bool:
-        """Whether the next turn can continue a read."""
-        return bool(self._scans) or self._long.busy
-
-    @property
-    def scans(self) -> int:
-        """The number of reads in progress that take several slices."""
-        return len(self._scans)
+    # ---- arrival
 
     def add(self, caller: Caller, payload: bytes, *, serializable: bool = False) -> None:
         """Serve the read when the store is recent enough. Raises TooManyRequests."""
-        pending = self._pending
-        if (serializable or self._raft.is_single_member) and not pending.recovering:
-            self.read(caller, payload)
-        elif pending.waiting >= READS_MAX or pending.bytes + len(payload) > READS_BYTES_MAX:
+        if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
+            self.drop_cancelled()  # the ID is reused
+        queue = self._queue(caller, payload)
+        if queue.job.held > SMALL_BYTES and not self._scheduler.has_room(queue.job):
+            self._metrics.refused.add()
             raise errors.TooManyRequests
+        queue.job.hold(REQUEST_BYTES + len(payload))
+        if (serializable or self._raft.is_single_member) and not self._pending.recovering:
+            self._enqueue(queue, caller, payload)
         else:
-            pending.add(Read(caller, payload, self._raft.ticks), serializable=serializable)
+            self._pending.add(Read(caller, payload, self._raft.ticks), serializable=serializable)
 
     def hash(self, caller: Caller, payload: bytes) -> None:
         """Hash or HashKV. The response describes this member's store, so it needs no read index."""
@@ -85,95 +92,95 @@ class Reader:
         else:
             self.add(caller, payload, serializable=True)
 
-    def read(self, caller: Caller, payload: bytes, *, admitted: bool = False) -> None:
-        """Serve the read from the current state of the store. Unless it is already `admitted`, it can be deferred in
-        the outbox."""
-        outbox, alarms, route = self._outbox, self._keyspace.alarms, self._routes[caller.method]
-        if alarms.corrupt and route.reads_data and alarms.is_active(CORRUPT, self._raft.member_id):
-            self._replies.fail(caller, errors.Corrupt())
-            return
-        if not (admitted or outbox.unlimited or outbox.may_read(caller, payload)):
-            if not outbox.wait(caller, payload):
-                self._replies.fail(caller, errors.TooManyRequests())
-            return
-        handler, began = route.read, self._metrics.clock()
-        try:
-            if self._keyspace.auth.on:
-                self.guard(caller, payload)
-            if handler is None:
-                result: Result | Scan | None = self._keyspace.read(caller.method, payload, in_parts=True)
-            else:
-                result = handler(caller, payload)
-        except errors.KvorumError as error:
-            self._replies.fail(caller, error)
-            return
-        except StoreDamaged as found:
-            self._replies.fail(caller, self.health.found(found))
-            return
-        if isinstance(result, Scan):
-            self._scans.append((caller, result, began))
-            if caller.method in _HASHES:
-                self._hashing = True
-            else:
-                outbox.begin_scan(caller.identity)
-        elif result is not None:
-            self._metrics.read(caller.method, began, result.status == 0)
-            self._respond(caller, result)
-        else:
-            self._metrics.streamed(caller.method)
+    def read(self, caller: Caller, payload: bytes) -> None:
+        """Serve the read without waiting for a more recent store."""
+        queue = self._queue(caller, payload)
+        queue.job.hold(REQUEST_BYTES + len(payload))
+        self._enqueue(queue, caller, payload)
 
-    def on_disconnect(self, identity: bytes) -> None:
-        """Drop the long responses to a client that has disconnected."""
-        self._long.on_disconnect(identity)
+    def confirmed(self, read: Read) -> None:
+        """The store is now recent enough for a read that `add` has left to PendingReads."""
+        self._enqueue(self._queue(read.caller, read.payload), read.caller, read.payload)
 
-    def _respond(self, caller: Caller, result: Result) -> None:
-        if result.parts is not None and self._origins.accepts_parts(caller.identity, caller.id):
-            self._long.begin(caller, result)
-        else:
-            self._replies.reply(caller, result)
+    def release(self, read: Read) -> None:
+        """Such a read will not be served."""
+        self._queue(read.caller, read.payload).job.hold(-REQUEST_BYTES - len(read.payload))
 
     def finish(self, caller: Caller, scan: Scan) -> None:
         """Build the response to a write in slices."""
-        self._scans.append((caller, scan, self._metrics.clock()))
+        self.long.begin(self._clients.of(caller), caller, b"", scan, self._clock())
 
-    def turn(self) -> None:
-        """Start the deferred reads that now have space for their responses, and continue a few long reads."""
-        if not self._outbox.unlimited:
-            for caller, payload in self._outbox.due():
-                self.read(caller, payload, admitted=True)
-        for _ in range(min(SCANS_PER_TURN, len(self._scans))):
-            caller, scan, began = self._scans.popleft()
-            result = self._step(scan)
-            if result is None:
-                self._scans.append((caller, scan, began))
-                continue
-            self._metrics.read(caller.method, began, result.status == 0)
-            if scan.reads and caller.method not in _HASHES:
-                self._outbox.end_scan(caller.identity)
-            self._respond(caller, result)
-            if caller.method in _HASHES:
-                self._next_hash()
-        self._long.turn()
+    def _queue(self, caller: Caller, payload: bytes) -> _Queue:
+        client, is_get = self._clients.of(caller), caller.method == _RANGE and single_key(payload) is not None
+        queues = self._gets if is_get else self._others
+        queue = queues.get(client)
+        if queue is None:
+            queue = queues[client] = _Queue(self, client, STEP_GETS if is_get else 1)
+        return queue
 
-    def _step(self, scan: Scan) -> Result | None:
-        try:
-            return scan.step()
-        except StoreDamaged as found:
-            error = self.health.found(found)
-            # A write was applied, so its error must not invite a retry.
-            return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
+    def _enqueue(self, queue: _Queue, caller: Caller, payload: bytes) -> None:
+        self.queued += 1
+        queue.reads.append((caller, payload, self.now))
+        if len(queue.reads) == 1:
+            self._scheduler.wake(queue.job)
 
-    def read_hash(self, caller: Caller, payload: bytes) -> Result | Scan | None:
-        """Start a hash, or queue it until the running one is done."""
-        if not self._hashing:
-            return self._keyspace.read(caller.method, payload)
-        if len(self._hashes) >= HASHES_MAX:
-            raise errors.TooManyRequests
-        self._hashes.append((caller, payload))
-        return None
+    # ---- the job
 
-    def _next_hash(self) -> None:
-        self._hashing = False
-        while self._hashes and not self._hashing:
-            caller, payload = self._hashes.popleft()
-            self.read(caller, payload, admitted=True)
+    def step(self, queue: _Queue) -> bool:
+        reads, store, identity = queue.reads, self._store, queue.client.identity
+        for count in range(queue.step_reads):
+            if not reads or not self._outbox.has_space(identity, queue.job):
+                return False
+            caller, payload, since = reads.popleft()
+            self.queued -= 1
+            queue.job.hold(-REQUEST_BYTES - len(payload))
+            began = self._clock()
+            if not count:
+                self._metrics.read_queue_seconds.observe(began - since)
+            work = store.start(caller, payload)
+            if isinstance(work, Result) and work.parts is None and size_of(work) <= SMALL_BYTES:
+                store.record(caller, work, began)
+                store.respond(caller, work)
+            elif work is not None:
+                self.long.begin(queue.client, caller, payload, work, began)
+                break
+        return bool(reads)
+
+    # ---- reads that no one waits for
+
+    def cancel(self, caller: Caller) -> None:
+        """Drop this call with the next `drop_cancelled`, if it is a read that has no response yet."""
+        self._cancelled.setdefault(caller.identity, set()).add(caller.id)
+
+    def drop_cancelled(self) -> None:
+        if not self._cancelled:
+            return
+        cancelled, self._cancelled = self._cancelled, {}
+        waiting = self._pending.remove(cancelled)
+        for read in waiting:
+            self.release(read)
+        self._metrics.reads_abandoned.add(len(waiting))
+        for identity, ids in cancelled.items():
+            for client in {client for id in ids for client in self._clients.at(identity, id)}:
+                self._drop(client, ids)
+
+    def on_disconnect(self, identity: bytes) -> None:
+        """Drop the reads that can start or have begun. Applyd repeats this for those that wait for a read index."""
+        for client in self._clients.behind(identity):
+            self._drop(client, None)
+
+    def _drop(self, client: Client, ids: Container[int] | None) -> None:
+        dropped = self.long.drop(client, ids)
+        for queue in (self._gets.get(client), self._others.get(client)):
+            if queue is not None and queue.reads:
+                sizes = [len(read[1]) for read in queue.reads if ids is None or read[0].id in ids]
+                queue.reads = deque([read for read in queue.reads if ids is not None and read[0].id not in ids])
+                queue.job.hold(-REQUEST_BYTES * len(sizes) - sum(sizes))
+                self.queued -= len(sizes)
+                dropped += len(sizes)
+        self._metrics.reads_abandoned.add(dropped)
+
+    def _forget(self, client: Client) -> None:
+        for queue in (self._gets.pop(client, None), self._others.pop(client, None)):
+            if queue is not None:
+                queue.job.step = None

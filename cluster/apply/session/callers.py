@@ -24,7 +24,7 @@ class Caller:
     `principal` is None if permissions are not checked. `origin` is set for logins. With an audit log it is set for all
     clients, and `payload` is the request. For the metrics, `arrived` is the monotonic time at which a client request
     was admitted, and `read_only` marks a read-only Txn. `resendable` marks a write that the client can safely send
-    to another member (cluster/apply/client_sessions.py).
+    to another member (cluster/apply/client_sessions.py). For `range_cost`, see cluster/apply/write_queue.py.
     """
 
     identity: bytes
@@ -36,6 +36,7 @@ class Caller:
     arrived: float
     read_only: bool
     resendable: bool
+    range_cost: int
 
     def __init__(
         self,
@@ -48,10 +49,12 @@ class Caller:
         arrived: float = -1.0,
         read_only: bool = False,
         resendable: bool = False,
+        range_cost: int = 0,
     ) -> None:
         self.identity, self.id, self.method, self.principal = identity, id, method, principal
         self.origin, self.payload = origin, payload
         self.arrived, self.read_only, self.resendable = arrived, read_only, resendable
+        self.range_cost = range_cost
 
 
 class AfterSweep(Caller):

@@ -82,6 +82,10 @@ class Proposals:
         """The number of requests in all pending batches."""
         return sum([len(pending.callers) for pending in self._pending.values()])
 
+    @property
+    def range_cost(self) -> int:
+        return sum([caller.range_cost for pending in self._pending.values() for caller in pending.callers])
+
     def add(self, batches: Sequence[bytes], callers: list[Caller], now: int, *, once: bool = False) -> int:
         """Propose the batches as one, and return its number.
 

@@ -1,0 +1,65 @@
+"""Runs the slices of a read against the store, and sends its result. cluster/apply/reads/reader.py decides when."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.routes import CallHandler
+from cluster.apply.session.builder import Session
+from cluster.apply.session.callers import Caller
+from cluster.apply.session.store_health import StoreHealth
+from kvorum import errors
+from storage.engine.rocks_errors import StoreDamaged
+from storage.keyspace import Result, Scan
+from storage.state.alarms import CORRUPT
+from storage.state.results import error_result
+
+
+class StoreReads:
+    """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
+
+    def __init__(self, session: Session, calls: Calls, guard: CallHandler, health: StoreHealth) -> None:
+        self._keyspace, self._raft, self._guard, self._health = session.keyspace, session.raft, guard, health
+        self._replies, self._routes, self._metrics = calls.replies, calls.routes, calls.request_metrics
+        self.clock: Callable[[], float] = session.clock
+
+    def start(self, caller: Caller, payload: bytes) -> Result | Scan | None:
+        """Run the first slice, on the current state of the store. None: the caller needs no further response."""
+        keyspace, route = self._keyspace, self._routes[caller.method]
+        try:
+            if (
+                keyspace.alarms.corrupt
+                and route.reads_data
+                and keyspace.alarms.is_active(CORRUPT, self._raft.member_id)
+            ):
+                raise errors.Corrupt
+            if keyspace.auth.on:
+                self._guard(caller, payload)
+            handler = route.read
+            return keyspace.read(caller.method, payload, in_parts=True) if handler is None else handler(caller, payload)
+        except errors.KvorumError as error:
+            self._replies.fail(caller, error)
+        except StoreDamaged as found:
+            self._replies.fail(caller, self._health.found(found))
+        return None
+
+    def step(self, scan: Scan) -> Result | Scan:
+        """Run the next slice."""
+        try:
+            return scan.step() or scan
+        except StoreDamaged as found:
+            error = self._health.found(found)
+            # A write was applied, so its error must not invite a retry.
+            return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
+
+    def record(self, caller: Caller, result: Result, began: float) -> None:
+        """Count a read whose first slice began at this time."""
+        self._metrics.read(caller.method, began, result.status == 0)
+
+    def respond(self, caller: Caller, result: Result) -> None:
+        handler = self._routes[caller.method].respond
+        if handler is None:
+            self._replies.reply(caller, result)
+        else:
+            handler(caller, result)
