@@ -45,7 +45,7 @@ def run(module: str, options: Options) -> list[Table]:
         raise OSError(ctypes.get_errno(), "cannot become a subreaper")
     with tempfile.TemporaryDirectory(prefix="data-", dir=options.directory) as directory:
         command = [sys.executable, "-u", "-m", __name__, module, directory, "quick" if options.quick else "full"]
-        child = os.posix_spawn(sys.executable, command, _environment())
+        child = os.posix_spawn(sys.executable, command, environment())
         try:
             status = _wait(child)
         finally:
@@ -56,7 +56,7 @@ def run(module: str, options: Options) -> list[Table]:
         return tables
 
 
-def _environment() -> dict[str, str]:
+def environment() -> dict[str, str]:
     """Exempt the members from proxies, for urllib and the gRPC libraries. A build may still need the proxy."""
     exempt = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or "localhost"
     return {**os.environ, "no_proxy": f"{exempt},127.0.0.1", "no_grpc_proxy": "127.0.0.1"}

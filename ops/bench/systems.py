@@ -193,17 +193,17 @@ class Cluster:
                 raise RuntimeError(f"{self.system} is not healthy after {READY_SECONDS_MAX:.0f} s")
             time.sleep(0.05)
 
-    def wait_quiet(self) -> None:
+    def wait_quiet(self, seconds_max: float = QUIET_SECONDS_MAX) -> None:
         """Wait until the work that a load has left is done: the nodes take less than QUIET_CPUS together, and
         write less than QUIET_BYTES in QUIET_SECONDS. Raises RuntimeError if they never do."""
         pids = self.pids()
-        deadline = time.monotonic() + QUIET_SECONDS_MAX
+        deadline = time.monotonic() + seconds_max
         while time.monotonic() < deadline:
             cpu, written = cpu_seconds(pids), written_bytes(pids)
             time.sleep(QUIET_SECONDS)
             if cpu_seconds(pids) - cpu < QUIET_CPUS * QUIET_SECONDS and written_bytes(pids) - written < QUIET_BYTES:
                 return
-        raise RuntimeError(f"still busy {QUIET_SECONDS_MAX:.0f} s after the load")
+        raise RuntimeError(f"still busy {seconds_max:.0f} s after the load")
 
     def print_logs(self) -> None:
         for member in self.members:

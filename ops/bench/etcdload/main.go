@@ -52,6 +52,10 @@ type specification struct {
 
 	Compaction float64 `json:"compaction_seconds"` // time between two compactions of all history; 0: none
 	Shuffled   bool    `json:"shuffled"`           // "fill" writes the keys in random order
+
+	Noisy    bool   `json:"noisy"`    // the workload is one of noise.go
+	Revision int64  `json:"revision"` // the start revision of its watchers
+	User     string `json:"user"`     // also the password; empty: no login
 }
 
 type result struct {
@@ -134,10 +138,14 @@ func main() {
 			log.Fatal(err)
 		}
 	}
-	switch l.spec.Workload {
-	case "fill":
+	switch {
+	case l.spec.Noisy:
+		l.runNoise()
+	case l.spec.Workload == "bystander":
+		l.runBystander()
+	case l.spec.Workload == "fill":
 		l.fill()
-	case "grant":
+	case l.spec.Workload == "grant":
 		l.grantMany()
 	default:
 		l.run()

@@ -47,6 +47,7 @@ func (l *load) watch() []*watcher {
 func (l *load) connect(endpoint string) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{endpoint}, DialTimeout: 10 * time.Second, Logger: zap.NewNop(),
+		Username: l.spec.User, Password: l.spec.User,
 	})
 	if err != nil {
 		panic(err)
