@@ -216,8 +216,7 @@ def test_write_that_waits_too_long_fails_definitely():
 def test_write_that_waits_while_auth_is_enabled_does_not_run_as_another_user(monkeypatch):
     member = Member()
     fill_the_window(member)
-    monkeypatch.setattr(type(member.apply._auth.logins), "on", True, raising=False)
-    monkeypatch.setattr(member.apply._auth.logins, "on", True)
+    monkeypatch.setattr(type(member.apply._auth.logins), "on", True)
     member.commit(*proposals(member))
     assert member.answers() == {1: (errors.UserEmpty.code, errors.UserEmpty.text.encode())}
 

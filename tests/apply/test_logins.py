@@ -455,3 +455,14 @@ def test_calls_without_a_token_are_for_the_user_of_the_connections_key() -> None
     assert member.ask(get(b"x"), 1, b"hers")[0] == 0
     del users[b"hers"]  # the key was removed
     assert member.ask(get(b"a"), 0, b"hers") == EMPTY
+
+
+def test_range_stream_ends_when_its_user_loses_the_permission(member: Member) -> None:
+    member.login("ada")
+    member.login("root", 2)
+    opened = wire.encode(Method.RANGE_STREAM, Kind.STREAM_OPEN, 1, 99, get(b"r").SerializeToString())
+    member.send(opened, wire.encode(Method.RANGE_STREAM, Kind.STREAM_PAUSE, 1, 99, b""))
+    assert member.ask(pb.AuthRoleRevokePermissionRequest(role="ada", key=b"r"), 2)[0] == 0
+    member.send(wire.encode(Method.RANGE_STREAM, Kind.STREAM_RESUME, 1, 99, b""))
+    records = [(one.kind, one.status, one.payload.decode()) for one in member.inbox[b"c"] if one.id == 99]
+    assert records == [(Kind.STREAM_CLOSE, *DENIED)]

@@ -88,9 +88,7 @@ def test_a_client_without_room_gets_the_next_part_later(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     took, reply = [], harness.reply
-    monkeypatch.setattr(
-        harness, "reply", lambda identity, records: took.append(len(records)) or records
-    )
+    monkeypatch.setattr(harness, "reply", lambda identity, records: took.append(len(records)) or records)
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     for _ in range(20):
         harness.turn()

@@ -58,6 +58,15 @@ class Lone:
     def enable_chunks(self, name: bytes) -> None:
         self._ends.enable_chunks(self._end, name)
 
+    def queued_bytes(self, name: bytes) -> int:
+        return self._ends.queued_bytes(self._end, name)
+
+    def disconnect(self, name: bytes) -> None:
+        self._ends.disconnect(self._end, name)
+
+    def pause(self, name: bytes, paused: bool) -> None:
+        self._ends.pause(self._end, name, paused)
+
     def taken(self) -> list[list[bytes]]:
         """What is there already."""
         found, more = [], True

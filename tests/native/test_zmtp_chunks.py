@@ -111,3 +111,15 @@ def test_a_message_is_released_when_its_client_or_socket_goes(port: Place) -> No
         assert end.send(message, names[b"a"]) == errno.EHOSTUNREACH
         del end
         assert sys.getrefcount(message) == references
+
+
+@pytest.mark.parametrize("chunks", [False, True])
+def test_queued_bytes_are_those_that_the_client_has_not_taken(context: Context, port: Place, chunks: bool) -> None:
+    end, client, name = connected(context, port, curve=False)
+    if chunks:
+        end.enable_chunks(name)
+    assert end.queued_bytes(name) == end.queued_bytes(b"nobody..") == 0
+    end.send(bytes(HUGE), name)
+    assert HUGE // 2 < end.queued_bytes(name) < HUGE * 1.01
+    client.take(HUGE // CHUNK_BYTES if chunks else 1, end)
+    assert end.queued_bytes(name) < 100, "at most a PONG"

@@ -21,6 +21,8 @@ from tests.storage.memory_engine import MemoryValues
 from tests.storage.support import put_op, range_op
 
 KEYS, SLICE_ROWS, TURN_ROWS, WORKERS = 640, 64, 100, 40
+ROW_SECONDS = scheduler.TURN_SECONDS / TURN_ROWS
+CHARGE = scheduler.Scheduler.charge
 ALL = {"key": b"data/", "range_end": b"data0"}
 NOISE = {
     "lists": pb.RangeRequest(**ALL),
@@ -69,7 +71,7 @@ class Cluster:
 
         engine.scan = lambda *range, **options: counted(Store.scan(engine, *range, **options))
         engine.values = lambda *range, once: MemoryValues(counted([kv for _, kv in Store.scan(engine, *range)]))
-        applyd._calls.scheduler.clock = lambda: self.rows * scheduler.TURN_SECONDS / TURN_ROWS
+        applyd._calls.scheduler.clock = lambda: self.rows * ROW_SECONDS
         applyd.turn = counted_turn
 
     def _receive(self, name, frame):
@@ -115,6 +117,21 @@ def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connection
     assert cluster.rows >= WORKERS * KEYS
     assert cluster.turn_rows_max <= TURN_ROWS + step_rows
     assert cluster.run.leader is cluster.leader
+
+
+@pytest.mark.parametrize(
+    ("noise", "owner", "name", "mutant"),
+    [
+        ("lists", scheduler, "TURN_SECONDS", 1e9),
+        ("lists", scheduler.Scheduler, "charge", lambda self, job, cost, more: CHARGE(self, job, -cost, more)),
+        ("counting writes", write_queue.WriteQueue, "_range_cost", lambda self, ranges: -write_queue.WINDOW),
+    ],
+    ids=["a turn has no budget", "the heaviest job goes first", "ranges cost nothing"],
+)
+def test_unfair_mutants_are_caught(noise, owner, name, mutant, monkeypatch):
+    monkeypatch.setattr(owner, name, mutant)
+    with pytest.raises(AssertionError):
+        test_short_requests_overtake_the_noise_and_nothing_starves(noise, "one", monkeypatch)
 
 
 @pytest.mark.parametrize("begun", [False, True])

@@ -25,6 +25,7 @@ import storage.mvcc.key_counts
 import storage.mvcc.limits
 import storage.mvcc.range_tombstones
 import storage.mvcc.reads
+import storage.mvcc.sorted_runs
 import storage.state.cleaning
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -160,6 +161,7 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.key_counts, "LEAF_MAX", draw.choice([8, 8, 32]))
     monkeypatch.setattr(storage.mvcc.key_counts, "STEP_KEYS", draw.choice([2, 4]))
     monkeypatch.setattr(storage.mvcc.reads, "SLICE_BYTES", draw.choice([2, 5]) * storage.mvcc.reads.KEY_COST)
+    monkeypatch.setattr(storage.mvcc.sorted_runs, "RUN_ITEMS", 2)
 
 
 class Trial:
