@@ -606,26 +606,30 @@ class CallersRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class CallersResponse(_message.Message):
-    __slots__ = ("header", "seconds", "calls", "users", "addresses")
+    __slots__ = ("header", "seconds", "calls", "users", "addresses", "timed")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     SECONDS_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    TIMED_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     seconds: float
     calls: int
     users: _containers.RepeatedCompositeFieldContainer[CallerCount]
     addresses: _containers.RepeatedCompositeFieldContainer[CallerCount]
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., seconds: _Optional[float] = ..., calls: _Optional[int] = ..., users: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ..., addresses: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ...) -> None: ...
+    timed: bool
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., seconds: _Optional[float] = ..., calls: _Optional[int] = ..., users: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ..., addresses: _Optional[_Iterable[_Union[CallerCount, _Mapping]]] = ..., timed: bool = ...) -> None: ...
 
 class CallerCount(_message.Message):
-    __slots__ = ("name", "calls")
+    __slots__ = ("name", "calls", "used_seconds")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
+    USED_SECONDS_FIELD_NUMBER: _ClassVar[int]
     name: bytes
     calls: int
-    def __init__(self, name: _Optional[bytes] = ..., calls: _Optional[int] = ...) -> None: ...
+    used_seconds: float
+    def __init__(self, name: _Optional[bytes] = ..., calls: _Optional[int] = ..., used_seconds: _Optional[float] = ...) -> None: ...
 
 class DowngradeRequest(_message.Message):
     __slots__ = ("action", "version")
@@ -1066,7 +1070,7 @@ class HelloRequest(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions")
+    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -1074,6 +1078,7 @@ class HelloResponse(_message.Message):
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    CANCELLATION_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     protocol: int
     version: str
@@ -1081,7 +1086,8 @@ class HelloResponse(_message.Message):
     members: _containers.RepeatedCompositeFieldContainer[Endpoint]
     request_bytes_max: int
     sessions: bool
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ...) -> None: ...
+    cancellation: bool
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ...) -> None: ...
 
 class WatchStreamOptions(_message.Message):
     __slots__ = ("require_leader", "chunks")

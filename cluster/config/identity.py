@@ -67,4 +67,5 @@ class Node:
             members=[each.endpoint for each in published] or [self.endpoint],
             request_bytes_max=request_bytes_max,
             sessions=True,
+            cancellation=True,
         )
