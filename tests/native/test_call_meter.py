@@ -45,10 +45,11 @@ class Model:
 
     def __init__(self, cells: Counter[tuple[int, int]]) -> None:
         self.cells, self.untimed = cells, Counter[int]()
-        self.calls: dict[tuple[int, int], tuple[int, float]] = {}
+        self.calls: dict[tuple[int, int], float] = {}
+        self.cancelled: set[int] = set()
 
     def end(self, key: tuple[int, int], code: int, now: float) -> None:
-        seconds = now - self.calls.pop(key)[1]
+        seconds = now - self.calls.pop(key)
         self.cells[key[0], ENDED.start + code] += 1
         self.cells[key[0], LASTED.start + bisect_left(BOUNDS_SECONDS, seconds)] += 1
         self.cells[key[0], SECONDS] += seconds  # type: ignore[assignment]
@@ -58,9 +59,10 @@ class Model:
         if record.kind in (Kind.CALL, Kind.STREAM_OPEN):
             self.cells[key[0], STARTED] += 1
             self.untimed[key[0]] += key in self.calls
-            self.calls.setdefault(key, (record.kind, now))
-        elif record.kind == Kind.STREAM_CLOSE and key in self.calls and self.calls[key][0] == Kind.STREAM_OPEN:
-            self.end(key, Code.CANCELLED, now)
+            self.calls.setdefault(key, now)
+        elif record.kind == Kind.STREAM_CLOSE and (key in self.calls or self.untimed[key[0]]):
+            self.cancelled.add(key[0])
+            self.sent(record._replace(status=Code.CANCELLED), now)
 
     def sent(self, record: Record, now: float) -> None:
         key = record.method if record.method in wire.METHODS else 0, record.id
@@ -69,7 +71,7 @@ class Model:
             return
         if key in self.calls:
             self.end(key, code, now)
-        elif self.untimed[key[0]] or code:
+        elif self.untimed[key[0]] or (code and not (record.id and key[0] in self.cancelled)):
             if self.untimed[key[0]]:
                 self.untimed[key[0]] -= 1
             else:
@@ -137,6 +139,19 @@ def test_calls_beyond_the_limit_are_counted_but_not_timed(tmp_path: Path) -> Non
     row = native_calls.read(str(tmp_path))[Method.PUT]
     assert row[STARTED] == row[ENDED][Code.OK] == count + 1
     assert sum(row[LASTED]) == row[SECONDS] == lib.METER_TIMED_MAX + 1
+
+
+@pytest.mark.parametrize("late", [None, Code.OK, Code.UNAVAILABLE])
+def test_a_cancelled_call_ends_once_with_or_without_a_late_response(tmp_path: Path, late: Code | None) -> None:
+    meter = new_meter(tmp_path)
+    meter.received(b"a", batch(Method.RANGE, Kind.CALL, 1, 2), 0)
+    meter.sent(b"a", batch(Method.RANGE, Kind.REPLY, 1), 1)
+    meter.received(b"a", batch(Method.RANGE, Kind.STREAM_CLOSE, 1, 2), 2)
+    if late is not None:
+        meter.sent(b"a", batch(Method.RANGE, Kind.REPLY, 2, status=late), 7)
+    meter.undeliverable(b"a", 100)  # would end a call that the meter still has
+    row = native_calls.read(str(tmp_path))[Method.RANGE]
+    assert (row[STARTED], sum(row[ENDED]), row[ENDED][Code.CANCELLED], row[SECONDS]) == (2, 2, 1, 3)
 
 
 def test_every_client_that_has_disconnected_is_found(tmp_path: Path) -> None:

@@ -31,6 +31,7 @@ struct meter_client {
     bool local;
     struct call *slots; /* a hash table with linear probing, at most half full */
     size_t size, count;
+    uint64_t cancelled; /* a bit for each row in which the client has cancelled a call */
     uint32_t untimed[METER_METHODS]; /* calls in flight that are not in the table: it was full, or had their ID */
 };
 
@@ -157,9 +158,18 @@ static struct call *in_flight(const struct meter_client *c, const struct header 
 
 static void cancel(struct meter_client *c, const struct header *h, double now) {
     struct call *call = in_flight(c, h);
-    if (!call || !call->stream) return;
-    count_timed(c, call, CANCELLED, now);
-    erase(c, call);
+    uint8_t row = row_of(c, h->method);
+    if (call) {
+        count_timed(c, call, CANCELLED, now);
+        report_if_slow(c, call, CANCELLED, "", 0, now);
+        erase(c, call);
+    } else if (c->untimed[row]) {
+        c->untimed[row]--;
+        add(c, row, METER_ENDED + CANCELLED, 1);
+    } else {
+        return;
+    }
+    c->cancelled |= (uint64_t)1 << row;
 }
 
 static void end(struct meter_client *c, const struct header *h, const char *payload, double now) {
@@ -174,10 +184,10 @@ static void end(struct meter_client *c, const struct header *h, const char *payl
     uint8_t row = row_of(c, h->method);
     if (c->untimed[row])
         c->untimed[row]--;
-    else if (code)
+    else if (code && !(h->id && c->cancelled >> row & 1))
         add(c, row, METER_STARTED, 1);
     else
-        return; /* the notice of a shutdown, or the end of a stream that the client has closed */
+        return; /* the notice of a shutdown, or the late response to a cancelled call */
     add(c, row, METER_ENDED + code, 1);
 }
 

@@ -1,8 +1,9 @@
 /* Counts and times the calls of native clients, from the batches that a process receives and sends (kvorum/wire.py).
  *
  * A call begins with a call or stream-open record. It ends with the reply or stream-close that has its method and ID,
- * or as CANCELLED when the client closes the stream or disconnects. An error that belongs to no call, such as the one
- * for a malformed batch, counts as a call of its own.
+ * or as CANCELLED when the client sends a stream-close for it or disconnects. An error that belongs to no call, such as
+ * the one for a malformed batch, counts as a call of its own. A cancelled call may or may not get a response, and is
+ * not remembered: once a client has cancelled a call, such an error with that method and an ID is taken for a late one.
  *
  * With a tracker, the meter also reports the source of each call, and the calls that were slow (call_tracker.h). */
 #ifndef KVORUM_CALL_METER_H
