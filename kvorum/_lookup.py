@@ -19,10 +19,12 @@ import socket
 import threading
 from collections.abc import Callable
 
+from kvorum.core.channel import Channel
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import of_same_host, usable
+from kvorum.core.sender import BATCH_RECORDS_MAX
 from kvorum.keys import Curve, Keyring, Referral, is_loopback
-from kvorum.transport import AnyChannel, Socket, Transport
+from kvorum.transport import Socket, Transport
 from kvorum.wire import HEADER, PROTOCOL
 
 SECONDS_MAX = 10.0
@@ -89,9 +91,11 @@ class _Lookup:
 class CallTransport(Transport[Connection]):
     """The transport of a Channel, extended to accept etcd client ports as endpoints, and to follow referrals."""
 
+    _channel: Channel
+
     def __init__(
         self,
-        channel: AnyChannel[Connection],
+        channel: Channel,
         watch: Callable[[int], None],
         unwatch: Callable[[int], None],
         keys: Keyring | None = None,
@@ -106,6 +110,17 @@ class CallTransport(Transport[Connection]):
         if self._lookups:
             self._collect(now)
         super().pump(now)
+
+    def send_cancellations(self, now: float) -> bool:
+        """Records that ZeroMQ does not accept wait for a later pump."""
+        sent = False
+        for connection in self._channel.cancelling(now):
+            open_socket, records = self._sockets[connection], connection.cancellations
+            open_socket.unread = True  # sending may consume the event of an arrived message
+            while records and open_socket.send(b"".join(records[:BATCH_RECORDS_MAX])):
+                del records[:BATCH_RECORDS_MAX]
+                sent = True
+        return sent
 
     def close(self) -> None:
         """Also sends SessionClose, without waiting: ZeroMQ's I/O thread writes it before it learns of the close. If it

@@ -270,12 +270,17 @@ class Transport(Generic[C]):
                 now >= channel.wake_at
             ):  # after receiving: a response that has arrived is in time, even after a long sleep
                 channel.tick(now)
+            again |= self.send_cancellations(now)
             if channel.opening or channel.closing:
                 self._open_and_close(now)
                 again = True
             if channel.current is not None and channel.current in self._sockets:
                 again |= self._send(self._sockets[channel.current])
                 again |= self._receive_broadcasts(channel.current, now)
+
+    def send_cancellations(self, now: float) -> bool:
+        """For CallTransport. Returns whether something was sent."""
+        return False
 
     def _receive_broadcasts(self, connection: C, now: float) -> bool:
         """For WatchTransport. Returns whether the channel has received anything."""

@@ -144,6 +144,8 @@ class Client(BrowseMethods):
             await future
         except asyncio.CancelledError:
             self._channel.cancel(call)
+            if not self._closed:
+                self._driver.schedule()
             raise
         if call.error is not None:
             raise call.error

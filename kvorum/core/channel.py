@@ -22,16 +22,19 @@ New calls go to the current connection only. If a node responds but cannot serve
 respond within the deadlines, and there is another endpoint, its connection is drained: it gets no new calls. The
 pending calls that are safe to repeat move on (kvorum.core.probe), and the others keep waiting for their responses.
 
+A pending read that times out, is cancelled or moves on is cancelled at its node, which then sends no response.
+
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
-`opening`, `closing`, next_batch() and `finished`. Nothing that arrives from the network raises here: malformed data
-ends the connection that it came from.
+`opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
+malformed data ends the connection that it came from.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Iterable
 from random import Random
 
@@ -60,7 +63,7 @@ DIAL_SECONDS = 2.0
 expires, the next endpoint is tried."""
 SUSPECT_SECONDS, SUSPECT_CALLS = 1.0, 3
 """A node is suspected when a call has waited for it this long without a response, or when this many calls in a row have
-timed out."""
+timed out. Cancelled reads count only if there were this many in a row, and over this long a time."""
 
 _REPLY, _RECORDED_ERROR = int(Kind.REPLY), int(Kind.RECORDED_ERROR)
 
@@ -103,6 +106,7 @@ class Channel:
         self._now = 0.0  # the latest time that the caller has passed in
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
+        self._cancelled: deque[Call] = deque()  # reads, since the last cancelling()
         self._streams = Streams()
         self._session = Session()
         self._policy = RetryPolicy(self._backlog, self._session, login)
@@ -135,6 +139,9 @@ class Channel:
         for connection in self._draining:
             load += len(connection.pending)
         return load
+
+    def _connections(self) -> list[Connection]:
+        return [*self._draining, self.current] if self.current else [*self._draining]
 
     def submit(self, call: Call, now: float) -> None:
         """Queue a call for the next batch. Without a connection, the next tick() dials."""
@@ -174,10 +181,12 @@ class Channel:
         self._avoided = member_id
 
     def cancel(self, call: Call) -> None:
-        """Stop waiting for a call. If it was sent, the node can still execute it."""
+        """Stop waiting for a call. If it was sent, the node can still execute it. Any thread may call this."""
         if not call.finished:
             call.error = errors.Ambiguous("kvorum: cancelled before the answer came", Code.CANCELLED)
             call.finished = True
+            if call.idempotent and call.stream is None:
+                self._cancelled.append(call)
 
     def close_stream(self, stream: Stream) -> None:
         """Stop reading a stream. A pending call for it must have been cancelled."""
@@ -189,7 +198,7 @@ class Channel:
         """Finish every call and close every connection, because the client is being closed."""
         if self.current is not None:
             self.current.farewell = self._sender.last_batch(self.current)
-        for connection in [*self._draining, *([self.current] if self.current else [])]:
+        for connection in self._connections():
             self._drop(connection, now, reason)
         for call in [*self.outbox, *(call for _, call in self._backlog.retries)]:
             if call.in_doubt:
@@ -263,13 +272,12 @@ class Channel:
         earliest = self._backlog.expire(now, self._unreachable)
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
             self._suspect(self.current, now, "does not answer")
-        for connection in [*self._draining, *([self.current] if self.current else [])]:
+        for connection in self._connections():
             suspect = False
             for id, call in list(connection.pending.items()):
                 if call.deadline <= now:
-                    del connection.pending[id]
+                    connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
-                    connection.timeouts += 1
                     suspect |= now - call.submitted_at >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS
                 else:
                     earliest = min(earliest, call.deadline)
@@ -294,6 +302,20 @@ class Channel:
         if connection.phase is not Phase.CLOSED:
             self._drop(connection, now, reason)
             self._set_wake()
+
+    def cancelling(self, now: float) -> list[Connection]:
+        """The connections that have `cancellations` to send. Unlike calls, these also go to a draining connection."""
+        if not (self._cancelled or self._draining or (self.current is not None and self.current.cancellations)):
+            return []
+        while self._cancelled:
+            call = self._cancelled.popleft()
+            for connection in self._connections():
+                if connection.pending.get(call.id) is call:
+                    connection.give_up(call.id)
+                    if connection.timeouts >= SUSPECT_CALLS and now - connection.silent_since >= SUSPECT_SECONDS:
+                        self._suspect(connection, now, "does not answer")
+                    self._close_if_done(connection)
+        return [connection for connection in self._connections() if connection.cancellations]
 
     def next_batch(self) -> bytes:
         """The next batch for the current connection. b"" if there is nothing to send, or no connection."""
@@ -421,7 +443,7 @@ class Channel:
 
     def _break_streams(self, connection: Connection, reason: str) -> None:
         """The connection is no longer current: reopen the streams that have received nothing, and fail the others."""
-        self._streams.controls.clear()
+        connection.cancellations += self._streams.abandon()
         for stream in self._streams.all_open():
             call = connection.pending.get(stream.id)
             if call is not None and call.idempotent and not call.finished:
@@ -448,7 +470,7 @@ class Channel:
             self._fail_if_refused_everywhere()
             self._set_wake()
             return
-        connection.phase, connection.sessions = Phase.READY, hello.sessions
+        connection.phase, connection.sessions, connection.cancels = Phase.READY, hello.sessions, hello.cancellation
         self._cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
@@ -526,7 +548,7 @@ class Channel:
                 call for call in connection.pending.values() if (leaderless or not call.attempts) and movable(call)
             ]
             for call in calls:
-                del connection.pending[call.id]
+                connection.give_up(call.id)
                 call.attempts = call.attempts or 1
                 call.error = errors.NoLeader() if leaderless else errors.DeadlineExceeded()
             self._send_again(calls)

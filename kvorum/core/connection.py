@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from kvorum.core.call import Call
+from kvorum.wire import Kind, encode
 
 
 class Phase(IntEnum):
@@ -20,6 +21,8 @@ class Connection:
     """One connection, and the calls that were sent over it."""
 
     __slots__ = (
+        "cancellations",
+        "cancels",
         "endpoint",
         "expected",
         "farewell",
@@ -35,6 +38,7 @@ class Connection:
         "probe_due",
         "probe_id",
         "sessions",
+        "silent_since",
         "timeouts",
         "token",
         "unfit",
@@ -57,5 +61,17 @@ class Connection:
         self.probe_due = False
         self.probe_id = 0  # the ID of the probe in flight
         self.farewell = b""  # a last batch, to be sent when the client closes
-        self.timeouts = 0  # deadlines that passed since the last response
+        self.cancels = False  # the node supports the cancellation of calls
+        self.cancellations: list[bytes] = []  # records that the transport has to send
+        self.timeouts = 0  # calls that were given up since the last response
+        self.silent_since = 0.0  # when the first of them was submitted
         self.token: bytes | None = b""  # the token last sent on this connection; None if unknown
+
+    def give_up(self, id: int) -> None:
+        """Stop waiting for a pending call. The node is told to drop a read; a stream is closed by its reader."""
+        call = self.pending.pop(id)
+        if self.cancels and call.idempotent and call.stream is None:
+            self.cancellations.append(encode(call.method, Kind.STREAM_CLOSE, 0, id, b""))
+        if not self.timeouts:
+            self.silent_since = call.submitted_at
+        self.timeouts += 1

@@ -61,6 +61,11 @@ class Streams:
     def all_open(self) -> list[Stream]:
         return list(self._open.values())
 
+    def abandon(self) -> list[bytes]:
+        """Take the records that close all streams at the node, because the client leaves their connection."""
+        unsent, self.controls = self.controls, []
+        return unsent + [_record(id, Kind.STREAM_CLOSE, b"") for id in self._open]
+
     def unopened(self, stream: Stream) -> None:
         """Unregister a stream whose stream-open was not sent or must be sent again."""
         del self._open[stream.id]

@@ -518,6 +518,8 @@ class Client(WatchMethods, BrowseMethods):
                 waiter.acquire()  # until the call is finished, or this thread must take over the I/O
         except BaseException:
             self._channel.cancel(call)
+            if self._sleeping:
+                self._wake()  # the thread that does the I/O sends the cancellation
             self._waiting.pop(call, None)
             self._wake_next()  # in case this thread was woken to take over the I/O
             raise
@@ -532,6 +534,8 @@ class Client(WatchMethods, BrowseMethods):
                 self._turn()
         except BaseException:
             self._channel.cancel(call)
+            if self._pid == os.getpid():
+                self._transport.send_cancellations(monotonic())
             raise
         finally:
             self._waiting.pop(call, None)

@@ -214,6 +214,8 @@ class FakeNode:
         """All that were given. Empty the list to end them."""
         self.logins = 0
         self._told: dict[tuple[str, bytes], bytes] = {}
+        self.cancellation = False
+        """Announce it in Hello."""
         self.mute = False
         """Receive everything and answer nothing."""
         self._context = zmq.Context()
@@ -323,6 +325,8 @@ class FakeNode:
                 continue
             if call.kind == Kind.SESSION:
                 continue
+            if call.kind == Kind.STREAM_CLOSE and self.cancellation:
+                continue
             assert call.kind == Kind.CALL
             if call.method != Method.HELLO and self.raw:
                 self._router.send_multipart([peer, *self.raw.pop(0)])
@@ -346,7 +350,9 @@ class FakeNode:
     def _hello(self) -> bytes:
         header = pb.ResponseHeader(cluster_id=self.cluster, member_id=0xA1)
         members = [self.endpoint, *self.members]
-        return pb.HelloResponse(header=header, protocol=PROTOCOL, version="0", members=members).SerializeToString()
+        hello = pb.HelloResponse(header=header, protocol=PROTOCOL, version="0", members=members)
+        hello.cancellation = self.cancellation
+        return hello.SerializeToString()
 
     # ---- users
 

@@ -75,6 +75,7 @@ class Harness:
         members: tuple[str, ...] = (),
         request_bytes_max: int = 0,
         sessions: bool = False,
+        cancellation: bool = False,
     ) -> Connection:
         """Dial, finish ZeroMQ's handshake and answer Hello."""
         connection = self.dial()
@@ -84,7 +85,7 @@ class Harness:
         known = [pb.Endpoint(member_id=i, native=address) for i, address in enumerate(members, 1)]
         header = pb.ResponseHeader(cluster_id=cluster, member_id=member)
         answer = pb.HelloResponse(header=header, protocol=PROTOCOL, members=known, request_bytes_max=request_bytes_max)
-        answer.sessions = sessions
+        answer.sessions, answer.cancellation = sessions, cancellation
         self.answer(hello, answer.SerializeToString())
         return connection
 

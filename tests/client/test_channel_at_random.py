@@ -45,6 +45,8 @@ class Judge:
         """How often each call was sent and not refused for its token, by payload."""
         self.outcomes: dict[bytes, bytes | errors.KvorumError] = {}
         self.answers: dict[bytes, set[bytes]] = {}
+        self.cancelled: set[int] = set()
+        """The IDs that were cancelled at a node. Half of them still get a response."""
 
     def step(self) -> None:
         action = self.dice.choices(
@@ -58,6 +60,9 @@ class Judge:
         """What a client does after each event."""
         if self.now >= self.core.wake_at:
             self.core.tick(self.now)
+        for connection in self.core.cancelling(self.now):
+            self.cancel_at(connection, wire.decode(b"".join(connection.cancellations)))
+            connection.cancellations.clear()
         for connection in self.core.closing:
             self.sessions.pop(connection, None)
         self.core.closing.clear()
@@ -66,6 +71,19 @@ class Judge:
         self.core.opening.clear()
         while self.core.finished:
             self.finish(self.core.finished.popleft())
+        for connection, owed in self.sessions.items():
+            for record in owed:
+                if record.method == Method.RANGE and connection.cancels and record.id not in self.cancelled:
+                    assert not connection.pending[record.id].finished, "a read runs, and no one waits for it"
+
+    def cancel_at(self, connection: Connection, records: list[Record]) -> None:
+        for record in records:
+            assert (record.method, record.kind, record.payload) == (Method.RANGE, Kind.STREAM_CLOSE, b"")
+            assert record.id not in connection.pending, "it waits for a cancelled call"
+            assert record.id not in self.cancelled
+            self.cancelled.add(record.id)
+            if self.dice.random() < 0.5:
+                self.sessions[connection] = [each for each in self.sessions[connection] if each.id != record.id]
 
     def finish(self, call: Call) -> None:
         assert call.finished
@@ -122,6 +140,7 @@ class Judge:
     def greet(self, connection: Connection, record: Record) -> None:
         if self.dice.random() < 0.7:
             hello = pb.HelloResponse(header=pb.ResponseHeader(cluster_id=1), protocol=PROTOCOL)
+            hello.cancellation = self.dice.random() < 0.7
             self.core.received(connection, self.reply(record, hello.SerializeToString()), self.now)
 
     def log_in(self, connection: Connection, record: Record) -> None:
@@ -201,8 +220,10 @@ def test_every_call_ends_once_with_a_true_outcome(seed: int) -> None:
 def test_the_runs_reach_every_outcome() -> None:
     """Otherwise the checks would prove nothing."""
     kinds: set[type] = set()
-    for seed in range(30):
-        kinds |= {type(outcome) for outcome in run(seed).outcomes.values()}
+    judges = [run(seed) for seed in range(30)]
+    for judge in judges:
+        kinds |= {type(outcome) for outcome in judge.outcomes.values()}
+    assert sum(len(judge.cancelled) for judge in judges) >= 20
     assert kinds >= {bytes, errors.Unreachable, errors.ConnectionLost, errors.DeadlineExceeded, errors.NoLeader}
     assert kinds >= {errors.AuthFailed, errors.InvalidAuthToken}
 
