@@ -31,6 +31,7 @@ export class Received {
 
 export class FakeNode {
   sessions = true;
+  cancellation = true;
   clusterId = 1n;
   others: FakeNode[] = [];
   sessionsOpened = 0;
@@ -85,6 +86,7 @@ export class FakeNode {
       header: { clusterId: this.clusterId, memberId: 1 },
       members,
       sessions: this.sessions,
+      cancellation: this.cancellation,
       requestBytesMax: 1 << 20,
     };
   }

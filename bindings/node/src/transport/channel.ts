@@ -162,6 +162,7 @@ export class Channel {
           session: method.resend === "in-session" ? (call.session ?? null) : undefined,
           sent: false,
           movable: method.resend === "always" || call.session !== undefined,
+          cancellable: method.resend === "always" && link.hello.cancellation,
           receive: (response) => resolve(method.response.decode(response)),
           fail: (error, recorded) => {
             call.recorded = recorded;

@@ -28,6 +28,8 @@ export interface Outgoing {
 export interface Exchange extends Outgoing {
   /** Whether its owner can continue on another connection without knowing the outcome on this one. */
   movable: boolean;
+  /** Whether it is a read that the node can drop. A stream can always be closed. */
+  cancellable?: boolean;
   /** An exception counts as a protocol violation. */
   receive(payload: Uint8Array): void;
   /** The regular end of a stream. */
@@ -78,10 +80,11 @@ export class Connection {
     this.#send({ method, kind, id, payload, token });
   }
 
-  /** Forgets an exchange, unless it has ended. A call that is still queued is not sent. */
+  /** Forgets an exchange, unless it has ended. A call that is still queued is not sent, and the node drops a read. */
   cancel(exchange: Exchange): void {
     if (this.#exchanges.get(exchange.id) !== exchange) return;
-    if (exchange.kind === Kind.StreamOpen) this.continue(exchange, Kind.StreamClose);
+    if (exchange.kind === Kind.StreamOpen || (exchange.sent && exchange.cancellable))
+      this.continue(exchange, Kind.StreamClose);
     this.#remove(exchange);
   }
 
@@ -90,7 +93,7 @@ export class Connection {
     this.#retire(error);
     for (const exchange of this.#exchanges.values()) {
       if (exchange.sent && !exchange.movable) continue;
-      this.#remove(exchange);
+      this.cancel(exchange);
       exchange.fail(this.#lost(exchange, error.message), false);
     }
   }

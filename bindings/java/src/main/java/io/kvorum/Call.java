@@ -44,6 +44,13 @@ class Call<T> extends CompletableFuture<T> {
         }
     }
 
+    /** Tells the node that no one waits for the attempt in flight. It drops a read, and then sends no response. */
+    void cancelAttempt() {
+        if (!isWrite() && link.hello.getCancellation()) {
+            link.connection.send(method.number, WireRecord.STREAM_CLOSE, 0, id, new byte[0]);
+        }
+    }
+
     /** Handles a record with status 0. */
     void receive(WireRecord record) {
         if (record.kind() != WireRecord.REPLY) {

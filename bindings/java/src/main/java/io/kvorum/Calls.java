@@ -82,6 +82,8 @@ final class Calls implements Connection.Handler {
             unfinished.remove(call);
             if (call.link == null) {
                 queueOf(call).remove(call);
+            } else if (error != null) {
+                call.cancelAttempt();
             }
             detach(call);
             leaveSession(call);
@@ -294,6 +296,7 @@ final class Calls implements Connection.Handler {
             for (Call<?> other : List.copyOf(link.inFlight.values())) {
                 // A slow login or long read would never end if each short deadline of another call restarted it.
                 if (other.link == link && other.isResendable() && other.attempts == 0) {
+                    other.cancelAttempt();
                     interrupted(other, new UnavailableException(Errors.UNAVAILABLE,
                             link.member.address + " does not respond"));
                 }

@@ -50,7 +50,7 @@ final class RangeStream extends Call<RangeStreamResponse> {
         });
         Iterator<KeyValue> pairs = stream.new Pairs();
         return StreamSupport.stream(Spliterators.spliteratorUnknownSize(pairs, Spliterator.ORDERED), false)
-                .onClose(() -> core.loop.execute(() -> stream.abandon(new CancellationException())));
+                .onClose(() -> core.loop.execute(() -> stream.cancel(false)));
     }
 
     @Override
@@ -92,16 +92,14 @@ final class RangeStream extends Call<RangeStreamResponse> {
         return kind == WireRecord.STREAM_CLOSE || kind == WireRecord.REPLY;
     }
 
-    private void abandon(RuntimeException reason) {
-        if (link != null) {
-            link.connection.sendOnStream(method.number, WireRecord.STREAM_CLOSE, id, new byte[0]);
-        }
-        completeExceptionally(reason);
+    @Override
+    void cancelAttempt() {
+        link.connection.sendOnStream(method.number, WireRecord.STREAM_CLOSE, id, new byte[0]);
     }
 
     private void expire() {
         Link silent = link;
-        abandon(Calls.deadlineExceeded(lastError != null ? lastError : core.calls.obstacle));
+        completeExceptionally(Calls.deadlineExceeded(lastError != null ? lastError : core.calls.obstacle));
         if (silent != null) {
             core.calls.leave(silent.member);
         }

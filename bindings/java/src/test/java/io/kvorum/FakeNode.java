@@ -23,6 +23,7 @@ final class FakeNode implements AutoCloseable {
     private final Queue<Request> requests = new ArrayDeque<>();
     final String endpoint;
     boolean sessions = true;
+    boolean cancellation = true;
     int sessionsOpened;
 
     /** A record from the client, with the session record before it in its batch. */
@@ -47,6 +48,7 @@ final class FakeNode implements AutoCloseable {
                 return request;
             } else if (number == Method.HELLO.number) {
                 reply(request, HelloResponse.newBuilder().setSessions(sessions).setRequestBytesMax(1 << 20)
+                        .setCancellation(cancellation)
                         .addMembers(Endpoint.newBuilder().setNative(endpoint).setWatch(endpoint)).build());
             } else if (number == Method.SESSION_OPEN.number) {
                 reply(request, SessionOpenResponse.newBuilder()
@@ -57,6 +59,14 @@ final class FakeNode implements AutoCloseable {
 
     Request expect(Method method) {
         return expect(method, WireRecord.CALL);
+    }
+
+    /** The next record, whatever it is. */
+    Request next() {
+        while (requests.isEmpty()) {
+            receive();
+        }
+        return requests.remove();
     }
 
     private void receive() {
