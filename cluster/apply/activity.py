@@ -1,7 +1,8 @@
-"""Attributes this member's calls to addresses and users, for `kvorumctl top` and the slow request log.
+"""Attributes this member's calls and time to addresses and users, for `kvorumctl top` and the slow request log.
 
     batches ──▶ tracker (C) ──counts by connection and token slot──▶ windows of WINDOW_SECONDS ──▶ Callers
-                            └─slow calls──▶ SlowLog
+                            └─slow calls──▶ SlowLog                  ▲
+    scheduler ──▶ each client's share ──seconds──────────────────────┘
 
 A token slot is mapped to its user when the tracker is emptied, not for each call. If a client puts another user's token
 into a slot, its calls of the last COUNT_SECONDS therefore count for that user. The node's own calls are left out.
@@ -10,8 +11,12 @@ into a slot, its calls of the last COUNT_SECONDS therefore count for that user. 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from heapq import nlargest
+from itertools import islice
 
 from cluster.apply.auth.logins import Logins
+from cluster.apply.calls import clients
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.busiest import Busiest
 from cluster.apply.calls.slow_log import SlowLog
@@ -24,6 +29,8 @@ from storage.keyspace import Result
 
 COUNT_SECONDS, COUNT_SOURCES = 0.5, 1024
 """The counts are taken from the tracker after this time, or when it has this many sources."""
+CLIENTS_PER_TICK = 500
+"""The time of this many clients is collected in one tick. That of further ones counts later."""
 WINDOW_SECONDS = 5.0
 """A report covers the current window and the one before it."""
 REPORTED_MAX = 100
@@ -31,10 +38,17 @@ NAME_CHARS_MAX = 256
 UNKNOWN = "unknown"
 
 
+class _Counts:
+    """By user, or by address."""
+
+    def __init__(self) -> None:
+        self.calls, self.microseconds = Busiest(), Busiest()
+
+
 class _Window:
     def __init__(self, began: float) -> None:
         self.began, self.calls = began, 0
-        self.users, self.addresses = Busiest(), Busiest()
+        self.users, self.addresses = _Counts(), _Counts()
 
 
 class Activity:
@@ -44,6 +58,9 @@ class Activity:
         self._slow_log = SlowLog(session.clock)
         self._counted_at = now = session.clock()
         self._earlier, self._current = _Window(now), _Window(now)
+        self._clients = calls.clients
+        self._uncollected: Iterator[clients.Client] | None = None
+        calls.clients.on_forget.append(self._collect)
 
     def tick(self, tracker: CallTracker) -> None:
         """Call between two turns. Within a turn, the tracker has calls whose tokens and addresses are not known yet."""
@@ -56,7 +73,10 @@ class Activity:
             self._slow_log.omit(omitted)
         self._slow_log.tick()
         now = self._clock()
-        if now >= self._counted_at + COUNT_SECONDS or tracker.sources >= COUNT_SOURCES:
+        is_due = now >= self._counted_at + COUNT_SECONDS or tracker.sources >= COUNT_SOURCES
+        if is_due or self._uncollected is not None:
+            self._collect_some()
+        if is_due:
             self._count(tracker)
             self._counted_at = now
             if now >= self._current.began + WINDOW_SECONDS:
@@ -70,6 +90,7 @@ class Activity:
             calls=earlier.calls + current.calls,
             users=_busiest(earlier.users, current.users),
             addresses=_busiest(earlier.addresses, current.addresses),
+            timed=True,
         )
         self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
@@ -81,9 +102,31 @@ class Activity:
             user = self._user(client, slot)
             if user is not None:
                 window.calls += calls
-                window.addresses.add(self._address(client, connection), calls)
+                window.addresses.calls.add(self._address(client, connection), calls)
                 if user:
-                    window.users.add(user[:NAME_CHARS_MAX], calls)
+                    window.users.calls.add(user[:NAME_CHARS_MAX], calls)
+
+    def _collect_some(self) -> None:
+        """Continue the pass over all clients, or begin one."""
+        remaining = self._uncollected or self._clients.all()
+        some = list(islice(remaining, CLIENTS_PER_TICK))
+        self._uncollected = remaining if len(some) == CLIENTS_PER_TICK else None
+        for client in some:
+            self._collect(client)
+
+    def _collect(self, client: clients.Client) -> None:
+        """Move the time that the client has used into the current window."""
+        microseconds, client.share.seconds = round(client.share.seconds * 1e6), 0.0
+        if not microseconds:
+            return
+        address = client.address
+        if not address and client.connection:
+            address = self._origins.last_address(client.identity, client.connection)
+        elif not address and self._origins.is_local(client.identity):
+            return
+        self._current.addresses.microseconds.add(address or UNKNOWN, microseconds)
+        if client.user:
+            self._current.users.microseconds.add(client.user[:NAME_CHARS_MAX], microseconds)
 
     def _user(self, client: Client, slot: int) -> str | None:
         """None for a process of a member, and "" if there is no user."""
@@ -100,10 +143,11 @@ class Activity:
         return Origin(self._address(client, connection), via_gateway(id) if connection else "native")
 
 
-def _busiest(earlier: Busiest, current: Busiest) -> list[pb.CallerCount]:
-    counts = Counter(earlier.counts)
-    counts.update(current.counts)
+def _busiest(earlier: _Counts, current: _Counts) -> list[pb.CallerCount]:
+    calls, used = Counter(earlier.calls.counts), Counter(earlier.microseconds.counts)
+    calls.update(current.calls.counts)
+    used.update(current.microseconds.counts)
     return [
-        pb.CallerCount(name=name.encode(errors="backslashreplace"), calls=calls)
-        for name, calls in counts.most_common(REPORTED_MAX)
+        pb.CallerCount(name=name.encode(errors="backslashreplace"), calls=calls[name], used_seconds=used[name] / 1e6)
+        for name in nlargest(REPORTED_MAX, {**calls, **used}, key=lambda name: (used.get(name, 0), calls.get(name, 0)))
     ]

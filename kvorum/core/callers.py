@@ -8,8 +8,8 @@ from kvorum.wire import Method
 
 
 def busiest_callers(*, timeout: float | None = None) -> Request[pb.CallersResponse]:
-    """The users and addresses that made the most calls to the connected node in the last 5 to 10 seconds. Works without
-    a leader. With authentication, only root may ask.
+    """The users and addresses that used the most time of the connected node in the last 5 to 10 seconds, and their
+    calls. Works without a leader. With authentication, only root may ask.
 
     Raises:
       Unimplemented: the member runs an older release.

@@ -52,6 +52,7 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     FAILED/s  native requests per second that end in a server-side error
     MEAN      mean latency of native requests, without streams
     SHARE     a user's or address's part of all calls in the last 5 to 10 s
+    TIME      the members' time for its reads and writes, which ranks it
     """
     settings.printer().refuse("fields", "protobuf", "table")
     as_json = settings.write_out == "json"

@@ -1,38 +1,49 @@
-"""The users and addresses that make the most calls, summed over the members of a survey. Pure."""
+"""The users and addresses that use the most time, summed over the members of a survey. Pure."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable
 from typing import NamedTuple
 
+from kvorum import etcd_pb2 as pb
 from kvorum.overview.survey import Survey
 
 
+class Rates(NamedTuple):
+    """The calls and the seconds of one user or address, per second. `seconds` is None if only members of an older
+    release have seen it."""
+
+    name: bytes
+    calls: float
+    seconds: float | None
+
+
 class Callers(NamedTuple):
-    """Calls per second, the busiest first. `missing` names the members that responded, but without their callers."""
+    """`total` is in calls per second. The lists are ranked by time, and then by calls. `missing` names the members that
+    responded, but without their callers."""
 
     total: float
-    users: list[tuple[bytes, float]]
-    addresses: list[tuple[bytes, float]]
+    users: list[Rates]
+    addresses: list[Rates]
     missing: list[str]
 
 
 def busiest_callers(survey: Survey) -> Callers:
-    total = 0.0
-    users, addresses = defaultdict[bytes, float](float), defaultdict[bytes, float](float)
-    missing = []
-    for member, _ in survey.answering:
-        report = member.callers
-        if report is None:
-            missing.append(member.name)
-        elif report.seconds > 0:
-            total += report.calls / report.seconds
-            for rates, counts in ((users, report.users), (addresses, report.addresses)):
-                for each in counts:
-                    rates[each.name] += each.calls / report.seconds
-    return Callers(total, _ranked(users), _ranked(addresses), missing)
+    reports = [one.callers for one, _ in survey.answering if one.callers is not None and one.callers.seconds > 0]
+    return Callers(
+        sum((report.calls / report.seconds for report in reports), 0.0),
+        _ranked((report, each) for report in reports for each in report.users),
+        _ranked((report, each) for report in reports for each in report.addresses),
+        [one.name for one, _ in survey.answering if one.callers is None],
+    )
 
 
-def _ranked(rates: Mapping[bytes, float]) -> list[tuple[bytes, float]]:
-    return sorted(rates.items(), key=lambda item: (-item[1], item[0]))
+def _ranked(counts: Iterable[tuple[pb.CallersResponse, pb.CallerCount]]) -> list[Rates]:
+    calls, seconds = defaultdict[bytes, float](float), defaultdict[bytes, float](float)
+    for report, each in counts:
+        calls[each.name] += each.calls / report.seconds
+        if report.timed:
+            seconds[each.name] += each.used_seconds / report.seconds
+    rates = [Rates(name, rate, seconds.get(name)) for name, rate in calls.items()]
+    return sorted(rates, key=lambda each: (-(each.seconds or 0), -each.calls, each.name))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvorum._printable import printable
-from kvorum.overview.callers import busiest_callers
+from kvorum.overview.callers import Rates, busiest_callers
 from kvorum.overview.diagnosis import disk_free, lag, problems
 from kvorum.overview.survey import Survey
 from kvorum.overview.tables import Change, prefix_changes, role
@@ -29,8 +29,11 @@ def report(before: Survey, now: Survey) -> dict[str, object]:
     }
 
 
-def _rates(rates: Sequence[tuple[bytes, float]]) -> list[dict[str, object]]:
-    return [{"name": printable(name), "calls_per_second": rate} for name, rate in rates]
+def _rates(rates: Sequence[Rates]) -> list[dict[str, object]]:
+    return [
+        {"name": printable(name), "calls_per_second": calls, "used_seconds_per_second": seconds}
+        for name, calls, seconds in rates
+    ]
 
 
 def _member(now: Survey, change: Change) -> dict[str, object]:

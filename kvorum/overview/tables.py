@@ -11,7 +11,7 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from kvorum._printable import printable
 from kvorum.errors import Code
-from kvorum.overview.callers import busiest_callers
+from kvorum.overview.callers import Rates, busiest_callers
 from kvorum.overview.diagnosis import Problem, disk_free, lag, problems, size
 from kvorum.overview.survey import Seen, Survey
 
@@ -36,7 +36,7 @@ class View(NamedTuple):
     users: Table
     addresses: Table
     notes: Sequence[str]
-    """Why callers are missing."""
+    """Why callers or their times are missing."""
 
 
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
@@ -175,14 +175,19 @@ def _prefixes(now: Survey, show: Callable[[bytes], str]) -> Table:
     return Table(("BUSIEST PREFIXES", f"OF THE LAST {total} CHANGES"), rows)
 
 
-def _callers(title: str, rates: Sequence[tuple[bytes, float]], total: float) -> Table:
-    rows = [(printable(name), number(rate), f"{rate / total:.0%}") for name, rate in rates[:CALLERS_MAX]]
-    return Table((title, "CALLS/s", "SHARE"), rows)
+def _callers(title: str, rates: Sequence[Rates], total: float) -> Table:
+    rows = []
+    for name, calls, seconds in rates[:CALLERS_MAX]:
+        share = calls / total if total else 0  # a long read can use time long after its call
+        rows.append((printable(name), number(calls), f"{share:.0%}", number(seconds and 1000 * seconds)))
+    return Table((title, "CALLS/s", "SHARE", "TIME ms/s"), rows)
 
 
 def _notes(now: Survey) -> list[str]:
     notes = []
     for one in now.members:
+        if one.callers is not None and one.callers.calls and not one.callers.timed:
+            notes.append(f"The time used at {one.name} is not included: it runs an older release.")
         if (error := one.callers_error) is None:
             continue
         if error.code is Code.PERMISSION_DENIED:

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from cluster.apply.activity import COUNT_SECONDS, REPORTED_MAX, WINDOW_SECONDS
 from cluster.apply.calls.busiest import Busiest
+from cluster.apply.calls.clients import IDLE_TICKS
 from cluster.apply.calls.slow_log import LINES_MAX, PERIOD_SECONDS, first_key
 from cluster.ipc import origins
 from cluster.ipc.transport import ClientFrame
@@ -44,9 +45,12 @@ class Member(ApplydHarness):
         self.now += seconds
         self.apply.activity.tick(self.tracker)
 
-    def callers(self) -> tuple[int, dict[bytes, int], dict[bytes, int]]:
+    def report(self) -> pb.CallersResponse:
         self.send(b"local", wire.encode(0, Kind.TOKEN, 0, 9, SECRET), wire.encode(Method.CALLERS, Kind.CALL, 9, 5, b""))
-        found = pb.CallersResponse.FromString(self.answers(b"local")[5][1])
+        return pb.CallersResponse.FromString(self.answers(b"local")[5][1])
+
+    def callers(self) -> tuple[int, dict[bytes, int], dict[bytes, int]]:
+        found = self.report()
         users, addresses = ({each.name: each.calls for each in counts} for counts in (found.users, found.addresses))
         return found.calls, users, addresses
 
@@ -127,6 +131,45 @@ def test_a_busy_address_is_found_among_many_short_connections(member: Member) ->
         len(member.apply._calls.origins._closed) + len(member.apply._calls.origins._closed_earlier)
         <= 2 * origins.CLOSED_MAX
     )
+
+
+def test_callers_are_ranked_by_the_time_of_their_reads() -> None:
+    member = Member()
+    get = pb.RangeRequest(key=b"k", serializable=True).SerializeToString()
+    member.send(b"native", hello() * 9)
+    member.send(b"gateway 1", client(1, b"10.0.0.1"), wire.encode(Method.RANGE, Kind.CALL, 0, 1 << 32 | 1, get))
+    member.send(b"gateway 1", wire.encode(Method.RANGE, Kind.CALL, 0, 1, get))  # the gateway's own
+    member.wait(COUNT_SECONDS)
+    report = member.report()
+    ranked = [(each.name, each.calls, each.used_seconds > 0) for each in report.addresses]
+    assert ranked == [(b"10.0.0.1", 1, True), (b"2001:db8::1", 9, False), (b"unix", 1, False)]
+    assert report.timed
+    member.wait(WINDOW_SECONDS)
+    member.wait(WINDOW_SECONDS)
+    assert not member.report().addresses
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_all_time_is_collected_once_from_a_few_clients_in_each_tick(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.apply.activity.CLIENTS_PER_TICK", 3)
+    monkeypatch.setattr("cluster.apply.activity.WINDOW_SECONDS", 1e9)
+    rng, member, model, forgotten = random.Random(seed), Member(), Counter[bytes](), list[float]()
+    clients = member.apply._calls.clients
+    clients.on_forget.insert(0, lambda each: forgotten.append(each.share.seconds))
+    member.send(b"gateway 1", *(client(n, b"10.0.0.%d" % (n % 7)) for n in range(1, 400)))
+    member.send(b"gateway 1", client(1, b""))
+    for step in range(8 * IDLE_TICKS):
+        for n in [1, *rng.sample(range(1, 400), 12)] if step < 5 * IDLE_TICKS else []:
+            seconds = rng.randrange(1, 9)
+            clients.get(b"gateway 1", n, f"user {n % 3}").share.seconds += seconds
+            model.update({b"10.0.0.%d" % (n % 7): seconds, b"user %d" % (n % 3): seconds})
+        clients.tick()
+        waiting = [each for each in clients.all() if each.share.seconds]
+        member.wait(0.1)
+        assert sum(not each.share.seconds for each in waiting) <= 3
+    report = member.report()
+    assert {each.name: each.used_seconds for each in [*report.users, *report.addresses]} == model
+    assert 0 < forgotten.count(0) < len(forgotten), "some time was collected by ticks, and some from forgotten clients"
 
 
 def slow_line(member: Member, lines: list[str], method: Method, request: Message, error: str = "") -> str:
