@@ -268,6 +268,11 @@ class ApplyMetrics(MemberMetricSet):
             )
             for kind in ("read", "write")
         )
+        self.read_delay_seconds = self.histogram(
+            "kvorum_apply_read_delay_seconds",
+            "Time before a Range could start, without its wait for the same user's or address's reads, in seconds.",
+            _MILLISECONDS,
+        )
         self.reads_abandoned = self.counter(
             "kvorum_apply_abandoned_reads_total", "Reads dropped because their client had cancelled or disconnected."
         )

@@ -58,6 +58,7 @@ class Reader:
         self._gets: dict[Client, _Queue] = {}
         self._others: dict[Client, _Queue] = {}
         self._cancelled: dict[bytes, set[int]] = {}  # by identity, since the last `drop_cancelled`
+        self._started: dict[str, float] = {}  # by account: when a read last started; infinite if it does not read
         self.queued = 0
         """The number of reads that can start."""
         self.now = session.clock()
@@ -104,6 +105,8 @@ class Reader:
 
     def release(self, read: Read) -> None:
         """Such a read will not be served."""
+        if read.caller.method == _RANGE:
+            self._metrics.read_delay_seconds.observe(self.now - read.caller.arrived)
         self._queue(read.caller, read.payload).job.hold(-REQUEST_BYTES - len(read.payload))
 
     def finish(self, caller: Caller, scan: Scan) -> None:
@@ -129,14 +132,17 @@ class Reader:
     def step(self, queue: _Queue) -> bool:
         reads, store, identity = queue.reads, self._store, queue.client.identity
         for count in range(queue.step_reads):
-            if not reads or not self._outbox.has_space(identity, queue.job):
+            if not reads:
+                return False
+            if not self._outbox.has_space(identity, queue.job):
+                self._started[queue.client.account] = float("inf")
                 return False
             caller, payload, since = reads.popleft()
             self.queued -= 1
             queue.job.hold(-REQUEST_BYTES - len(payload))
             began = self._clock()
             if not count:
-                self._metrics.read_queue_seconds.observe(began - since)
+                self._measure(queue.client.account, caller, since, began)
             work = store.start(caller, payload)
             if isinstance(work, Result) and work.parts is None and size_of(work) <= SMALL_BYTES:
                 store.record(caller, work, began)
@@ -145,6 +151,14 @@ class Reader:
                 self.long.begin(queue.client, caller, payload, work, began)
                 break
         return bool(reads)
+
+    def _measure(self, account: str, caller: Caller, since: float, began: float) -> None:
+        """The delay is the part of the wait that the member causes: for a read index, and for other accounts."""
+        self._metrics.read_queue_seconds.observe(began - since)
+        if caller.method == _RANGE:
+            next_since = min(max(since, self._started.get(account, since)), began)
+            self._metrics.read_delay_seconds.observe(since - caller.arrived + began - next_since)
+        self._started[account] = began
 
     # ---- reads that no one waits for
 
@@ -181,6 +195,7 @@ class Reader:
         self._metrics.reads_abandoned.add(dropped)
 
     def _forget(self, client: Client) -> None:
+        self._started.pop(client.account, None)
         for queue in (self._gets.pop(client, None), self._others.pop(client, None)):
             if queue is not None:
                 queue.job.step = None
