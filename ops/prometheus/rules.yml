@@ -16,6 +16,8 @@ groups:
         expr: histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job=~".*kvorum.*"}[5m]))
       - record: instance_to:etcd_network_peer_round_trip_time_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*kvorum.*"}[5m]))
+      - record: instance:kvorum_apply_read_delay_seconds:p90_rate2m
+        expr: histogram_quantile(0.9, rate(kvorum_apply_read_delay_seconds_bucket{job=~".*kvorum.*"}[2m]))
       - record: instance:grpc_server_handled:rate5m
         expr: |
           sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
@@ -84,6 +86,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: the {{ $labels.process }} process keeps crashing"
           runbook_url: docs/monitoring.md#kvorumprocesscrashloop
+
+      # Reads start late or time out; or none starts, and clients give up; or the apply process hangs. Latencies and queue
+      # times would also show a client that only delays itself. A member without a leader has its own alerts.
+      - alert: KvorumReadsNotServed
+        expr: |
+          (
+            instance:kvorum_apply_read_delay_seconds:p90_rate2m > 0.25
+            or rate(etcd_server_slow_read_indexes_total{job=~".*kvorum.*"}[2m]) > 0
+            or rate(kvorum_apply_abandoned_reads_total{job=~".*kvorum.*"}[2m]) > 0
+              and ignoring (kind) rate(kvorum_apply_queue_seconds_count{job=~".*kvorum.*", kind="read"}[2m]) == 0
+            or max without (process) (
+              idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="apply"}[2m]) == 0
+                and kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="apply"} > 0
+            )
+          ) unless etcd_server_has_leader{job=~".*kvorum.*"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} does not serve reads in time"
+          runbook_url: docs/monitoring.md#kvorumreadsnotserved
 
       - alert: KvorumStoreDamaged
         expr: increase(kvorum_store_damages_total{job=~".*kvorum.*"}[1h]) > 0 or kvorum_store_rebuilding{job=~".*kvorum.*"} == 1
@@ -200,7 +222,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is overloaded and rejects {{ $value | humanize }} writes per second"
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is overloaded and rejects {{ $value | humanize }} requests per second"
           runbook_url: docs/monitoring.md#kvorumoverloaded
 
       - alert: KvorumFewFileDescriptors

@@ -72,6 +72,7 @@ tests:
       - {eval_time: 60m, alertname: KvorumSlowNetwork}
       - {eval_time: 60m, alertname: KvorumCallsFail}
       - {eval_time: 60m, alertname: KvorumOverloaded}
+      - {eval_time: 60m, alertname: KvorumReadsNotServed}
       - {eval_time: 60m, alertname: KvorumFewFileDescriptors}
       - {eval_time: 60m, alertname: KvorumBackupBehind}  # it has no continuous backup
 
@@ -311,6 +312,75 @@ tests:
               summary: "Cluster kvorum-etcd: p99 round-trip time from a to member 2 is 407.6ms"
               runbook_url: docs/monitoring.md#kvorumslownetwork
 
+  - name: reads start late (a), time out beside fast serializable ones (b), never start (c), or apply hangs (d)
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="0.128"}', values: "0+400x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="0.256"}', values: "0+400x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="1.024"}', values: "0+600x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="+Inf"}', values: "0+600x20"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="a"}', values: "1x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="0.128"}', values: "0+6000x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="0.256"}', values: "0+6000x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="1.024"}', values: "0+6006x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="+Inf"}', values: "0+6006x20"}
+      - {series: 'etcd_server_slow_read_indexes_total{job="kvorum-etcd", instance="b"}', values: "0+6x20"}
+      - {series: 'kvorum_apply_abandoned_reads_total{job="kvorum-etcd", instance="c"}', values: "0+60x20"}
+      - {series: 'kvorum_apply_queue_seconds_count{job="kvorum-etcd", instance="c", kind="read"}', values: "500x20"}
+      - {series: 'kvorum_apply_queue_seconds_count{job="kvorum-etcd", instance="c", kind="write"}', values: "0+60x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="d", process="apply"}', values: "1000x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KvorumReadsNotServed}
+      - eval_time: 7m
+        alertname: KvorumReadsNotServed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum-etcd, instance: a}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd does not serve reads in time"
+              runbook_url: docs/monitoring.md#kvorumreadsnotserved
+          - exp_labels: {severity: critical, job: kvorum-etcd, instance: b}
+            exp_annotations:
+              summary: "b of cluster kvorum-etcd does not serve reads in time"
+              runbook_url: docs/monitoring.md#kvorumreadsnotserved
+          - exp_labels: {severity: critical, job: kvorum-etcd, instance: c}
+            exp_annotations:
+              summary: "c of cluster kvorum-etcd does not serve reads in time"
+              runbook_url: docs/monitoring.md#kvorumreadsnotserved
+          - exp_labels: {severity: critical, job: kvorum-etcd, instance: d}
+            exp_annotations:
+              summary: "d of cluster kvorum-etcd does not serve reads in time"
+              runbook_url: docs/monitoring.md#kvorumreadsnotserved
+
+  - name: a client delays and gives up its own reads (a), and members are idle (b), cut off (c), starting (d) or stall once (e)
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="0.128"}', values: "0+6000x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="0.256"}', values: "0+6000x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="1.024"}', values: "0+6060x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="a", le="+Inf"}', values: "0+6060x20"}
+      - {series: 'kvorum_apply_queue_seconds_bucket{job="kvorum-etcd", instance="a", kind="read", le="0.128"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_queue_seconds_bucket{job="kvorum-etcd", instance="a", kind="read", le="0.256"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_queue_seconds_bucket{job="kvorum-etcd", instance="a", kind="read", le="1.024"}', values: "0+6060x20"}
+      - {series: 'kvorum_apply_queue_seconds_bucket{job="kvorum-etcd", instance="a", kind="read", le="+Inf"}', values: "0+6060x20"}
+      - {series: 'kvorum_apply_queue_seconds_count{job="kvorum-etcd", instance="a", kind="read"}', values: "0+6060x20"}
+      - {series: 'kvorum_apply_abandoned_reads_total{job="kvorum-etcd", instance="a"}', values: "0+3000x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="a", process="apply"}', values: "1000+60x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="0.128"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="0.256"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="1.024"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_read_delay_seconds_bucket{job="kvorum-etcd", instance="b", le="+Inf"}', values: "0+0x20"}
+      - {series: 'kvorum_apply_queue_seconds_count{job="kvorum-etcd", instance="b", kind="read"}', values: "0x20"}
+      - {series: 'kvorum_apply_abandoned_reads_total{job="kvorum-etcd", instance="b"}', values: "7x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="b", process="apply"}', values: "1000+60x20"}
+      - {series: 'etcd_server_slow_read_indexes_total{job="kvorum-etcd", instance="c"}', values: "0+60x20"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="c"}', values: "0x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="d", process="apply"}', values: "0x20"}
+      - {series: 'etcd_server_slow_read_indexes_total{job="kvorum-etcd", instance="e"}', values: "0x5 90x15"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: KvorumReadsNotServed}
+      - {eval_time: 11m, alertname: KvorumReadsNotServed}
+      - {eval_time: 20m, alertname: KvorumReadsNotServed}
+
   - name: calls fail, and writes are refused
     interval: 1m
     input_series:
@@ -330,7 +400,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: kvorum-etcd, instance: a}
             exp_annotations:
-              summary: "a of cluster kvorum-etcd is overloaded and rejects 2 writes per second"
+              summary: "a of cluster kvorum-etcd is overloaded and rejects 2 requests per second"
               runbook_url: docs/monitoring.md#kvorumoverloaded
 
   - name: native calls fail, beside much healthy gRPC traffic (a) and beside failing gRPC calls (b)
