@@ -117,13 +117,9 @@ class Activity:
     def _collect(self, client: clients.Client) -> None:
         """Move the time that the client has used into the current window."""
         microseconds, client.share.seconds = round(client.share.seconds * 1e6), 0.0
-        if not microseconds:
+        if not microseconds or not (client.address or client.connection):  # the second is a process of this node
             return
-        address = client.address
-        if not address and client.connection:
-            address = self._origins.last_address(client.identity, client.connection)
-        elif not address and self._origins.is_local(client.identity):
-            return
+        address = client.address or self._origins.last_address(client.identity, client.connection)
         self._current.addresses.microseconds.add(address or UNKNOWN, microseconds)
         if client.user:
             self._current.users.microseconds.add(client.user[:NAME_CHARS_MAX], microseconds)

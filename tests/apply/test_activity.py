@@ -139,6 +139,7 @@ def test_callers_are_ranked_by_the_time_of_their_reads() -> None:
     member.send(b"native", hello() * 9)
     member.send(b"gateway 1", client(1, b"10.0.0.1"), wire.encode(Method.RANGE, Kind.CALL, 0, 1 << 32 | 1, get))
     member.send(b"gateway 1", wire.encode(Method.RANGE, Kind.CALL, 0, 1, get))  # the gateway's own
+    member.apply._calls.clients.get(b"a process of this node that has disconnected", 0, "").share.seconds += 1
     member.wait(COUNT_SECONDS)
     report = member.report()
     ranked = [(each.name, each.calls, each.used_seconds > 0) for each in report.addresses]
