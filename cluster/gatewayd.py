@@ -204,7 +204,7 @@ class Gateway:
             elif kind == edge.BYTES:
                 self.json.event(id, kind, data[at : at + length])
             elif kind == edge.CANCELLED:
-                dispatcher.on_cancelled(id)
+                dispatcher.on_cancelled(id, method)
                 self._notify_json(id, kind)
             elif kind == edge.CLOSED:  # after a CANCELLED for each of its calls
                 dispatcher.certificates.closed(id)

@@ -18,8 +18,8 @@ calls of PIPE methods with a token or hasleader, calls that arrived when `calls`
 whose TLS_USER has not been identified. Each message of a CALLS stream is a call.
 
 CANCELLED means that a call no longer needs a response: its client cancelled it, its deadline has passed or its
-connection is closed. A response would be dropped. The edge itself tracks the deadlines and clients of the calls in
-`calls`; fail() ends them all when the process that should respond has exited. Not thread-safe.
+connection is closed. A response would be dropped. Handle a batch's `calls` before its events, which can cancel them.
+fail() ends all calls when the process that should respond has exited. Not thread-safe.
 """
 
 from __future__ import annotations

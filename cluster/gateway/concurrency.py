@@ -11,10 +11,11 @@ Each operation is a generator. It yields steps, and cluster/gateway/concurrency_
     Send         one message of a response stream
     Reply        the response, always the last step
 
-When the client disconnects, Cancelled is raised once, at any step except ApplyCall. The operation can still make calls
-afterwards: it deletes the key that it has put, as it does after an error. The delete compares the create revision, so
-it never removes the key of a later call. The key remains until its lease expires in three cases: the outcome of the put
-is unknown (apply exited before responding), the key already existed and held the lock, or this process dies.
+When the client disconnects, Cancelled is raised once, at any step except an ApplyCall that is `needed`. The operation
+can still make calls afterwards: it deletes the key that it has put, as it does after an error. The delete compares the
+create revision, so it never removes the key of a later call. The key remains until its lease expires in three cases:
+the outcome of the put is unknown (apply exited before responding), the key already existed and held the lock, or this
+process dies.
 
 There are two deliberate differences from etcd 3.5. A campaign whose key is gone when it would win (its lease has
 expired) fails instead of reporting leadership. Observe and waiting calls survive a compaction. Pure.
@@ -40,6 +41,8 @@ LEASE_SECONDS = 60
 class ApplyCall(NamedTuple):
     method: Method
     request: Message
+    needed: bool = True
+    """The operation needs the response even if its client is gone."""
 
 
 class WatchRange(NamedTuple):
@@ -69,6 +72,10 @@ Step = ApplyCall | WatchRange | NextEvents | Send | Reply
 Steps = Generator[Step, Any, T]
 
 
+def _read(request: pb.RangeRequest) -> ApplyCall:
+    return ApplyCall(Method.RANGE, request, needed=False)
+
+
 def failure(text: str) -> errors.KvorumError:
     return errors.KvorumError(text, Code.UNKNOWN)
 
@@ -88,7 +95,7 @@ def lock(request: pb.LockRequest) -> Steps[None]:
     try:
         if not held:
             yield from _wait_for_older(prefix, created)
-            found: pb.RangeResponse = yield ApplyCall(Method.RANGE, pb.RangeRequest(key=key))
+            found: pb.RangeResponse = yield _read(pb.RangeRequest(key=key))
             if not found.kvs or found.kvs[0].create_revision != created:
                 raise failure("mutex: session is expired")
             header = found.header
@@ -117,9 +124,9 @@ def campaign(request: pb.CampaignRequest) -> Steps[None]:
     try:
         if not put.succeeded and put.responses[0].response_range.kvs[0].value != request.value:
             yield from _put_own(key, created, request.value, lease)
-        waited = yield from _wait_for_older(prefix, created)
+        waited = yield from _wait_for_older(prefix, created, may_lead=not put.succeeded)
         if waited:
-            found: pb.RangeResponse = yield ApplyCall(Method.RANGE, pb.RangeRequest(key=key))
+            found: pb.RangeResponse = yield _read(pb.RangeRequest(key=key))
             if not found.kvs or found.kvs[0].create_revision != created:
                 raise _not_leader()
         led = not (put.succeeded or waited)
@@ -146,7 +153,7 @@ def resign(request: pb.ResignRequest) -> Steps[None]:
 
 
 def leader(request: pb.LeaderRequest) -> Steps[None]:
-    found: pb.RangeResponse = yield ApplyCall(Method.RANGE, _oldest(request.name + b"/"))
+    found: pb.RangeResponse = yield _read(_oldest(request.name + b"/"))
     if not found.kvs:
         raise failure("election: no leader")
     yield Reply(pb.LeaderResponse(header=found.header, kv=found.kvs[0]))
@@ -156,7 +163,7 @@ def observe(request: pb.LeaderRequest) -> Steps[None]:
     """Send the current leader, then every change of leader or of its value. Other candidates' values are not sent."""
     prefix = request.name + b"/"
     while True:
-        found: pb.RangeResponse = yield ApplyCall(Method.RANGE, _oldest(prefix))
+        found: pb.RangeResponse = yield _read(_oldest(prefix))
         if found.kvs:
             header, kv = found.header, found.kvs[0]
         else:
@@ -233,8 +240,11 @@ def _create_revision(put: pb.TxnResponse) -> int:
     return int(put.responses[0].response_range.kvs[0].create_revision)
 
 
-def _wait_for_older(prefix: bytes, created: int) -> Steps[bool]:
-    """Wait until no key under `prefix` is older than `created`. Returns whether there was one."""
+def _wait_for_older(prefix: bytes, created: int, *, may_lead: bool = False) -> Steps[bool]:
+    """Wait until no key under `prefix` is older than `created`. Returns whether there was one.
+
+    may_lead: the key existed before this call. The first read then decides whether a cancellation deletes it.
+    """
     waited = False
     newest = pb.RangeRequest(
         key=prefix,
@@ -245,7 +255,7 @@ def _wait_for_older(prefix: bytes, created: int) -> Steps[bool]:
         max_create_revision=created - 1,
     )
     while True:
-        found: pb.RangeResponse = yield ApplyCall(Method.RANGE, newest)
+        found: pb.RangeResponse = yield ApplyCall(Method.RANGE, newest, needed=may_lead and not waited)
         if not found.kvs:
             return waited
         waited = True

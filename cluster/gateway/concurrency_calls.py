@@ -22,11 +22,12 @@ from kvorum.wire import Method
 
 
 class _Operation:
-    __slots__ = ("blocked", "cancelled", "id", "notified", "steps", "token", "watch")
+    __slots__ = ("blocked", "cancelled", "id", "notified", "read", "steps", "token", "watch")
 
     def __init__(self, id: int, steps: Steps[None], token: bytes) -> None:
         self.id, self.steps, self.token = id, steps, token
         self.watch = 0
+        self.read = 0  # the id of a pending call to apply that is not `needed`
         self.blocked = False  # the client is not reading
         self.cancelled = False  # the client has disconnected
         self.notified = False  # Cancelled has been raised in the generator
@@ -56,7 +57,9 @@ class ConcurrencyCalls:
             return
         self._cleaning_up += 1
         operation.cancelled = True
-        if operation.watch:  # otherwise the pending response from apply resumes it
+        if operation.read:
+            self._internal.cancel(Method.RANGE, operation.read)
+        if operation.read or operation.watch:  # otherwise the pending response from apply resumes it
             self._throw(operation, self._cancelled(operation))
 
     def stop(self) -> None:
@@ -83,10 +86,11 @@ class ConcurrencyCalls:
         self._run(operation, lambda: operation.steps.throw(error))
 
     def _run(self, operation: _Operation, resume: Callable[[], Step]) -> None:
+        operation.read = 0
         try:
             step = resume()
             while True:
-                if operation.cancelled and not operation.notified and not isinstance(step, ApplyCall):
+                if operation.cancelled and not operation.notified and not (isinstance(step, ApplyCall) and step.needed):
                     step = operation.steps.throw(self._cancelled(operation))
                 elif isinstance(step, Send):
                     self._responses.send(operation.id, step.message.SerializeToString())
@@ -102,15 +106,16 @@ class ConcurrencyCalls:
 
     def _begin_step(self, operation: _Operation, step: Step) -> None:
         match step:
-            case ApplyCall(method, request):
+            case ApplyCall(method, request, needed):
                 self._unwatch(operation)
-                self._internal.call(
+                id = self._internal.call(
                     method,
                     request,
                     lambda status, body: self._on_response(operation, method, status, body),
                     operation.token,
                     operation.id,
                 )
+                operation.read = 0 if needed else id
             case WatchRange(key, range_end, start):
                 self._unwatch(operation)
                 create = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start)

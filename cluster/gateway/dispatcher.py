@@ -55,7 +55,7 @@ class Dispatcher:
         """The cluster version, as last reported by apply."""
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)
-        self.internal = InternalCalls(outgoing, node_token)
+        self.internal = InternalCalls(outgoing, metrics.reads_abandoned.add, node_token)
         self.certificates = CertificateUsers(node_token, self.internal.tokens["apply"].pin, self.responses.to_edge)
         self.concurrency = ConcurrencyCalls(self.internal, self.responses)
         self.snapshots = SnapshotStreams(self.internal, self.responses)
@@ -65,6 +65,7 @@ class Dispatcher:
         self._waiting: dict[int, list[Callable[[], None]]] = {}  # events of calls that wait for a leader check
         self._watches: dict[int, None] = {}
         self._ranges: dict[int, None] = {}
+        self._forwarded: dict[int, tuple[int, int]] = {}  # by JSON call: the method and id of its call to apply
 
     @property
     def stream_count(self) -> int:
@@ -97,12 +98,15 @@ class Dispatcher:
             slot = self.internal.tokens["apply"].slot(token)
             self._outgoing.to_apply.append(wire.encode(method, Kind.STREAM_OPEN, slot, id, payload))
         elif id & INTERNAL:
-            self.internal.call(
-                method, payload, lambda status, body: self.responses.route(edge.REPLY, id, body, status), token, id
-            )
+            sent = self.internal.call(method, payload, lambda status, body: self._reply(id, status, body), token, id)
+            self._forwarded[id] = method, sent
         else:
             slot = self.internal.tokens["apply"].slot(token)
             self._outgoing.to_apply.append(wire.encode(method, Kind.CALL, slot, id, payload))
+
+    def _reply(self, id: int, status: int, body: bytes) -> None:
+        del self._forwarded[id]
+        self.responses.route(edge.REPLY, id, body, status)
 
     def _serve_locally(self, local: LocalMethod, id: int, payload: bytes, token: bytes) -> None:
         try:
@@ -200,9 +204,13 @@ class Dispatcher:
             self.concurrency.block(id, blocked)
             self.snapshots.block(id, blocked)
 
-    def on_cancelled(self, id: int) -> None:
-        """Cancel a call or stream whose client has disconnected. Unknown ids are ignored."""
-        self._waiting.pop(id, None)
+    def on_cancelled(self, id: int, method: int = 0) -> None:
+        """Cancel a call or stream that its client no longer waits for. Unknown ids are ignored.
+
+        method: that of a gRPC call. Those that are forwarded to apply have no entry here.
+        """
+        if self._waiting.pop(id, None) is None:
+            self.internal.cancel(*self._forwarded.pop(id, (method, id)))
         self.leader.forget(id)
         if id in self._watches:
             del self._watches[id]

@@ -24,6 +24,11 @@ CONNECTION_LOST = errors.Ambiguous("etcdserver: request timed out, possibly due 
 """The error for all calls in flight in a process that has exited. etcd's clients understand this text to mean that a
 write may have been applied."""
 
+CANCELLABLE = frozenset(
+    map(int, (Method.RANGE, Method.TXN, Method.HASH, Method.HASH_KV, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES))
+)
+"""The calls that can be long reads. Apply ignores the cancellation of a transaction that writes."""
+
 Callback = Callable[[int, bytes], None]
 """Called with the status of a response, and its payload or error text."""
 
@@ -31,11 +36,12 @@ Callback = Callable[[int, bytes], None]
 class InternalCalls:
     """Each call and watch runs with the permissions of the token that it is given.
 
+    on_abandoned: called for each cancellation that is sent to apply.
     node: the token of this node's own processes, which has all permissions.
     """
 
-    def __init__(self, outgoing: Outgoing, node: bytes = b"") -> None:
-        self._outgoing, self.node = outgoing, node
+    def __init__(self, outgoing: Outgoing, on_abandoned: Callable[[], object], node: bytes = b"") -> None:
+        self._outgoing, self._on_abandoned, self.node = outgoing, on_abandoned, node
         self.tokens = {
             "apply": Tokens(lambda record: outgoing.to_apply.append(record)),
             "watch": Tokens(lambda record: outgoing.to_watch.append(record)),
@@ -49,13 +55,22 @@ class InternalCalls:
         self._last = (self._last + 1) % (1 << 30)
         return client >> 32 << 32 | (client & JSON_CALL if client & INTERNAL else INTERNAL) | self._last
 
-    def call(self, method: int, request: Message | bytes, callback: Callback, token: bytes, client: int = 0) -> None:
-        """Call apply, and pass the response to `callback`. For `client`, see `new_id`."""
+    def call(self, method: int, request: Message | bytes, callback: Callback, token: bytes, client: int = 0) -> int:
+        """Call apply, and pass the response to `callback`. For `client`, see `new_id`. Returns the id for `cancel`."""
         id = self.new_id(client)
         self._calls[id] = callback
         payload = request if isinstance(request, bytes) else request.SerializeToString()
         slot = self.tokens["apply"].slot(token)
         self._outgoing.to_apply.append(wire.encode(method, Kind.CALL, slot, id, payload))
+        return id
+
+    def cancel(self, method: int, id: int) -> None:
+        """No one waits for this call any more, be it a client's or an internal one. Its `callback` is not called. Apply
+        drops it without a response if it is a read."""
+        self._calls.pop(id, None)
+        if method in CANCELLABLE:
+            self._on_abandoned()
+            self._outgoing.to_apply.append(wire.encode(method, Kind.STREAM_CLOSE, 0, id, b""))
 
     def watch(self, request: Message, callback: Callback, token: bytes, client: int = 0) -> int:
         """Open a watch stream with one request. `callback` gets each response, and an error if the stream ends.

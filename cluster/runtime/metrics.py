@@ -552,6 +552,11 @@ class GatewayMetrics(MetricSet):
         self.streams = self.gauge(
             "kvorum_gateway_streams", "Watch, lease and range streams open in the gateway process.", which
         )
+        self.reads_abandoned = self.counter(
+            "kvorum_gateway_abandoned_reads_total",
+            "Reads and transactions that the gateway process cancelled because their client no longer waited.",
+            which,
+        )
 
 
 def metrics_directory(run_dir: str) -> str:

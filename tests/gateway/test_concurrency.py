@@ -35,8 +35,14 @@ class Backend:
         self.pauses: list[tuple[int, bool]] = []
         self._opened = 0
 
-    def call(self, method: int, request: Message | bytes, then: Callable[[int, bytes], None], *_: object) -> None:
+    def call(self, method: int, request: Message | bytes, then: Callable[[int, bytes], None], *_: object) -> int:
         self.calls_to_apply.append((method, request, then))
+        return id(then)
+
+    def cancel(self, method: int, call: int) -> None:
+        (cancelled,) = [one for one in self.calls_to_apply if id(one[2]) == call]
+        assert method == cancelled[0] == Method.RANGE
+        self.calls_to_apply.remove(cancelled)
 
     def watch(self, request: Message, then: Callable[[int, bytes], None], *_: object) -> int:
         self._opened += 1
@@ -227,12 +233,13 @@ def test_a_cancelled_repeated_call_keeps_the_lock_that_its_client_holds(backend:
     assert backend.clean()
 
 
-def test_a_call_cancelled_just_before_its_answer_deletes_its_key(backend: Backend) -> None:
+@pytest.mark.parametrize("answered", [0, 1])
+def test_a_call_cancelled_during_a_read_drops_it_and_deletes_its_key(backend: Backend, answered: int) -> None:
     waiting(backend)
     backend.watch_response(events=deletion())
+    for _ in range(answered):
+        backend.answer(ranged())
     backend.calls.cancel(CLIENT)
-    backend.answer(ranged())
-    backend.answer(ranged((b"n/a", 9)))
     backend.deletes(b"n/a", 9)
     assert not backend.answers
     assert backend.clean()
@@ -251,7 +258,6 @@ def test_a_call_cancelled_before_it_has_a_lease_deletes_its_key(backend: Backend
     backend.calls.cancel(CLIENT)
     assert backend.answer(pb.LeaseGrantResponse(ID=10)).TTL == 60
     backend.answer(put_response(9, 4))
-    backend.answer(ranged((b"n/1", 4)))
     assert not backend.watches
     backend.deletes(b"n/a", 9)
     assert backend.clean()

@@ -334,9 +334,9 @@ def test_a_client_that_vanishes_takes_its_calls_along(stepping: tuple[Edge, Answ
         answering(to.poll(0.01))
     assert closed_for(answering) == [edge.BY_PEER]
     topic, chat = [event[0] for event, _, _ in answering.events if event[5] == edge.BEGUN]
-    ends = [(event[5], event[0]) for event, _, _ in answering.events[-3:]]
-    assert sorted(ends[:2]) == [(edge.CANCELLED, topic), (edge.CANCELLED, chat)], "each that was told of, by itself"
-    assert ends[2] == (edge.CLOSED, topic >> 32 << 32)
+    ends = [(event[5], event[0]) for event, _, _ in answering.events[-4:]]
+    assert sorted(ends[:3]) == [(edge.CANCELLED, call) for call in (topic, topic + 2, chat)], "each by itself"
+    assert ends[3] == (edge.CLOSED, topic >> 32 << 32)
     assert to.stats()["streams"] == 0
     assert to.fail(14, "", bytes([SILENT])) == 0
 

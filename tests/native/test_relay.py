@@ -98,6 +98,17 @@ def test_with_many_calls_under_way_python_gathers_them(gateway: Gateway) -> None
     assert gateway.relay.newly_forwarded() == FEW - 1
 
 
+def test_python_hears_when_a_relayed_call_is_cancelled(gateway: Gateway) -> None:
+    stream = gateway.call()
+    gateway.flush()
+    ((id, _),) = gateway.asked(1)
+    gateway.h2.reset_stream(stream)
+    gateway.until(lambda: gateway.ready)
+    batch = gateway.front.poll()
+    assert [(event[0], event[5]) for event in batch.events] == [(id, edge.CANCELLED)]
+    assert batch.waiting == 0
+
+
 def test_what_only_python_understands_ends_the_wait(gateway: Gateway) -> None:
     """A call with metadata, and answers that are for the gateway itself. Plain ones beside them are not lost."""
     stream = gateway.call()

@@ -74,8 +74,8 @@ enum edge_event_kind {
     EDGE_HALF_CLOSED = 6,             /* the client sends no more messages, or bytes */
     EDGE_CANCELLED = 7,               /* the call has ended; status: 1 by the client or with its connection, 4 by its
                                          deadline (a write: 14), 13 because its client broke a rule, 8 by a limit; for a
-                                         stream of EDGE_CALLS the status that ended it. Not reported for calls that went
-                                         into `calls`, and not after the last answer */
+                                         stream of EDGE_CALLS the status that ended it. Also reported for a call in `calls`,
+                                         in its batch or a later one. Not reported after the last answer */
     EDGE_UNKNOWN = 8,                 /* a call of a path that is not in the table; payload: the path. The caller
                                          answers it */
     EDGE_BLOCKED = 9,                 /* call or HTTP/1 connection: too much is queued, deliver no more for now */

@@ -174,9 +174,9 @@ static void finish(struct edge_call *c, uint16_t status) {
 
 /* There is no memory for the answer, or it can't be sent: reset the stream, and report the end of the call. */
 static void give_up(struct edge_call *c) {
-    bool told = c->flags & CALL_TOLD && !(c->flags & CALL_FINISHED);
+    bool pending = edge_call_is_pending(c);
     edge_answer_reset(c, NGHTTP2_INTERNAL_ERROR);
-    if (told) edge_event(c->connection->edge, edge_call_id(c), EDGE_CANCELLED, c->method, 13, 0, NULL, 0, NULL, 0);
+    if (pending) edge_event(c->connection->edge, edge_call_id(c), EDGE_CANCELLED, c->method, 13, 0, NULL, 0, NULL, 0);
 }
 
 static void submit_headers(struct edge_call *c) {
@@ -408,7 +408,7 @@ void edge_answer_reset(struct edge_call *c, uint32_t code) {
     edge_ready(c->connection);
 }
 
-/* The edge refuses the call: send the client an error, and report EDGE_CANCELLED if the call was reported. If `http` is
+/* The edge refuses the call: send the client an error, and report EDGE_CANCELLED if the call was passed on. If `http` is
  * not 200, the request was not gRPC. */
 void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, const char *format, ...) {
     char text[EDGE_TEXT_BYTES_MAX];
@@ -418,7 +418,7 @@ void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, con
     va_end(more);
     if (length >= (int)sizeof text) length = (int)sizeof text - 1;
     struct edge *e = c->connection->edge;
-    bool told = c->flags & CALL_TOLD && !(c->flags & CALL_FINISHED);
+    bool pending = edge_call_is_pending(c);
     c->flags |= CALL_DISCARD_INPUT;
     if (c->flags & CALL_FINISHED) return;
     if (http == 200 && !(c->flags & CALL_PLAIN)) {
@@ -427,7 +427,7 @@ void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, con
         finish(c, status);
         submit_trailers_only(c, http, status, text, (size_t)length);
     }
-    if (told) edge_event(e, edge_call_id(c), EDGE_CANCELLED, c->method, status, 0, NULL, 0, NULL, 0);
+    if (pending) edge_event(e, edge_call_id(c), EDGE_CANCELLED, c->method, status, 0, NULL, 0, NULL, 0);
 }
 
 void edge_answer_stopped(struct edge_connection *k) {

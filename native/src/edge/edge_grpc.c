@@ -147,7 +147,7 @@ void edge_call_drop(struct edge_call *c, uint32_t error_code) {
     struct edge *e = k->edge;
     if (!(c->flags & CALL_FINISHED)) {
         uint16_t status = error_code == NGHTTP2_CANCEL || error_code == NGHTTP2_NO_ERROR || k->gone ? 1 : GRPC_INTERNAL;
-        if (c->flags & CALL_TOLD)
+        if (edge_call_is_pending(c))
             edge_event(e, edge_call_id(c), EDGE_CANCELLED, c->method, status, 0, NULL, 0, NULL, 0);
         edge_call_tally(c, status);
     }

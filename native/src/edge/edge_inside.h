@@ -152,7 +152,7 @@ struct edge_queue {
 
 enum edge_call_flag {
     CALL_BEGUN = 1 << 0,            /* its headers are complete */
-    CALL_TOLD = 1 << 1,             /* it was reported to Python, so its end must be reported, too */
+    CALL_TOLD = 1 << 1,             /* it was reported to Python */
     CALL_PIPED = 1 << 2,            /* it, or a message of it, went into `calls`; it is in the list e->piped */
     CALL_ANSWERED = 1 << 3,         /* the response has begun */
     CALL_FINISHED = 1 << 4,         /* it has its status; no more input or answers are accepted */
@@ -407,9 +407,13 @@ static inline uint64_t edge_call_id(const struct edge_call *c) {
     return (uint64_t)c->connection->id << 32 | (uint32_t)c->stream;
 }
 
-/* Whether the call is a write that was passed on and has no status yet, so that it may be applied. */
+/* Whether the call was passed on and has no status yet. If it ends now, EDGE_CANCELLED must report that. */
+static inline bool edge_call_is_pending(const struct edge_call *c) {
+    return c->flags & (CALL_TOLD | CALL_PIPED) && !(c->flags & CALL_FINISHED);
+}
+
 static inline bool edge_call_may_apply(const struct edge_call *c) {
-    return c->shape & EDGE_MUTATES && c->flags & (CALL_TOLD | CALL_PIPED) && !(c->flags & CALL_FINISHED);
+    return c->shape & EDGE_MUTATES && edge_call_is_pending(c);
 }
 
 static inline uint64_t edge_connection_id(const struct edge_connection *k) {
