@@ -96,10 +96,10 @@ class Limits:
     passed_max: int = 8 << 20
     inbound_connection_max: int = 64 << 20
     inbound_max: int = 256 << 20
-    outbound_high: int = 1 << 20
-    outbound_connection_high: int = 8 << 20
-    outbound_connection_max: int = 64 << 20
-    stall_ms: int = 30_000
+    outbound_high: int = 256 << 10
+    outbound_connection_high: int = 4 << 20
+    outbound_max: int = 48 << 20
+    stall_ms: int = 2_000
     memory_max: int = 1 << 30
     reset_burst: int = 10_000
     reset_rate: int = 2_000
@@ -301,6 +301,11 @@ class Edge:
         """Report calls with TRACED: those that their client samples, and `per_million` of the others. -1 turns tracing
         off."""
         lib.edge_trace(self._edge, per_million)
+
+    def share(self, held: int) -> int:
+        """The caller holds so many bytes of the budget `outbound_max`. Returns how many the edge holds."""
+        taken: int = lib.edge_share(self._edge, held)
+        return taken
 
     def stats(self) -> dict[str, int]:
         """The fields of struct edge_stats, by name."""

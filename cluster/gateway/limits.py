@@ -30,7 +30,7 @@ def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
         passed_max=Limits.passed_max // config.gateway_processes,
         inbound_connection_max=inbound,
         inbound_max=inbound_max,
-        outbound_connection_max=max(Limits.outbound_connection_max, 4 * message_max),
+        outbound_max=max(Limits.outbound_max, 4 * message_max),
         memory_max=max(Limits.memory_max, 2 * inbound_max),
         handshake_ms=5_000,
         streams_max=config.streams_max,
@@ -53,8 +53,8 @@ def _texts(limits: Limits) -> dict[str, str]:
         "one connection is reached, so a call was refused",
         "over_inbound_max": f"the limit of {limits.inbound_max} bytes of unfinished requests on all connections is "
         "reached, so a call was refused or the connection with the most such bytes was closed",
-        "over_outbound_connection_max": f"a connection was closed: it was over the limit of "
-        f"{limits.outbound_connection_max} bytes of unsent responses and read none for {limits.stall_ms} ms",
+        "over_outbound_max": f"the limit of {limits.outbound_max} bytes of unsent responses is reached, so a "
+        "connection was closed whose client had stopped reading",
         "over_memory_max": f"the limit of {limits.memory_max} bytes of memory for requests and responses is reached, "
         "so a client was refused or the connection using the most memory was closed",
         "over_assembly_ms": f"a call was ended: its request did not arrive within the limit of {limits.assembly_ms} ms",

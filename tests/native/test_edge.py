@@ -192,7 +192,7 @@ def test_an_answer_in_parts_is_one_message(channel: grpc.Channel, running: Servi
 
 def test_a_long_answer_in_parts_may_exceed_the_limit_of_its_connection(running: Service) -> None:
     """Like one in one piece, if its client reads slowly. The limit is for many answers."""
-    limits = Limits(outbound_connection_max=1 << 20, stall_ms=0)
+    limits = Limits(outbound_max=1 << 20, stall_ms=0)
     with service(limits) as small, grpc.insecure_channel(f"127.0.0.1:{small.port}") as channel:
         waits = channel.unary_unary("/test.Echo/Echo").future(b"later", timeout=WAIT)
         small.until(lambda a: a.later)

@@ -35,7 +35,8 @@ LIMITS = Limits(
     passed_max=50_000,
     inbound_connection_max=400_000,
     inbound_max=1_200_000,
-    outbound_connection_max=100_000,
+    outbound_max=100_000,
+    stall_ms=60_000,
 )
 DATA, HEADERS, RST_STREAM, SETTINGS, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 7, 8
 REQUEST = struct.Struct("<II")
@@ -233,7 +234,7 @@ def test_any_mix_of_calls_succeeds(seed: int) -> None:
         w.finish()
         while w.edge.stats()["streams"]:
             w.step(3)
-        assert w.edge.stats()["inbound"] == w.edge.stats()["outbound"] == 0
+        assert w.edge.stats()["inbound"] == w.edge.stats()["outbound"] == w.edge.share(0) == 0
 
 
 @pytest.mark.parametrize(("connections", "calls"), [(1, 150), (8, 20), (100, 1)])
@@ -300,7 +301,7 @@ def test_large_responses_to_reads_are_bounded_while_the_client_pauses(token: boo
             w.step(200)
         client.reads = True
         w.finish(answers=200)
-        assert w.peak["outbound"] < LIMITS.outbound_connection_max + 31_000
+        assert w.peak["outbound"] < LIMITS.outbound_max + 31_000
 
 
 def test_writes_wait_while_the_responses_to_earlier_ones_are_unread() -> None:
@@ -312,7 +313,7 @@ def test_writes_wait_while_the_responses_to_earlier_ones_are_unread() -> None:
             w.step(1)
         client.reads = True
         w.finish(answers=100)
-        assert w.peak["outbound"] < LIMITS.outbound_connection_max + 31_000
+        assert w.peak["outbound"] < LIMITS.outbound_max + 31_000
 
 
 def test_only_a_client_that_reads_nothing_is_closed() -> None:
@@ -326,12 +327,12 @@ def test_only_a_client_that_reads_nothing_is_closed() -> None:
             client.receive(1 << 20)
             w.poll()
         assert w.edge.stats()["connections"] == 1
-        assert w.edge.stats()["outbound"] > LIMITS.outbound_connection_max
+        assert w.edge.stats()["outbound"] > LIMITS.outbound_max
         end = time.monotonic() + WAIT
         while w.edge.stats()["connections"]:
             assert time.monotonic() < end
             w.edge.poll(0.01)
-        assert w.edge.stats()["over_outbound_connection_max"] == 1
+        assert w.edge.stats()["over_outbound_max"] == 1
 
 
 def test_requests_that_never_end_keep_no_other_client_waiting() -> None:

@@ -181,7 +181,7 @@ def test_closing_waits_for_a_client_that_does_not_read_only_for_a_time(draining:
 
 
 def test_too_much_for_a_reader_that_stands_still_ends_it() -> None:
-    with stepped(Limits(outbound_connection_max=1_000_000, stall_ms=0)) as (to, answering):
+    with stepped(Limits(outbound_max=1_000_000, stall_ms=0)) as (to, answering):
         client = pair(to)
         client.sendall(b"x")
         answering(to.poll(0))

@@ -51,6 +51,7 @@ EDGE_SUBJECTS = (
     "_http1",
     "_listeners",
     "_memory",
+    "_room",
     "_tls",
     "_tracing",
 )

@@ -21,7 +21,7 @@ static bool sound(const struct edge_config *c) {
     const uint64_t positive[] = {
         c->connections_max, c->streams_max, c->message_max, c->header_list_max, c->continuations_max,
         c->stream_window, c->connection_window, c->inbound_connection_max, c->inbound_max, c->outbound_high,
-        c->outbound_connection_high, c->outbound_connection_max, c->memory_max, c->reset_burst, c->reset_rate,
+        c->outbound_connection_high, c->outbound_max, c->memory_max, c->reset_burst, c->reset_rate,
         c->noise_burst, c->noise_rate, c->ping_min_ms, c->ping_strikes_max, c->handshake_ms, c->keepalive_timeout_ms,
         c->assembly_ms, c->stream_window_min, c->passed_max, c->batch_bytes, c->batch_records};
     for (size_t i = 0; i < sizeof positive / sizeof positive[0]; i++)
@@ -69,7 +69,9 @@ struct edge *edge_new(const struct edge_config *config, const struct edge_method
     e->version_count = 2;
     e->trace_per_million = -1;
     e->flow_timer.of = EDGE_TIMER_FLOW;
+    e->room_timer.of = EDGE_TIMER_ROOM;
     edge_list_init(&e->due);
+    edge_list_init(&e->starved);
     edge_list_init(&e->throttled);
     edge_list_init(&e->held);
     edge_memory(e);
@@ -174,7 +176,7 @@ static void run_timers(struct edge *e) {
     while ((t = edge_timer_due(e))) {
         if (t->of == EDGE_TIMER_CALL) edge_call_timer(EDGE_OWNER(t, struct edge_call, timer));
         else if (t->of == EDGE_TIMER_BDP) edge_http2_answer_bdp(EDGE_OWNER(t, struct edge_connection, bdp_timer));
-        else if (t->of == EDGE_TIMER_STALL) edge_stall_timer(EDGE_OWNER(t, struct edge_connection, stall_timer));
+        else if (t->of == EDGE_TIMER_ROOM) edge_room_tick(e);
         else if (t->of == EDGE_TIMER_FLOW) edge_flow_tick(e);
         else edge_connection_timer(EDGE_OWNER(t, struct edge_connection, timer));
     }

@@ -17,10 +17,10 @@
  * Bounds. The edge reads only while its caller is in edge_poll(), and one call gathers at most batch_bytes and
  * batch_records, so what Python doesn't take stays in the sockets. The edge holds unfinished messages (inbound_*,
  * assembly_ms) and answers that a slow reader has not taken (outbound_*). Flow control slows clients down
- * before they reach these limits (edge_flow.c, edge_dispatch.c). When a call or a connection exceeds one all the same,
- * it ends with a status that says so, and all others are still served. When memory_max is exceeded, the connection that
- * holds most is closed. Frames that cost the peer almost nothing (PING, SETTINGS, RST_STREAM, empty frames,
- * CONTINUATION) count against a budget.
+ * before they reach these limits (edge_flow.c, edge_dispatch.c, edge_room.c). When a call or a connection exceeds one
+ * all the same, it ends with a status that says so, and all others are still served. When memory_max is exceeded, the
+ * connection that holds most is closed. Frames that cost the peer almost nothing (PING, SETTINGS, RST_STREAM, empty
+ * frames, CONTINUATION) count against a budget.
  *
  * Resends. A write (EDGE_MUTATES) that was passed on may be applied whatever happens to its call. So it never ends in a
  * way that makes a client library send it again (tests/gateway/test_resends.py has their rules):
@@ -35,8 +35,8 @@
  *
  * For one thread. Only edge_poll() blocks, if it is given a timeout. Files: edge.c (the functions below), edge_conn.c
  * (sockets and connections), edge_write.c, edge_tls.c, edge_selfsigned.c, edge_http2.c (sessions), edge_grpc.c (calls
- * and messages), edge_headers.c, edge_flow.c, edge_dispatch.c, edge_gzip.c, edge_answer.c, edge_util.c (memory, time,
- * the batch). */
+ * and messages), edge_headers.c, edge_flow.c, edge_dispatch.c, edge_room.c, edge_gzip.c, edge_answer.c, edge_util.c
+ * (memory, time, the batch). */
 #ifndef KVORUM_EDGE_H
 #define KVORUM_EDGE_H
 
@@ -176,13 +176,13 @@ struct edge_config {
     uint64_t passed_max;              /* requests of EDGE_PIPE that are not small and have no answer: more of them wait */
     uint64_t inbound_connection_max, inbound_max;      /* unfinished messages, and tokens of calls that aren't
                                                           complete: per connection, and in all */
-    uint32_t outbound_high;           /* queued for one call: above it EDGE_BLOCKED, below half of it EDGE_WRITABLE */
+    uint32_t outbound_high;           /* of one call, and not taken by its client: above it EDGE_BLOCKED, below half of
+                                         it EDGE_WRITABLE. It is lower while outbound_max is short */
     uint64_t outbound_connection_high;                 /* the same for all calls of a connection together;
                                                           EDGE_WRITABLE below half of it, or when the call's own
                                                           queue is empty */
-    uint64_t outbound_connection_max; /* memory of a connection's answers: above it calls wait, and the connection is
-                                         closed if its client reads none of them for stall_ms */
-    uint32_t stall_ms;
+    uint64_t outbound_max;            /* the memory budget of all answers (edge_room.c) */
+    uint32_t stall_ms;                /* a client that reads nothing for so long is closed if others need its memory */
     uint64_t memory_max;              /* memory in all, beyond 32 KiB for each connection: above it the connection that
                                          holds most is closed, and none is accepted */
     uint32_t reset_burst, reset_rate; /* calls that a client may reset: at once, and more per second */
@@ -203,6 +203,7 @@ struct edge_stats {
     uint64_t payload_in, payload_out;          /* bytes of the messages, uncompressed and without framing */
     uint64_t memory, inbound, outbound;        /* held in all (without OpenSSL's), of it unfinished messages, and
                                                   answers */
+    uint64_t repeated;                         /* answers that were dropped for lack of room (EDGE_REPEATABLE) */
     uint64_t resets, floods, timeouts, handshake_failures;
     uint64_t tls_loads, tls_load_failures;     /* how often the TLS files were read, and how often changed files were
                                                   unusable */
@@ -211,7 +212,7 @@ struct edge_stats {
     /* How often a limit turned a client away: those of edge_config by their names, the process's file descriptors, and
      * the budgets for frames. streams_max counts when it is reached, because clients then hold their calls back. */
     uint64_t over_connections_max, over_streams_max, over_inbound_connection_max, over_inbound_max;
-    uint64_t over_outbound_connection_max, over_memory_max, over_assembly_ms, over_descriptors, over_frame_budget;
+    uint64_t over_outbound_max, over_memory_max, over_assembly_ms, over_descriptors, over_frame_budget;
 };
 
 struct edge;
@@ -293,6 +294,9 @@ uint64_t edge_drain(struct edge *e, int grace_ms);
 /* Report calls with EDGE_TRACED from now on: those that their client records, as the flag in their traceparent says, and
  * of each million calls without a traceparent so many, chosen at random. -1, as at first: none. */
 void edge_trace(struct edge *e, int per_million);
+
+/* The caller holds so many bytes of outbound_max itself. Returns how many the edge holds. */
+uint64_t edge_share(struct edge *e, uint64_t bytes);
 
 void edge_stats(const struct edge *e, struct edge_stats *stats);
 

@@ -27,12 +27,19 @@ struct edge_shared *edge_shared_new(struct edge *e, const uint8_t *bytes, size_t
     s->serial = ++e->serial;
     s->references = 1;
     s->length = (uint32_t)size;
+    e->uncharged += size;
     if (size) memcpy(s->bytes, bytes, size);
     return s;
 }
 
 void edge_shared_let(struct edge *e, struct edge_shared *s) {
+    if (s->references == 1) e->uncharged -= s->length;
     if (--s->references == 0) edge_release(e, s);
+}
+
+/* What the piece adds to edge.uncharged. A shared payload counts by itself. */
+static uint64_t uncharged(const struct edge_queue *q, const struct edge_piece *p) {
+    return q->charged ? 0 : sizeof *p + (p->shared ? 0 : p->body);
 }
 
 uint32_t edge_queue_add(struct edge *e, struct edge_queue *q, const uint8_t *framing, const uint8_t *body,
@@ -47,6 +54,7 @@ uint32_t edge_queue_add(struct edge *e, struct edge_queue *q, const uint8_t *fra
     p->cost = (uint32_t)sizeof *p + (charged ? p->body : 0);
     *q->owned += p->cost;
     q->cost += p->cost;
+    e->uncharged += uncharged(q, p);
     p->head = framing ? EDGE_FRAMING_BYTES : 0;
     p->suffix = suffix_length;
     if (framing) memcpy(p->framing, framing, EDGE_FRAMING_BYTES);
@@ -65,6 +73,7 @@ static void remove_first(struct edge *e, struct edge_queue *q) {
     q->first = p->next;
     *q->owned -= p->cost;
     q->cost -= p->cost;
+    e->uncharged -= uncharged(q, p);
     if (p->shared) edge_shared_let(e, p->shared);
     edge_release(e, p);
 }
@@ -102,37 +111,43 @@ void edge_queue_copy(struct edge *e, struct edge_queue *q, uint8_t *to, size_t s
 
 /* ---- back-pressure */
 
-static void hold(struct edge_call *c, int64_t bytes) {
-    c->connection->outbound += (uint64_t)bytes;
-    c->connection->edge->stats.outbound += (uint64_t)bytes;
+static bool is_long(const struct edge_call *c) {
+    const struct edge_connection *k = c->connection;
+    return edge_room_is_long(k->edge, c->queue.bytes) ||
+           (c->queue.bytes && k->outbound >= k->edge->config.outbound_connection_high);
 }
 
-/* After a message was queued: report EDGE_BLOCKED if the queue is long, and end the call if the caller has not
- * stopped. */
+/* After a message was queued. EDGE_BLOCKED is reported only if the queue is still long after the next write. */
 static void measure(struct edge_call *c, uint64_t cost) {
     struct edge_connection *k = c->connection;
-    struct edge *e = k->edge;
-    if (edge_overdrawn(k, cost)) return;
+    if (edge_overdrawn(k, &c->queue, cost)) return;
     if (c->flags & (CALL_BLOCKED | CALL_FINISHED) || !(c->flags & CALL_TOLD) || c->shape & EDGE_CALLS) return;
-    if (c->queue.bytes < e->config.outbound_high && k->outbound < e->config.outbound_connection_high) return;
-    edge_call_list(c, &k->blocked_calls, CALL_BLOCKED);
-    edge_event(e, edge_call_id(c), EDGE_BLOCKED, c->method, 0, 0, NULL, 0, NULL, 0);
+    if (is_long(c)) edge_call_list(c, &k->blocked_calls, CALL_BLOCKED);
 }
 
 static void go_on(struct edge_call *c) {
     edge_call_unlist(c, &c->connection->blocked_calls, CALL_BLOCKED);
-    edge_event(c->connection->edge, edge_call_id(c), EDGE_WRITABLE, c->method, 0, 0, NULL, 0, NULL, 0);
+    if (c->flags & CALL_BLOCKED_TOLD)
+        edge_event(c->connection->edge, edge_call_id(c), EDGE_WRITABLE, c->method, 0, 0, NULL, 0, NULL, 0);
+    c->flags &= (uint16_t)~CALL_BLOCKED_TOLD;
 }
 
-/* After something was sent: unblock calls of the connection. A call whose own queue is empty unblocks by itself
- * (edge_answer_read), whatever the others hold, because a client that doesn't read some of its streams must not stop
- * the rest. */
-void edge_answer_unblock(struct edge_connection *k) {
-    const struct edge_config *config = &k->edge->config;
-    if (!k->blocked_calls || k->outbound > config->outbound_connection_high / 2) return;
+/* A call whose own queue is empty unblocks by itself (edge_answer_read), whatever the others hold, because a client that
+ * doesn't read some of its streams must not stop the rest. */
+void edge_answer_written(struct edge_connection *k) {
+    struct edge *e = k->edge;
+    bool has_room = k->outbound <= e->config.outbound_connection_high / 2;
     for (struct edge_call *c = k->blocked_calls, *next; c; c = next) {
         next = c->also_next;
-        if (c->queue.bytes <= config->outbound_high / 2) go_on(c);
+        if (c->flags & CALL_BLOCKED_TOLD) {
+            if (!has_room) return; /* those that were not reported are first in the list */
+            if (!edge_room_is_long(e, 2 * c->queue.bytes)) go_on(c);
+        } else if (is_long(c)) {
+            c->flags |= CALL_BLOCKED_TOLD;
+            edge_event(e, edge_call_id(c), EDGE_BLOCKED, c->method, 0, 0, NULL, 0, NULL, 0);
+        } else {
+            go_on(c);
+        }
     }
 }
 
@@ -216,7 +231,7 @@ void edge_answer_message(struct edge_call *c, const uint8_t *payload, uint32_t l
         give_up(c);
         return;
     }
-    hold(c, (plain ? 0 : EDGE_FRAMING_BYTES) + (int64_t)whole);
+    edge_count_outbound(c->connection, (plain ? 0 : EDGE_FRAMING_BYTES) + (uint64_t)whole);
     e->stats.messages_out++;
     e->tallies[c->method].sent++;
     if (!plain) e->stats.payload_out += whole;
@@ -249,7 +264,7 @@ void edge_answer_part(struct edge_call *c, const uint8_t *payload, uint32_t leng
         return;
     }
     c->left -= length;
-    hold(c, (first ? EDGE_FRAMING_BYTES : 0) + (int64_t)length);
+    edge_count_outbound(c->connection, (first ? EDGE_FRAMING_BYTES : 0) + (uint64_t)length);
     e->stats.payload_out += length;
     e->stats.messages_out += first;
     e->tallies[c->method].sent += first;
@@ -393,7 +408,7 @@ void edge_answer_http(struct edge_call *c, uint16_t status, const uint8_t *paylo
         give_up(c);
         return;
     }
-    if (body) hold(c, (int64_t)body);
+    if (body) edge_count_outbound(c->connection, body);
     c->flags |= CALL_ANSWERED;
     if (nghttp2_submit_response(c->connection->session, c->stream, head, count, body || more ? &provider : NULL))
         give_up(c);

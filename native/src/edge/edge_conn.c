@@ -115,7 +115,6 @@ int edge_connect(struct edge *e, int socket, int tls, bool http_only) {
     k->http_only = http_only;
     k->mode = tls == EDGE_TLS_OPTIONAL ? MODE_FIRST_BYTE : tls ? MODE_HANDSHAKE : MODE_SNIFF;
     k->timer.of = EDGE_TIMER_CONNECTION;
-    k->stall_timer.of = EDGE_TIMER_STALL;
     k->heard = e->now;
     k->queue.owned = &k->owned;
     k->interest = EPOLLIN;
@@ -410,7 +409,6 @@ void edge_reap(struct edge *e) {
         edge_release(e, k->out);
         edge_tls_end(k);
         edge_timer_stop(e, &k->timer);
-        edge_timer_stop(e, &k->stall_timer);
         close(k->socket); /* epoll drops it by itself */
         if (k->told) edge_event(e, edge_connection_id(k), EDGE_CLOSED, 0, k->reason, 0, NULL, 0, NULL, 0);
         edge_release(e, k);

@@ -8,35 +8,63 @@
  * those without a response have passed_max. It still counts for its connection, whose client is slowed (edge_flow.c).
  *
  * Responses. The size of a response is unknown until it comes, and one read of a socket can hold thousands of requests.
- * So the request of an EDGE_REPEATABLE call is kept. If its response is large and the connection's unsent responses have
- * outbound_connection_max, the response is dropped. The call is passed on again when there is room, which is then
- * reserved, so a call is repeated at most once. Both attempts lie within the call, so the read stays linearizable.
- * Other responses cannot be dropped. They have an account of their own, and while that is full, further such calls wait.
+ * So the request of an EDGE_REPEATABLE call is kept. If its response finds no room (edge_room.c), that is dropped. The
+ * call is passed on again when there is room, which is then reserved, so a call is repeated at most once. Both attempts
+ * lie within the call, so the read stays linearizable. Other responses cannot be dropped. While they have no room,
+ * further such calls wait. A connection has an account for each kind of response, so that none waits for another kind:
  *
- * Streams count in neither account: a client may leave a stream unread while it waits for a unary call.
+ *   briefs    reads with modest responses, also when they are repeated
+ *   reads     other reads, at their first attempt
+ *   repeats   these at their second. They leave a quarter of the budget free. Reservations last long, and if they took
+ *             all room, every read would be repeated from then on
+ *   others    all other calls
+ *
+ * Streams count in no account: a client may leave a stream unread while it waits for a unary call.
  *
  * Waiting calls are passed on only within edge_poll(). So none gets into the batch between edge_fail() and the
  * EDGE_IDENTIFY records that follow it. */
 #include "edge_inside.h"
 
-static struct edge_account *account_of(const struct edge_call *c) {
-    return c->shape & EDGE_REPEATABLE ? &c->connection->reads : &c->connection->others;
+/* Whether the account, with `size` more, would hold no more than stays free. */
+static bool has_room(const struct edge_connection *k, const struct edge_account *a, uint64_t size) {
+    const struct edge *e = k->edge;
+    uint64_t spared = a == &k->repeats ? e->config.outbound_max / 4 : 0;
+    return a->bytes + size <= edge_modest(e) || a->bytes + 2 * size + spared <= edge_room_free(e);
 }
 
-/* When the responses of all connections take a quarter of memory_max, each account has room for one. */
-static bool is_full(const struct edge *e, const struct edge_account *a) {
-    return a->bytes && (a->bytes >= e->config.outbound_connection_max || e->charged >= e->config.memory_max / 4);
+/* Whether a read's response is too large to find room when the connection's other ones have been sent. */
+static bool needs_others(const struct edge_connection *k, uint64_t size) {
+    return size > edge_modest(k->edge) && k->reads.bytes + k->repeats.bytes < size;
 }
 
-static bool must_wait(const struct edge_call *c) {
-    return !edge_is_empty(&account_of(c)->waiting) || is_full(c->connection->edge, account_of(c));
+static bool may_be_unbounded(const struct edge_connection *k) {
+    const struct edge *e = k->edge;
+    return !e->unbounded && (edge_is_empty(&e->starved) || e->starved.next == &k->starved);
 }
 
 static void charge(struct edge_call *c, uint32_t size) {
-    account_of(c)->bytes += (uint64_t)size - c->charged;
-    c->connection->edge->charged += (uint64_t)size - c->charged;
+    struct edge_connection *k = c->connection;
+    struct edge *e = k->edge;
+    if (c != e->unbounded) {
+        c->account->bytes += (uint64_t)size - c->charged;
+        e->charged += (uint64_t)size - c->charged;
+    }
+    if (size < c->charged) {
+        e->has_new_room |= c->charged > edge_modest(e);
+        if (!edge_is_empty(&c->account->waiting) || !edge_is_empty(&k->repeats.waiting)) edge_flow_wake(k);
+    }
     c->charged = size;
-    if (!edge_is_empty(&account_of(c)->waiting)) edge_flow_wake(c->connection);
+}
+
+static void make_unbounded(struct edge_call *c) {
+    charge(c, 0);
+    c->connection->edge->unbounded = c;
+    edge_unlink(&c->connection->starved);
+}
+
+static void wait_for_room(struct edge_call *c, struct edge_account *a) {
+    c->account = a;
+    edge_append(&a->waiting, &c->link);
 }
 
 /* ---- requests */
@@ -77,38 +105,66 @@ static void offer(struct edge_call *c) {
 }
 
 void edge_dispatch(struct edge_call *c) {
+    struct edge_connection *k = c->connection;
     if (!(c->shape & EDGE_PIPE)) pass_on(c);
-    else if (c->shape & EDGE_REPEATABLE || !must_wait(c)) offer(c);
-    else edge_append(&account_of(c)->waiting, &c->link);
+    else if (c->shape & EDGE_REPEATABLE || (edge_is_empty(&k->others.waiting) && has_room(k, &k->others, 0))) offer(c);
+    else wait_for_room(c, &k->others);
 }
 
-bool edge_dispatch_is_due(const struct edge *e) {
+static bool has_request_room(const struct edge *e) {
     return !edge_is_empty(&e->held) && e->passed < e->config.passed_max;
 }
 
+bool edge_dispatch_is_due(const struct edge *e) {
+    return has_request_room(e) || (e->has_new_room && !edge_is_empty(&e->starved));
+}
+
 void edge_dispatch_held(struct edge *e) {
-    while (edge_dispatch_is_due(e)) {
+    while (has_request_room(e)) {
         struct edge_call *c = EDGE_OWNER(e->held.next, struct edge_call, link);
         edge_unlink(&c->link);
         if (c->connection->gone || c->connection->closing) continue;
         pass_on(c);
         edge_call_set_timer(c);
     }
-}
-
-static void resume(struct edge *e, struct edge_account *a) {
-    while (!edge_is_empty(&a->waiting) && !is_full(e, a)) {
-        struct edge_call *c = EDGE_OWNER(a->waiting.next, struct edge_call, link);
-        edge_unlink(&c->link);
-        charge(c, c->expected ? c->expected : a->usual);
-        offer(c);
-        edge_call_set_timer(c);
+    if (!e->has_new_room) return;
+    e->has_new_room = false;
+    for (struct edge_link *link = e->starved.next, *next; link != &e->starved; link = next) {
+        struct edge_connection *k = EDGE_OWNER(link, struct edge_connection, starved);
+        next = link->next;
+        if (k->gone || k->closing) edge_unlink(link);
+        else edge_flow_wake(k);
     }
 }
 
+/* Pass on the calls that have room now. Returns the size that the next one needs, or 0 if none waits. */
+static uint32_t resume(struct edge_connection *k, struct edge_account *a) {
+    while (!edge_is_empty(&a->waiting)) {
+        struct edge_call *c = EDGE_OWNER(a->waiting.next, struct edge_call, link);
+        uint32_t size = a == &k->others ? k->usual : c->expected;
+        if ((a->bytes || a == &k->repeats) && !has_room(k, a, size)) {
+            if (a != &k->repeats || !needs_others(k, size) || !may_be_unbounded(k)) return size;
+            make_unbounded(c);
+        }
+        edge_unlink(&c->link);
+        charge(c, size);
+        offer(c);
+        edge_call_set_timer(c);
+    }
+    return 0;
+}
+
 void edge_dispatch_waiting(struct edge_connection *k) {
-    resume(k->edge, &k->reads);
-    resume(k->edge, &k->others);
+    struct edge *e = k->edge;
+    resume(k, &k->briefs);
+    resume(k, &k->others);
+    if (!needs_others(k, resume(k, &k->repeats))) {
+        e->has_new_room |= e->starved.next == &k->starved; /* it is the next one's turn */
+        edge_unlink(&k->starved);
+    } else if (!k->starved.next) {
+        edge_append(&e->starved, &k->starved);
+        edge_room_watch(e);
+    }
 }
 
 void edge_dispatch_finished(struct edge_call *c) {
@@ -117,30 +173,45 @@ void edge_dispatch_finished(struct edge_call *c) {
 }
 
 void edge_dispatch_closed(struct edge_call *c) {
+    struct edge *e = c->connection->edge;
     edge_dispatch_finished(c);
     if (c->charged) charge(c, 0);
+    if (c != e->unbounded) return;
+    e->unbounded = NULL;
+    e->has_new_room = true;
 }
 
 /* ---- responses */
 
+/* Charge a response that begins, unless it has no room and can be dropped. */
+static bool admit(struct edge_call *c, uint32_t size) {
+    struct edge_connection *k = c->connection;
+    struct edge *e = k->edge;
+    bool is_read = c->shape & EDGE_REPEATABLE, may_drop = c->flags & CALL_KEPT && !c->expected;
+    if (!c->account) c->account = !is_read ? &k->others : size <= edge_modest(e) ? &k->briefs : &k->reads;
+    if (size > c->charged && c != e->unbounded && !has_room(k, c->account, size - c->charged)) {
+        if (needs_others(k, size) && may_be_unbounded(k)) make_unbounded(c);
+        else if (may_drop) return false;
+    }
+    if (!is_read) k->usual = size > k->usual - k->usual / 8 ? size : k->usual - k->usual / 8;
+    charge(c, size);
+    c->queue.charged = true;
+    return true;
+}
+
 bool edge_dispatch_drops(struct edge_call *c, uint32_t size, uint32_t part) {
+    struct edge_connection *k = c->connection;
     if (!c->skipped) {
         if (!(c->shape & EDGE_PIPE) || c->flags & (CALL_FINISHED | CALL_ANSWERED)) return false;
-        if (size <= edge_small(c->connection->edge) && !c->charged) return false;
-        if (!(c->flags & CALL_KEPT) || c->expected || !must_wait(c)) {
-            struct edge_account *a = account_of(c);
-            a->usual -= a->usual / 8;
-            if (size > a->usual) a->usual = size;
-            charge(c, size);
-            return false;
-        }
+        if ((size <= edge_small(k->edge) && !c->charged) || admit(c, size)) return false;
         c->skipped = c->expected = size;
+        k->edge->stats.repeated++;
     }
     c->skipped -= part < c->skipped ? part : c->skipped;
     if (c->skipped || c->flags & CALL_FINISHED) return true;
-    edge_call_unlist(c, &c->connection->edge->piped, CALL_PIPED);
+    edge_call_unlist(c, &k->edge->piped, CALL_PIPED);
     c->flags &= (uint16_t)~CALL_TOLD;
-    edge_append(&account_of(c)->waiting, &c->link);
-    edge_flow_wake(c->connection);
+    wait_for_room(c, c->account == &k->briefs ? &k->briefs : &k->repeats);
+    edge_flow_wake(k);
     return true;
 }

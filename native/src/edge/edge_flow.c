@@ -202,12 +202,15 @@ void edge_flow_turn(struct edge *e) {
 void edge_flow_begin(struct edge_connection *k) {
     k->window = k->edge->config.stream_window;
     edge_list_init(&k->waiting);
+    edge_list_init(&k->briefs.waiting);
     edge_list_init(&k->reads.waiting);
+    edge_list_init(&k->repeats.waiting);
     edge_list_init(&k->others.waiting);
 }
 
 void edge_flow_end(struct edge_connection *k) {
     edge_unlink(&k->due);
     edge_unlink(&k->throttled);
+    edge_unlink(&k->starved);
     end_favour(k);
 }

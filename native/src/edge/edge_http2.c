@@ -279,7 +279,7 @@ static int send_data(nghttp2_session *session, nghttp2_frame *frame, const uint8
     memcpy(e->scratch + e->scratch_used, head, 9);
     edge_queue_copy(e, &c->queue, e->scratch + e->scratch_used + 9, length);
     e->scratch_used += 9 + length;
-    k->has_sent = true;
+    k->sent_at = e->now;
     k->outbound -= length;
     e->stats.outbound -= length;
     return 0;

@@ -103,7 +103,7 @@ struct edge_timer {
     uint8_t of;                     /* enum edge_timer_of */
 };
 
-enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION, EDGE_TIMER_BDP, EDGE_TIMER_STALL, EDGE_TIMER_FLOW };
+enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION, EDGE_TIMER_BDP, EDGE_TIMER_ROOM, EDGE_TIMER_FLOW };
 
 /* ---- the data of epoll's events */
 
@@ -146,6 +146,7 @@ struct edge_queue {
     uint64_t bytes;                 /* not sent yet */
     uint64_t *owned;                /* the connection's */
     uint64_t cost;                  /* this queue's share of it */
+    bool charged;                   /* it holds a response that an edge_account has paid for */
 };
 
 /* ---- a call */
@@ -158,14 +159,15 @@ enum edge_call_flag {
     CALL_FINISHED = 1 << 4,         /* it has its status; no more input or answers are accepted */
     CALL_REMOTE_CLOSED = 1 << 5,
     CALL_DEFERRED = 1 << 6,         /* nghttp2 must be told when there is more to send */
-    CALL_BLOCKED = 1 << 7,          /* EDGE_BLOCKED was reported; it is in the list connection->blocked_calls */
+    CALL_BLOCKED = 1 << 7,          /* its queue is long; it is in the list connection->blocked_calls */
     CALL_DISCARD_INPUT = 1 << 8,             /* its input is dropped */
     CALL_HAS_MESSAGE = 1 << 9,      /* the one message of a unary call is complete */
     CALL_PLAIN = 1 << 10,           /* no gRPC: EDGE_REQUEST */
     CALL_KEPT = 1 << 11,            /* its request is kept for a repetition, and no longer counts as inbound */
     CALL_GRPC = 1 << 12,            /* content-type says so */
     CALL_UNGRANTED = 1 << 13,       /* EDGE_GRANTED: a message has come since the last EDGE_GRANT */
-    CALL_PACKED = 1 << 14           /* its message is complete, and still compressed */
+    CALL_PACKED = 1 << 14,          /* its message is complete, and still compressed */
+    CALL_BLOCKED_TOLD = 1 << 15     /* with CALL_BLOCKED: EDGE_BLOCKED was reported */
 };
 
 struct edge_call {
@@ -191,6 +193,7 @@ struct edge_call {
     uint8_t *message;               /* being assembled */
     uint32_t have, want, room;
     struct edge_link link;          /* while it waits for window (edge_flow.c), or to be passed on (edge_dispatch.c) */
+    struct edge_account *account;   /* NULL until it waits for room or is charged */
     uint32_t reserved, passed, charged;     /* its shares of connection->reserved, edge.passed and its edge_account */
     uint32_t expected, skipped;     /* the size of its response that was dropped; bytes of that which are still to come */
     uint32_t unanswered;            /* of the calls that its messages are (EDGE_CALLS) */
@@ -239,10 +242,9 @@ struct edge_budget {
     uint64_t at;
 };
 
-/* The large responses to unary calls of one kind on a connection (edge_dispatch.c). */
+/* The responses to unary calls of one kind on a connection, except small ones (edge_dispatch.c). */
 struct edge_account {
     uint64_t bytes;                 /* of those that are expected, or not sent completely */
-    uint32_t usual;                 /* a decaying maximum of their sizes */
     struct edge_link waiting;       /* calls that wait for room */
 };
 
@@ -288,8 +290,8 @@ struct edge_connection {
     uint8_t *out;                   /* what the socket did not take */
     uint32_t out_at, out_size;
     struct edge_queue queue;        /* HTTP/1: bytes to write */
-    struct edge_timer stall_timer;  /* set while `owned` is above outbound_connection_max */
-    bool has_sent;                  /* bytes of answers, since that timer was set */
+    uint64_t sent_at;               /* ms: when its client last took bytes of answers, or had none to take */
+    uint64_t largest;               /* of its messages that are not charged, since it last had no others */
     /* flow control, of HTTP/2 alone */
     bool released;                  /* a message has left since the last edge_flow_turn() */
     uint32_t window;                /* the last SETTINGS_INITIAL_WINDOW_SIZE that was submitted */
@@ -297,8 +299,10 @@ struct edge_connection {
     uint64_t resumed_at, favoured_at;   /* ms; 0: never throttled, not favoured */
     uint64_t favoured_inbound;      /* `inbound` at favoured_at */
     struct edge_link waiting;       /* calls that wait for a reservation */
-    struct edge_link due, throttled;    /* in the edge's queues of these names */
-    struct edge_account reads, others;  /* EDGE_REPEATABLE calls, and the other ones of EDGE_PIPE */
+    struct edge_link due, throttled, starved;   /* in the edge's queues of these names */
+    struct edge_account briefs, reads, repeats; /* EDGE_REPEATABLE calls: modest responses; larger ones; repeated ones */
+    struct edge_account others;     /* the other calls of EDGE_PIPE */
+    uint32_t usual;                 /* a decaying maximum of the sizes of their responses */
 };
 
 /* ---- TLS */
@@ -333,6 +337,11 @@ struct edge {
     struct edge_link throttled;     /* connections that are not read */
     struct edge_link held;          /* calls that wait for `passed` to fall */
     uint64_t passed, charged;       /* large requests without a response; the sum of all edge_accounts */
+    uint64_t uncharged, outside;    /* memory of the answers that are in no account; edge_share() */
+    struct edge_call *unbounded;    /* its response does not count (edge_room.c) */
+    struct edge_link starved;       /* connections whose reads wait for the memory of others */
+    bool has_new_room;              /* since they were last looked at */
+    struct edge_timer room_timer;
     uint32_t favoured, favour_step; /* connections: now; added by the last tick */
     uint64_t favoured_bytes;        /* read from them since the last tick */
     struct edge_timer flow_timer;
@@ -399,6 +408,11 @@ static inline uint64_t edge_small(const struct edge *e) {
     return 4 * (uint64_t)e->config.stream_window_min;
 }
 
+/* A connection always has room for responses of this size in total. */
+static inline uint64_t edge_modest(const struct edge *e) {
+    return e->config.outbound_max / 512;
+}
+
 static inline uint64_t edge_memory_max(const struct edge *e) {
     return e->config.memory_max + e->stats.connections * EDGE_CONNECTION_BYTES;
 }
@@ -447,10 +461,16 @@ void edge_evict(struct edge *e);      /* if too much memory is used, close the c
 /* Whether unfinished messages of k may take so much more. If all take too much, the connection with the most is closed,
  * and false means that it would be k. */
 bool edge_may_hold(struct edge_connection *k, uint64_t added);
-bool edge_overdrawn(struct edge_connection *k, uint64_t newest);        /* whether a connection holds too much memory
-                                                                           and was closed; `newest` is the cost of
-                                                                           the newest piece */
-void edge_stall_timer(struct edge_connection *k);
+/* After `q` has got a message whose memory is `newest`. Returns whether the connection was closed to free memory. */
+bool edge_overdrawn(struct edge_connection *k, const struct edge_queue *q, uint64_t newest);
+void edge_count_outbound(struct edge_connection *k, uint64_t added);
+
+/* ---- edge_room.c */
+
+uint64_t edge_room_free(const struct edge *e);
+bool edge_room_is_long(const struct edge *e, uint64_t queued); /* whether a stream with so many unsent bytes is blocked */
+void edge_room_watch(struct edge *e);                          /* edge_room_tick() runs while memory is short */
+void edge_room_tick(struct edge *e);
 
 /* ---- edge_http2.c */
 
@@ -541,7 +561,7 @@ void edge_answer_reset(struct edge_call *c, uint32_t code);
 void edge_answer_refuse(struct edge_call *c, uint16_t http, uint16_t status, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
 void edge_answer_stopped(struct edge_connection *k);           /* end the writes that may be applied, for a shutdown */
-void edge_answer_unblock(struct edge_connection *k);
+void edge_answer_written(struct edge_connection *k);           /* report which calls are blocked now, and which no more */
 ssize_t edge_answer_read(nghttp2_session *session, int32_t stream, uint8_t *buffer, size_t length, uint32_t *flags,
                          nghttp2_data_source *source, void *user);
 /* Queue a piece of `body`, or of a shared payload; `charged`: it counts for its connection. Returns its cost; 0: no

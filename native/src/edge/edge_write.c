@@ -3,7 +3,7 @@
  *   answers ---> edge_ready() ---> edge_flush(): the scratch buffer ---> socket
  *                                                      +---> `out`, until epoll says that there is room
  *
- * This file also limits the memory of answers. A connection pays for its answers; a shared payload counts once. */
+ * This file also enforces memory_max. A connection pays for its answers; a shared payload counts once. */
 #include "edge_inside.h"
 
 #include <errno.h>
@@ -72,7 +72,7 @@ static void fill(struct edge_connection *k) {
     } else {
         e->scratch_used = k->queue.bytes < EDGE_SCRATCH_BYTES ? k->queue.bytes : EDGE_SCRATCH_BYTES;
         edge_queue_copy(e, &k->queue, e->scratch, e->scratch_used);
-        k->has_sent |= e->scratch_used > 0;
+        k->sent_at = e->now;
         k->outbound -= e->scratch_used;
         e->stats.outbound -= e->scratch_used;
     }
@@ -108,10 +108,10 @@ static void write_all(struct edge_connection *k) {
         if (!e->scratch_used || k->gone || !write_scratch(k)) break;
     }
     if (k->gone) return;
-    edge_answer_unblock(k);
-    if (k->blocked && k->outbound <= e->config.outbound_high / 2) {
-        k->blocked = false;
-        edge_event(e, edge_connection_id(k), EDGE_WRITABLE, 0, 0, 0, NULL, 0, NULL, 0);
+    edge_answer_written(k);
+    if (k->mode == MODE_HTTP1 && k->blocked != edge_room_is_long(e, k->blocked ? 2 * k->outbound : k->outbound)) {
+        k->blocked = !k->blocked;
+        edge_event(e, edge_connection_id(k), k->blocked ? EDGE_BLOCKED : EDGE_WRITABLE, 0, 0, 0, NULL, 0, NULL, 0);
     }
     edge_interest(k);
 }
@@ -158,32 +158,18 @@ bool edge_may_hold(struct edge_connection *k, uint64_t added) {
     return most != k;
 }
 
-static void await_reader(struct edge_connection *k) {
-    k->has_sent = false;
-    if (edge_timer_set(k->edge, &k->stall_timer, k->edge->now + k->edge->config.stall_ms)) k->edge->failed = true;
-}
-
-static void close_stalled(struct edge_connection *k) {
-    k->edge->stats.floods++;
-    k->edge->stats.over_outbound_connection_max++;
-    edge_lose(k, EDGE_TOO_MUCH);
-}
-
-void edge_stall_timer(struct edge_connection *k) {
-    if (k->gone || k->owned <= k->edge->config.outbound_connection_max) return;
-    if (k->has_sent) await_reader(k);
-    else close_stalled(k);
-}
-
-/* A single answer may have any size. The limit applies to what is queued behind it. */
-bool edge_overdrawn(struct edge_connection *k, uint64_t newest) {
-    struct edge *e = k->edge;
-    if (k->owned > newest && k->owned > e->config.outbound_connection_max && !k->stall_timer.index) {
-        if (e->config.stall_ms) await_reader(k);
-        else close_stalled(k);
-    }
-    edge_evict(e);
+bool edge_overdrawn(struct edge_connection *k, const struct edge_queue *q, uint64_t newest) {
+    if (k->owned <= newest) k->largest = 0;
+    if (!q->charged && newest > k->largest) k->largest = newest;
+    edge_room_watch(k->edge);
+    edge_evict(k->edge);
     return k->gone;
+}
+
+void edge_count_outbound(struct edge_connection *k, uint64_t added) {
+    if (!k->outbound) k->sent_at = k->edge->now;
+    k->outbound += added;
+    k->edge->stats.outbound += added;
 }
 
 void edge_connection_write(struct edge_connection *k, const uint8_t *bytes, uint32_t size) {
@@ -194,10 +180,7 @@ void edge_connection_write(struct edge_connection *k, const uint8_t *bytes, uint
         edge_lose(k, EDGE_BY_US);
         return;
     }
-    k->outbound += size;
-    e->stats.outbound += size;
+    edge_count_outbound(k, size);
     edge_ready(k);
-    if (edge_overdrawn(k, cost) || k->blocked || k->outbound < e->config.outbound_high) return;
-    k->blocked = true;
-    edge_event(e, edge_connection_id(k), EDGE_BLOCKED, 0, 0, 0, NULL, 0, NULL, 0);
+    edge_overdrawn(k, &k->queue, cost);
 }
