@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import queue
 import re
+import select
 import shutil
 import socket
 import ssl
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -22,7 +24,7 @@ from native import edge
 from native.edge import Edge, Limits, TlsError, record
 from tests import skips
 
-from .edges import METHODS, WAIT, Service, listen, service
+from .edges import METHODS, WAIT, Peer, Service, listen, service, stepped
 from .tls_files import TlsFiles
 
 
@@ -78,6 +80,28 @@ def test_calls_and_streams_over_tls(running: Service, files: TlsFiles) -> None:
         assert sum(len(message) for message in poured) == 30_000_000
     opened = [more for event, _, more in running.answering.events if event[5] == edge.OPENED]
     assert opened == [b""]
+
+
+def test_a_poll_makes_few_handshakes_and_serves_the_calls_of_others(files: TlsFiles) -> None:
+    with stepped() as (to, answering), ExitStack() as stack:
+        prepare(files)(to)
+        other = stack.enter_context(closing(Peer(to, answering)))
+        other.echo()
+        context, hello = ssl.create_default_context(cafile=files.ca_file), ssl.MemoryBIO()
+        with pytest.raises(ssl.SSLWantReadError):
+            context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1").do_handshake()
+        sent, clients = hello.read(), []
+        for _ in range(20):
+            ours, theirs = socket.socketpair()
+            to.adopt(theirs.detach(), tls=True)
+            clients.append(stack.enter_context(ours))
+            ours.sendall(sent)
+        for polls in range(1, 6):
+            assert select.select([to.fileno()], [], [], WAIT)[0]
+            other.call()
+            other.flush()
+            assert to.poll().call_count == 1
+            assert select.select(clients, [], [], 0)[0] == clients[: 4 * polls]
 
 
 def test_a_client_without_a_certificate_is_not_let_in(mutual: Service, files: TlsFiles) -> None:

@@ -70,6 +70,7 @@ struct edge *edge_new(const struct edge_config *config, const struct edge_method
     e->trace_per_million = -1;
     e->flow_timer.of = EDGE_TIMER_FLOW;
     e->room_timer.of = EDGE_TIMER_ROOM;
+    edge_list_init(&e->handshakes);
     edge_list_init(&e->due);
     edge_list_init(&e->starved);
     edge_list_init(&e->throttled);
@@ -200,11 +201,12 @@ int edge_poll(struct edge *e, int timeout_ms, struct edge_batch *batch) {
         for (int j = 0; j < n; j++) serve(e, &polled[j]);
         finish_turn(e);
     }
+    edge_handshakes(e);
     e->now = edge_milliseconds();
     run_timers(e);
     edge_flow_turn(e);
     finish_turn(e);
-    edge_clock_set(e, edge_flow_is_due(e));
+    edge_clock_set(e, edge_flow_is_due(e) || !edge_is_empty(&e->handshakes));
     if (e->failed) {
         errno = ENOMEM;
         return -1;

@@ -4,7 +4,8 @@
  *                           |            |     +-- anything else ------> HTTP/1: bytes pass through
  *                           +-- handshake_ms --> closed
  *
- * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake.
+ * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake. Handshakes wait in a queue, of which each
+ * poll serves a few, so that a flood of new connections does not delay the calls of the others.
  *
  * To close a connection, send everything, then FIN, then wait for the peer's FIN, at most EDGE_LINGER_MS. If a socket
  * is closed with unread bytes in it, the kernel resets the connection, and the peer may never read the last bytes. An
@@ -293,7 +294,7 @@ static void end_of_input(struct edge_connection *k) {
 }
 
 static bool readable(const struct edge_connection *k) {
-    if (k->ended || ((k->paused || k->throttled.next) && !k->closing)) return false;
+    if (k->ended || k->handshake.next || ((k->paused || k->throttled.next) && !k->closing)) return false;
     if (k->mode == MODE_HTTP1) return !k->blocked;
     return !(k->mode == MODE_HTTP2 && k->out && edge_http2_choked(k));
 }
@@ -336,20 +337,31 @@ static void detect_tls(struct edge_connection *k) {
 void edge_connection_io(struct edge_connection *k, uint32_t events) {
     if (!k->gone && k->mode == MODE_FIRST_BYTE) detect_tls(k);
     if (k->gone || k->mode == MODE_FIRST_BYTE) return;
-    if (k->mode == MODE_HANDSHAKE) {
-        int done = edge_tls_handshake(k);
-        if (done < 0) {
-            k->edge->stats.handshake_failures++;
-            edge_lose(k, EDGE_BAD_PROTOCOL);
-        }
-        if (done > 0) k->mode = MODE_SNIFF;
-    }
-    if (k->mode != MODE_HANDSHAKE && !k->gone) {
+    if (k->mode != MODE_HANDSHAKE) {
         if (events & (EPOLLHUP | EPOLLERR) && !readable(k)) edge_lose(k, EDGE_BY_PEER);
         else if (events & ~(uint32_t)EPOLLOUT || k->tls_wants_write) read_some(k);
         if (k->out || events & EPOLLOUT) edge_ready(k);
+    } else if (!k->handshake.next) {
+        edge_append(&k->edge->handshakes, &k->handshake);
+        return; /* most leave the queue in this poll, so epoll is told only when it reports one again */
     }
     edge_interest(k);
+}
+
+void edge_handshakes(struct edge *e) {
+    for (int i = 0; i < EDGE_HANDSHAKES_MAX && !edge_is_empty(&e->handshakes); i++) {
+        struct edge_connection *k = EDGE_OWNER(e->handshakes.next, struct edge_connection, handshake);
+        edge_unlink(&k->handshake);
+        int done = k->gone ? 0 : edge_tls_handshake(k);
+        if (done < 0) {
+            e->stats.handshake_failures++;
+            edge_lose(k, EDGE_BAD_PROTOCOL);
+        } else if (done) {
+            k->mode = MODE_SNIFF;
+            read_some(k);
+        }
+        edge_interest(k);
+    }
 }
 
 /* ---- the events that epoll reports */
@@ -408,6 +420,7 @@ void edge_reap(struct edge *e) {
         edge_queue_drop(e, &k->queue);
         edge_release(e, k->out);
         edge_tls_end(k);
+        edge_unlink(&k->handshake);
         edge_timer_stop(e, &k->timer);
         close(k->socket); /* epoll drops it by itself */
         if (k->told) edge_event(e, edge_connection_id(k), EDGE_CLOSED, 0, k->reason, 0, NULL, 0, NULL, 0);

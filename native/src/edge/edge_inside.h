@@ -32,6 +32,7 @@ enum {
     EDGE_SCRATCH_BYTES = 1 << 16,   /* frames gathered for one write */
     EDGE_FRAME_BYTES_MAX = 16384 + 9,
     EDGE_ACCEPTS_MAX = 256,         /* in one poll */
+    EDGE_HANDSHAKES_MAX = 4,        /* steps of TLS handshakes in one poll; each can take a millisecond or two */
     EDGE_LOOKED_AT_MAX = 1000,      /* connections, to find an idle one */
     EDGE_IDLE_MS = 1000,            /* silence after which a connection without a call is idle */
     EDGE_ADDRESSES = 4096,          /* numbers for the addresses of clients */
@@ -274,6 +275,7 @@ struct edge_connection {
     struct edge *edge;
     struct edge_connection *hash_next, *next, *prev, *ready_next, *gone_next;
     SSL *tls;
+    struct edge_link handshake;     /* in the edge's queue `handshakes` */
     char tls_peer[EDGE_PEER_BYTES]; /* its address, which the system forgets when the client closes the connection */
     nghttp2_session *session;
     struct edge_call *calls;
@@ -333,6 +335,7 @@ struct edge {
     uint32_t table_size, last_id;
     struct edge_call *piped;
     uint32_t piped_count;
+    struct edge_link handshakes;    /* connections whose TLS handshake can continue */
     struct edge_link due;           /* connections that edge_flow_turn() must look at */
     struct edge_link throttled;     /* connections that are not read */
     struct edge_link held;          /* calls that wait for `passed` to fall */
@@ -442,6 +445,7 @@ struct edge_connection *edge_connection_find(const struct edge *e, uint32_t id);
 void edge_connection_peer(const struct edge_connection *k, char text[EDGE_PEER_BYTES]);   /* "10.0.0.1:5000"; "" for a
                                                                                               Unix socket */
 void edge_connection_io(struct edge_connection *k, uint32_t events);
+void edge_handshakes(struct edge *e);                          /* continue the first few of the queue */
 void edge_connection_timer(struct edge_connection *k);
 void edge_connection_drain(struct edge_connection *k);
 void edge_connection_close(struct edge_connection *k, int reason);                 /* when everything is written */
