@@ -23,6 +23,8 @@ from typing import Any, NoReturn
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from kvorum.etcd_pb2 import KeyValue
+
 __all__: list[str] = []
 
 DEPTH_MAX = 100
@@ -39,10 +41,12 @@ class BadJson(ValueError):
 
 
 def text_of(message: Message) -> str:
+    if type(message) is KeyValue:
+        return _key_value(message)
     parts = []
     for field, value in message.ListFields():
         write = _WRITERS[field.type]
-        if _repeated(field):
+        if is_repeated(field):
             text = "[" + ",".join([write(field, one) for one in value]) + "]"
         else:
             text = write(field, value)
@@ -50,11 +54,30 @@ def text_of(message: Message) -> str:
     return "{" + ",".join(parts) + "}"
 
 
+def _key_value(kv: KeyValue) -> str:
+    """The same text as for any other message, three times as fast. Large responses consist of these."""
+    key, created, changed, version, value, lease = (
+        kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.value, kv.lease
+    )  # fmt: skip
+    text = f',"key":"{binascii.b2a_base64(key, newline=False).decode()}"' if key else ""
+    if created:
+        text += f',"create_revision":"{created}"'
+    if changed:
+        text += f',"mod_revision":"{changed}"'
+    if version:
+        text += f',"version":"{version}"'
+    if value:
+        text += f',"value":"{binascii.b2a_base64(value, newline=False).decode()}"'
+    if lease:
+        text += f',"lease":"{lease}"'
+    return f"{{{text[1:]}}}"
+
+
 Field = Any
 """A FieldDescriptor. The type stubs match no version of protobuf."""
 
 
-def _repeated(field: Field) -> bool:
+def is_repeated(field: Field) -> bool:
     found = _repeats.get(field.full_name)
     if found is None:  # protobuf 5 has only `label`, and 7 only `is_repeated`
         found = field.is_repeated if hasattr(field, "is_repeated") else field.label == 3
@@ -100,6 +123,13 @@ def message_of(text: bytes, kind: type[Message]) -> Message:
     Raises BadJson.
     """
     message = kind()
+    for _ in filling(message, text):
+        pass
+    return message
+
+
+def filling(message: Message, text: bytes) -> Iterator[None]:
+    """Do the work of `message_of` on an empty message, in steps: one parses the text, and one takes each value."""
     if len(text) > VALUES_MAX and text.count(b",") + text.count(b"[") + text.count(b"{") > VALUES_MAX:
         raise BadJson("json: too many values")
     decoded = text.decode("utf-8", "replace").lstrip(" \t\r\n")
@@ -113,14 +143,14 @@ def message_of(text: bytes, kind: type[Message]) -> Message:
         except (RecursionError, ValueError) as error:  # nested too deeply, or a number with thousands of digits
             raise BadJson(f"json: {error}") from None
         if value is not None:
-            _fill(message, value, DEPTH_MAX)
-    return message
+            yield from _fill(message, value, DEPTH_MAX)
 
 
 def message_from(value: Any, kind: type[Message]) -> Message:
     """A decoded JSON object of any size as a message. Raises BadJson."""
     message = kind()
-    _fill(message, value, DEPTH_MAX)
+    for _ in _fill(message, value, DEPTH_MAX):
+        pass
     return message
 
 
@@ -147,21 +177,22 @@ def _syntax(error: json.JSONDecodeError) -> str:
     return f"invalid character '{error.doc[error.pos]}' {where or 'looking for beginning of value'}"
 
 
-def _fill(message: Message, value: Any, depth: int) -> None:
+def _fill(message: Message, value: Any, depth: int) -> Iterator[None]:
     if not isinstance(value, dict):
         _mismatch(value, "map[string]json.RawMessage")
     if not depth:
         raise BadJson("json: exceeded max depth")
     fields = _fields(message)
     for name, given in value.items():
+        yield
         field = fields.get(name)
         if field is None or given is None:
             continue
-        if not _repeated(field):
+        if not is_repeated(field):
             if field.type == FieldDescriptor.TYPE_MESSAGE:
                 inner = getattr(message, field.name)
                 inner.SetInParent()
-                _fill(inner, given, depth - 1)
+                yield from _fill(inner, given, depth - 1)
             else:
                 setattr(message, field.name, _scalar(field, given))
             continue
@@ -169,8 +200,9 @@ def _fill(message: Message, value: Any, depth: int) -> None:
             _mismatch(given, "[]json.RawMessage")
         into = getattr(message, field.name)
         for one in given:
+            yield
             if field.type == FieldDescriptor.TYPE_MESSAGE:
-                _fill(into.add(), {} if one is None else one, depth - 1)
+                yield from _fill(into.add(), {} if one is None else one, depth - 1)
             else:
                 into.append(_scalar(field, one))
 

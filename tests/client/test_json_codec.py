@@ -20,6 +20,7 @@ KV = st.builds(
     key=st.binary(max_size=8),
     value=st.binary(max_size=8),
     create_revision=INT64,
+    mod_revision=INT64,
     version=INT64,
     lease=INT64,
 )
@@ -50,6 +51,13 @@ def test_messages_are_written_as_protobufs_json_in_field_order(message: Message)
     wanted = json_format.MessageToDict(message, preserving_proto_field_name=True)
     assert json.loads(text_of(message)) == wanted
     assert list(json.loads(text_of(message))) == list(wanted)
+
+
+@given(KV)
+def test_a_key_value_is_written_like_any_other_message(kv: pb.KeyValue) -> None:
+    assert len(kv.DESCRIPTOR.fields) == 6, "a new field needs a line in _key_value"
+    wanted = json_format.MessageToDict(kv, preserving_proto_field_name=True)
+    assert text_of(kv) == json.dumps(wanted, separators=(",", ":"))
 
 
 @given(MESSAGES)
