@@ -10,6 +10,9 @@ apply or watch exits, or apply hangs, all calls in flight there fail with etcd's
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
 process drops the failed streams when it resumes.
 
+A turn forwards what has arrived, which costs microseconds for each record, and then runs jobs for a few milliseconds:
+everything that costs more is a job (cluster/gateway/jobs.py).
+
 A call has the same id in the edge, apply and watch. Calls that originate in this process have the INTERNAL bit set in
 their id, which no HTTP/2 stream has.
 
@@ -37,6 +40,7 @@ from cluster.gateway.clients import Clients
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST, internal_records
+from cluster.gateway.jobs import Jobs
 from cluster.gateway.limits import LimitLog, edge_limits
 from cluster.gateway.methods import methods, unknown
 from cluster.gateway.outgoing import Outgoing
@@ -48,6 +52,7 @@ from cluster.runtime import call_counts, log
 from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
 from cluster.runtime.process import Process
+from cluster.scheduler import Scheduler
 from cluster.startup import certificates
 from cluster.watch.streams import SHARED_HEAD
 from kvorum import wire
@@ -84,6 +89,7 @@ class Front(call_counter.Front, Protocol):
     def deliver(self, batch: bytes) -> int: ...
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
     def fail(self, status: int, text: str, methods: bytes) -> int: ...
+    def share(self, held: int) -> int: ...
 
 
 class Gateway:
@@ -96,6 +102,7 @@ class Gateway:
         metrics: GatewayMetrics,
         *,
         message_max: int = (1536 + 512) << 10,
+        bytes_max: int = edge.Limits.outbound_max,
         metrics_path: str = "",
         tick_seconds: float = 0.1,
         election_ticks: int = 10,
@@ -108,13 +115,17 @@ class Gateway:
         node_token: bytes = b"",
         audited: bool = False,
         clock: Callable[[], float] = time.monotonic,
+        cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
         self.front, self.link, self.metrics = front, link, metrics
         self._counts_file = counts_file or call_counts.CountsFile(None)
         self._tls_log, self._limit_log, self._tracer, self._clock = tls_log, limit_log, tracer, clock
         self._clients = {process: Clients() for process in (("apply", "watch") if audited else ("apply",))}
         self._outgoing = Outgoing(link, clock, self._clients)
-        self.dispatcher = Dispatcher(self._outgoing, metrics, election_ticks, clock, node_token)
+        self._scheduler = Scheduler(cpu_clock, bytes_max)
+        self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
+        self._edge_counts = 0, 0  # its repeated reads and dropped clients, as far as they are in the metrics
+        self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, election_ticks, clock, node_token)
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
         self._json_settings = message_max, metrics_path, tick_seconds, access, json_api
@@ -136,7 +147,7 @@ class Gateway:
     @property
     def wait_ms(self) -> int:
         """How long the event loop can sleep if nothing arrives."""
-        return self._outgoing.wait_ms
+        return 0 if self._jobs.busy else self._outgoing.wait_ms
 
     @property
     def deferred_ticks(self) -> int:
@@ -158,6 +169,8 @@ class Gateway:
             self._outgoing.count_relayed(calls)
 
     def turn(self) -> None:
+        jobs = self._jobs
+        jobs.now = self._clock()
         for item in self.link.receive():
             if isinstance(item, ResponseFrame):
                 self.front.deliver(item.frame)
@@ -179,10 +192,15 @@ class Gateway:
                 self._outgoing.add_calls(batch.calls, batch.call_count)
             if batch.events:
                 self._on_events(batch)
+            jobs.on_poll()
+            self._outgoing.flush()
+        if self._scheduler.busy:
+            self._scheduler.turn()
             self._outgoing.flush()
         records = self.dispatcher.responses.drain()
         if records:
             self.front.deliver(records)
+        jobs.count_others(self.front.share(jobs.held))
 
     def drain(self) -> None:
         """Close the HTTP/1.1 connections, which have no GOAWAY. The edge closes the HTTP/2 connections."""
@@ -211,6 +229,7 @@ class Gateway:
                 self._notify_json(id, kind)
                 for clients in self._clients.values():
                     clients.close(id)
+                self._jobs.close(id)
             elif kind in (edge.BLOCKED, edge.WRITABLE):
                 dispatcher.on_blocked(id, kind == edge.BLOCKED)
                 self._notify_json(id, kind)
@@ -221,14 +240,16 @@ class Gateway:
                 path = data[at : at + length].decode("utf-8", "replace")
                 dispatcher.responses.end(id, Code.UNIMPLEMENTED, unknown(path))
             elif kind == edge.OPENED:
+                end = at + length
+                address, user = ip_address(data[at:end]), data[end : end + extra]
                 for clients in self._clients.values():
-                    clients.open(id, ip_address(data[at : at + length]))
+                    clients.open(id, address)
+                self._jobs.open(id, (b"user " + user if user else address).decode())
                 if status == edge.HTTP1:
                     if method != edge.PLAIN:
                         self.json.event(id, kind, b"")
                 elif method == edge.TLS_USER:
-                    end = at + length
-                    dispatcher.certificates.opened(id, data[end : end + extra])
+                    dispatcher.certificates.opened(id, user)
             elif kind == edge.REQUEST:
                 end = at + length
                 self.json.request(id, data[end : end + extra].decode("latin-1"), data[at:end])
@@ -291,8 +312,7 @@ class Gateway:
             self._on_hanging("apply")
         if self._ticks % COUNT_TICKS == 1:  # includes the first tick, so that all series exist from the start
             self._write_counts()
-            if self._limit_log is not None:
-                self._limit_log.check(self.front.stats(), self._clock())
+            self._check_edge()
         self.dispatcher.tick(self._ticks)
         if self._ticks % self._status_ticks == 0 or not self.dispatcher.leader.known:
             if not self._status_requested:
@@ -301,6 +321,15 @@ class Gateway:
             if self._tls_log is not None:
                 self._tls_log.check()
         self.metrics.streams.set(self.dispatcher.stream_count)
+        self.metrics.held_bytes.set(self._scheduler.root.held)
+
+    def _check_edge(self) -> None:
+        stats = self.front.stats()
+        if self._limit_log is not None:
+            self._limit_log.check(stats, self._clock())
+        before, self._edge_counts = self._edge_counts, (stats["repeated"], stats["over_outbound_max"])
+        self.metrics.reads_repeated.add(self._edge_counts[0] - before[0])
+        self.metrics.clients_dropped.add(self._edge_counts[1] - before[1])
 
     def _on_status(self, has_leader: bool) -> None:
         self._status_requested = 0
@@ -354,6 +383,7 @@ def main(argv: Sequence[str]) -> int:
         link,
         metrics,
         message_max=limits.message_max,
+        bytes_max=limits.outbound_max,
         metrics_path=metrics_socket_path(config.run_dir),
         tick_seconds=config.heartbeat_ms / 1000,
         election_ticks=config.election_ms // config.heartbeat_ms,
@@ -376,7 +406,7 @@ def main(argv: Sequence[str]) -> int:
     gateway.dispatcher.stop()
     deadline = time.monotonic() + GRACE_SECONDS
     while front.drain(GRACE_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
-        link.wait(ms_max=RETRY_MS, relayed=False)
+        link.wait(ms_max=min(gateway.wait_ms, RETRY_MS), relayed=False)
         gateway.turn()
     front.close()
     if tracer is not None:

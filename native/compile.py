@@ -207,6 +207,7 @@ MODULES = {
         "cluster.gateway.batcher",
         "cluster.gateway.dispatcher",
         "cluster.gateway.internal_calls",
+        "cluster.gateway.jobs",
         "cluster.gateway.keepalive_streams",
         "cluster.gateway.local_calls",
         "cluster.gateway.outgoing",

@@ -19,6 +19,7 @@ from cluster.gateway.certificate_users import CertificateUsers
 from cluster.gateway.concurrency_calls import ConcurrencyCalls
 from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.internal_calls import CONNECTION_LOST, InternalCalls, record_headers
+from cluster.gateway.jobs import Jobs
 from cluster.gateway.json_calls import JsonCalls
 from cluster.gateway.keepalive_streams import KeepAliveStreams
 from cluster.gateway.local_calls import LOCAL, LocalMethod, LocalServices
@@ -44,12 +45,13 @@ class Dispatcher:
     def __init__(
         self,
         outgoing: Outgoing,
+        jobs: Jobs,
         metrics: GatewayMetrics,
         election_ticks: int,
         clock: Callable[[], float],
         node_token: bytes = b"",
     ) -> None:
-        self._outgoing, self._metrics = outgoing, metrics
+        self._outgoing, self.jobs, self.metrics = outgoing, jobs, metrics
         self.leader = HasLeader(election_ticks)
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
@@ -81,7 +83,7 @@ class Dispatcher:
           flags: enum edge_flag.
           token: the value of the `token` metadata, or else of `authorization`.
         """
-        self._metrics.calls.add()
+        self.metrics.calls.add()
         if id & INTERNAL:
             self.json_calls.begin(id, method)
             self.json_calls.receive(id, len(payload))
@@ -121,7 +123,7 @@ class Dispatcher:
 
     def on_stream(self, id: int, method: int, flags: int, token: bytes) -> None:
         """Handle the start of a bidirectional stream. The arguments are those of on_call."""
-        self._metrics.calls.add()
+        self.metrics.calls.add()
         if id & INTERNAL:
             self.json_calls.begin(id, method)
         token = self._token(id, flags, token)

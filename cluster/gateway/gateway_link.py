@@ -83,16 +83,23 @@ class GatewayLink:
             yield ResponseFrame(frame)
         for frame in self._relay.pending_frames(self._watch):
             yield WatchFrame(frame)
-        for (frame,) in self._sockets.receive(self._apply):
+        apply_lost, watch_lost = self._sockets.disconnected(self._apply), self._sockets.disconnected(self._watch)
+        for (frame,) in self._take(self._apply, everything=apply_lost):
             yield ResponseFrame(frame)
-        for (frame,) in self._sockets.receive(self._watch):
+        for (frame,) in self._take(self._watch, everything=watch_lost):
             yield WatchFrame(frame)
-        if self._sockets.disconnected(self._apply):
+        if apply_lost:
             yield Disconnected("apply")
-        if self._sockets.disconnected(self._watch):
+        if watch_lost:
             yield Disconnected("watch")
         if self._ticker.due():
             yield Tick()
+
+    def _take(self, socket: int, *, everything: bool) -> list[list[bytes]]:
+        """Half a megabyte of frames or a single larger one, so that a turn ends however fast they arrive."""
+        if everything:
+            return self._sockets.receive(socket)
+        return self._sockets.poller.take(socket)[0] if self._sockets.readable(socket) else []
 
     def to_apply(self, frame: bytes) -> bool:
         return self._sockets.send(self._apply, frame)

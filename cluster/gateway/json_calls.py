@@ -5,8 +5,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 
-from google.protobuf.message import Message
-
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED
 from native import edge
 
@@ -32,13 +30,13 @@ class JsonCalls:
             self._in_flight[id][0][RECEIVED] += 1
             self.bytes[0] += size
 
-    def respond(self, id: int, kind: int, body: bytes | Message, status: int) -> None:
+    def respond(self, id: int, kind: int, body: bytes, status: int) -> None:
         """Count a response. The arguments are those of Responses.route."""
         if id not in self._in_flight:
             return
         if kind != edge.END and not status:
             self._in_flight[id][0][SENT] += 1
-            self.bytes[1] += len(body) if isinstance(body, bytes) else body.ByteSize()
+            self.bytes[1] += len(body)
         if kind != edge.SEND:
             self.end(id, status)
 

@@ -25,7 +25,7 @@ INTERNAL_MASK: Final = 0x80
 """The byte of a record header, and the bit in that byte, that hold INTERNAL. They let the gateway route a frame without
 unpacking the header."""
 
-Handler = Callable[[int, int, bytes | Message], None]
+Handler = Callable[[int, int, bytes], None]
 """Called for each response to a JSON call with the kind (edge.REPLY, SEND or END), the status, and the message or error
 text."""
 
@@ -51,13 +51,14 @@ class Responses:
         self.route(edge.END, id, text.encode(), status)
 
     def route(self, kind: int, id: int, body: Message | bytes, status: int = 0) -> None:
+        payload = body if isinstance(body, bytes) else body.SerializeToString()
         if not id & INTERNAL:
-            self.to_edge(kind, id, body if isinstance(body, bytes) else body.SerializeToString(), status)
+            self.to_edge(kind, id, payload, status)
             return
-        self._json_calls.respond(id, kind, body, status)
+        self._json_calls.respond(id, kind, payload, status)
         handler = self._handlers.get(id) if kind == edge.SEND else self._handlers.pop(id, None)
         if handler is not None:
-            handler(kind, status, body)
+            handler(kind, status, payload)
 
     def to_edge(self, kind: int, id: int, payload: bytes = b"", status: int = 0) -> None:
         self._records.append(edge.record(kind, id, payload, status=status))

@@ -20,7 +20,7 @@ from google.protobuf.message import Message
 from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.internal_calls import InternalCalls
 from cluster.http import pages
-from cluster.http.http1 import ResponseWriter
+from cluster.http.handlers import ResponseWriter
 from cluster.http.pages import TEXT, Page, Steps
 from cluster.runtime import crash_loops
 from cluster.runtime.health_checks import HealthChecks

@@ -12,6 +12,7 @@ socket is closed with code 1000; etcd closes it without a code. wsproto parses t
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Callable, Iterable
 
 from wsproto.connection import Connection, ConnectionType
@@ -19,7 +20,7 @@ from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import generate_accept_token
 
-from cluster.http.http1 import AfterBody, RawConnection, Request, RequestHandler, ResponseWriter
+from cluster.http.handlers import AfterBody, RawConnection, Request, RequestHandler, ResponseWriter
 from cluster.http.pages import JSON, TEXT
 
 Route = Callable[[Request, ResponseWriter], RequestHandler]
@@ -101,7 +102,9 @@ class WebSocket:
 
     def __init__(self, connection: RawConnection, request: Request, route: Route) -> None:
         self._connection, self._protocol = connection, Connection(ConnectionType.SERVER)
-        self._ended = False
+        self._ended = self._is_last = False
+        self._rest = 0  # of the line that is being written
+        self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._handler = route(request, self)
         if isinstance(self._handler, AfterBody):
             self._handler.end()
@@ -143,17 +146,30 @@ class WebSocket:
     # ---- output
 
     def respond(
-        self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = ()
+        self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
     ) -> None:
-        self.chunk(body)
-        self.finish()
+        self._is_last = True
+        self.chunk(body, rest)
 
     def start(self, headers: Iterable[tuple[str, str]] = ()) -> None: ...
 
-    def chunk(self, body: bytes) -> None:
-        for line in body.split(b"\n"):
-            if line and not self._ended:
-                self._connection.write(self._protocol.send(TextMessage(data=line.decode("utf-8", "replace"))))
+    def chunk(self, body: bytes, rest: int = 0) -> None:
+        self._rest = len(body) + rest
+        self.write(body)
+
+    def write(self, part: bytes) -> None:
+        """A chunk is one line. One that comes in parts is sent as the fragments of a message."""
+        self._rest -= len(part)
+        if part and not self._ended:
+            text = self._decoder.decode(part, final=not self._rest)
+            message = TextMessage(data=text if self._rest else text.removesuffix("\n"), message_finished=not self._rest)
+            self._connection.write(self._protocol.send(message))
+        if self._is_last and not self._rest:
+            self.finish()
+
+    def abort(self) -> None:
+        self._ended = True
+        self._connection.close()
 
     def finish(self) -> None:
         if not self._ended:

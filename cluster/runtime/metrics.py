@@ -557,6 +557,27 @@ class GatewayMetrics(MetricSet):
             "Reads and transactions that the gateway process cancelled because their client no longer waited.",
             which,
         )
+        self.reads_repeated = self.counter(
+            "kvorum_gateway_repeated_reads_total",
+            "Responses that the gateway process dropped for lack of memory. Their reads wait and are repeated.",
+            which,
+        )
+        self.clients_dropped = self.counter(
+            "kvorum_gateway_dropped_clients_total",
+            "Clients that the gateway process disconnected for not reading while memory was short.",
+            which,
+        )
+        self.queue_seconds = self.histogram(
+            "kvorum_gateway_queue_seconds",
+            "Time that work on HTTP/1.1, JSON, locks and elections waited for its client's share, in seconds.",
+            _MILLISECONDS,
+            which,
+        )
+        self.held_bytes = self.gauge(
+            "kvorum_gateway_held_bytes",
+            "Memory of the gateway process's queues and responses, which has a budget of 48 MiB.",
+            which,
+        )
 
 
 def metrics_directory(run_dir: str) -> str:

@@ -64,7 +64,11 @@ class Front:
         return self.methods.get(method, [0] * (LASTED_MS + 1))
 
     def stats(self) -> dict[str, int]:
-        return {"bytes_in": self.bytes_in, "bytes_out": 0, "streams": 0, "payload_in": 50, "payload_out": 60}
+        counts = dict.fromkeys(("bytes_out", "streams", "repeated", "over_outbound_max"), 0)
+        return counts | {"bytes_in": self.bytes_in, "payload_in": 50, "payload_out": 60}
+
+    def share(self, held: int) -> int:
+        return 0
 
     def fail(self, status: int, text: str, methods: bytes) -> int:
         self.failed += methods
@@ -104,39 +108,51 @@ class Link:
 
 class World:
     def __init__(
-        self, access: Access = ALL, counts_file: call_counts.CountsFile | None = None, node_token: bytes = b""
+        self,
+        access: Access = ALL,
+        counts_file: call_counts.CountsFile | None = None,
+        node_token: bytes = b"",
+        bytes_max: int = edge.Limits.outbound_max,
     ) -> None:
         self.front, self.link, metrics = Front(), Link(), GatewayMetrics()
         metrics.open(None)
-        self.now = 100.0
+        self.now, self.cpu = 100.0, 0.0
         self.gateway = Gateway(
             self.front,
             self.link,
             metrics,
+            bytes_max=bytes_max,
             access=access,
             counts_file=counts_file,
             node_token=node_token,
             clock=lambda: self.now,
+            cpu_clock=lambda: self.cpu,
         )
+
+    def run(self) -> None:
+        """Take turns until no job has work."""
+        self.gateway.turn()
+        while self.gateway.dispatcher.jobs.busy:
+            self.gateway.turn()
 
     def event(self, kind: int, id: int, *, method: int = 0, payload: bytes = b"", status: int = 0) -> None:
         self.front.batches.append(Batch(b"", 0, [(id, 0, 0, len(payload), 0, kind, method, status)], payload))
-        self.gateway.turn()
+        self.run()
 
     def connected(self, id: int, user: bytes, *, protocol: int = edge.HTTP2) -> None:
         """A client whose certificate names a user."""
         event = id, 0, 0, 0, len(user), edge.OPENED, edge.TLS_USER, protocol
         self.front.batches.append(Batch(b"", 0, [event], user))
-        self.gateway.turn()
+        self.run()
 
     def calls(self, *records: bytes, under_way: int = 0) -> None:
         waiting = under_way + len(records)
         self.front.batches.append(Batch(b"".join(records), len(records), [], b"", waiting))
-        self.gateway.turn()
+        self.run()
 
     def arrives(self, item: Tick | ResponseFrame | WatchFrame | Disconnected) -> None:
         self.link.arriving.append(item)
-        self.gateway.turn()
+        self.run()
 
     def applied(self, to: wire.Record, payload: bytes, status: int = 0) -> None:
         self.arrives(ResponseFrame(wire.encode(to.method, Kind.REPLY, status, to.id, payload)))

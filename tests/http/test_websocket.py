@@ -12,7 +12,7 @@ from wsproto.connection import Connection
 from wsproto.events import CloseConnection, Event, Message, Ping, Pong, TextMessage
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
-from cluster.http.http1 import Request
+from cluster.http.handlers import Request
 from cluster.http.websocket import _bridged
 from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
@@ -60,6 +60,16 @@ def client(world: World) -> Client:
 def watched(world: World, payload: pb.WatchResponse) -> None:
     stream = world.link.watch[0].id
     world.arrives(WatchFrame(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream, payload.SerializeToString())))
+
+
+def test_a_large_line_is_one_message_in_fragments(world: World, client: Client) -> None:
+    """Its pieces end within characters."""
+    socket, reason = Socket(client, "/v3/watch"), "\u20ac" * 30_000
+    socket.say(CREATE)
+    watched(world, pb.WatchResponse(cancel_reason=reason))
+    fragments = [event for event in socket.told() if isinstance(event, TextMessage)]
+    assert [one.message_finished for one in fragments] == [False, False, False, True]
+    assert "".join(one.data for one in fragments) == f'{{"result":{{"cancel_reason":"{reason}"}}}}'
 
 
 def test_a_watch(world: World, client: Client) -> None:

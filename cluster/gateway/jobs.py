@@ -1,0 +1,129 @@
+"""The gateway's work that costs more than forwarding a record, as jobs of the scheduler (cluster/scheduler.py).
+
+    account ──▶ connection ─┬─ parsing HTTP/1.1                cluster/http/http1.py
+                            ├─ converting each JSON call       cluster/http/json_exchange.py
+                            └─ `later`: the steps of locks and elections, in order
+
+The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address. The memory
+budget is that of the edge (native/src/edge/edge_room.c): each side counts what the other holds.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from cluster.scheduler import Scheduler, Share
+
+
+class Job:
+    """`step` is that of a Share."""
+
+    def __init__(self, jobs: Jobs, parent: Share, step: Callable[[], bool]) -> None:
+        self._jobs = jobs
+        self._step: Callable[[], bool] | None = step
+        self.share = Share(parent, self._run)
+        self._since: float | None = None
+
+    def wake(self) -> None:
+        if not self.share.active:
+            self._since = self._jobs.now
+        self._jobs.scheduler.wake(self.share)
+
+    def end(self) -> None:
+        """It runs no further step."""
+        self.share.step = self._step = None
+
+    def _run(self) -> bool:
+        if self._since is not None:
+            self._jobs.on_waited(self._jobs.now - self._since)
+            self._since = None
+        return self._step is not None and self._step()
+
+
+class _Actions:
+    def __init__(self, jobs: Jobs, connection: int, on_empty: Callable[[int], object]) -> None:
+        self._connection, self._on_empty = connection, on_empty
+        self.queue: deque[tuple[Callable[[], object], int]] = deque()
+        self.job = jobs.new(connection, self._step)
+
+    def _step(self) -> bool:
+        action, size = self.queue.popleft()
+        self.job.share.hold(-size)
+        action()
+        if not self.queue:
+            self.job.end()
+            self._on_empty(self._connection)
+        return bool(self.queue)
+
+
+class Jobs:
+    """An `id` is that of a connection or of one of its calls.
+
+    on_waited: called with the time from a job's wake-up to its step, measured between the beginnings of turns.
+    """
+
+    def __init__(self, scheduler: Scheduler, on_waited: Callable[[float], object]) -> None:
+        self.scheduler, self.on_waited = scheduler, on_waited
+        self.now = 0.0
+        """When this turn began."""
+        self.polls = 0
+        """How often the edge has been polled. A poll reports which clients have not taken what was written to them."""
+        self._accounts: dict[int, str] = {}  # by connection
+        self._shares: dict[int, Share] = {}  # of the connections that have had a job
+        self._gone = scheduler.connect("")
+        self._elsewhere = Share(scheduler.root)
+        self._actions: dict[int, _Actions] = {}
+        self._after_poll: list[Job] = []
+
+    def open(self, id: int, account: str) -> None:
+        self._accounts[id >> 32] = account
+
+    def close(self, id: int) -> None:
+        """The connection's jobs continue."""
+        account = self._accounts.pop(id >> 32, "")
+        if self._shares.pop(id >> 32, None) is not None:
+            self.scheduler.disconnect(account)
+
+    def new(self, id: int, step: Callable[[], bool]) -> Job:
+        connection = id >> 32
+        share = self._shares.get(connection)
+        if share is None and connection in self._accounts:
+            share = self._shares[connection] = self.scheduler.connect(self._accounts[connection])
+        return Job(self, share or self._gone, step)
+
+    def later(self, id: int, action: Callable[[], object], size: int = 0) -> None:
+        """Run a short action after the earlier ones of this connection. It holds `size` bytes until then."""
+        connection = id >> 32 << 32
+        actions = self._actions.get(connection)
+        if actions is None:
+            actions = self._actions[connection] = _Actions(self, connection, self._actions.pop)
+        actions.queue.append((action, size))
+        actions.job.share.hold(size)
+        actions.job.wake()
+
+    # ---- the edge
+
+    @property
+    def busy(self) -> bool:
+        """Whether the next turn has work, even if nothing arrives."""
+        return self.scheduler.busy or bool(self._after_poll)
+
+    def after_poll(self, job: Job) -> None:
+        """Wake the job when the edge has been polled."""
+        self._after_poll.append(job)
+
+    def on_poll(self) -> None:
+        self.polls += 1
+        while self._after_poll:
+            self._after_poll.pop().wake()
+
+    @property
+    def held(self) -> int:
+        """The bytes that jobs hold."""
+        return self.scheduler.root.held - self._elsewhere.held
+
+    def count_others(self, size: int) -> None:
+        """So many bytes of the budget are held outside of jobs."""
+        if size != self._elsewhere.held:
+            self._elsewhere.hold(size - self._elsewhere.held)
