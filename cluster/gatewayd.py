@@ -16,10 +16,9 @@ everything that costs more is a job (cluster/gateway/jobs.py).
 A call has the same id in the edge, apply and watch. Calls that originate in this process have the INTERNAL bit set in
 their id, which no HTTP/2 stream has.
 
-Backpressure: if apply or watch stops accepting frames, one frame waits here and the edge is not polled, so client data
-  stays in the socket buffers. The edge throttles clients that have many large requests or responses
-  (native/src/edge/edge.h). If a client reads a Watch stream slowly, the watch process pauses the stream and later
-  resumes it from history.
+Backpressure: if apply or watch stops accepting frames, they wait here, up to a limit (cluster/gateway/outgoing.py). The
+  edge throttles clients that have many large requests or responses (native/src/edge/edge.h). If a client reads a Watch
+  stream slowly, the watch process pauses the stream and later resumes it from history.
 """
 
 from __future__ import annotations
@@ -36,7 +35,6 @@ from cluster.config.node import NodeConfig
 from cluster.gateway import call_counter, json_access, outgoing
 from cluster.gateway.batcher import HOLD_CALLS_MIN
 from cluster.gateway.call_counter import CallCounter
-from cluster.gateway.clients import Clients
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST, internal_records
@@ -113,15 +111,13 @@ class Gateway:
         tracer: Tracer | None = None,
         counts_file: call_counts.CountsFile | None = None,
         node_token: bytes = b"",
-        audited: bool = False,
         clock: Callable[[], float] = time.monotonic,
         cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
         self.front, self.link, self.metrics = front, link, metrics
         self._counts_file = counts_file or call_counts.CountsFile(None)
         self._tls_log, self._limit_log, self._tracer, self._clock = tls_log, limit_log, tracer, clock
-        self._clients = {process: Clients() for process in (("apply", "watch") if audited else ("apply",))}
-        self._outgoing = Outgoing(link, clock, self._clients)
+        self._outgoing = Outgoing(link, clock)
         self._scheduler = Scheduler(cpu_clock, bytes_max)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
         self._edge_counts = 0, 0  # its repeated reads and dropped clients, as far as they are in the metrics
@@ -184,7 +180,7 @@ class Gateway:
         while self._hanging:
             self.link.reconnect(self._hanging.pop())
         self._outgoing.flush()
-        if not self._outgoing.blocked:
+        if not self._outgoing.apply_is_full:
             batch = self.front.poll()
             self._outgoing.set_pending(batch.waiting)
             if batch.call_count:
@@ -200,7 +196,8 @@ class Gateway:
         records = self.dispatcher.responses.drain()
         if records:
             self.front.deliver(records)
-        jobs.count_others(self.front.share(jobs.held))
+        unsent = self._outgoing.unsent_bytes
+        jobs.count_others(unsent + self.front.share(unsent + jobs.held))
 
     def drain(self) -> None:
         """Close the HTTP/1.1 connections, which have no GOAWAY. The edge closes the HTTP/2 connections."""
@@ -227,8 +224,7 @@ class Gateway:
             elif kind == edge.CLOSED:  # after a CANCELLED for each of its calls
                 dispatcher.certificates.closed(id)
                 self._notify_json(id, kind)
-                for clients in self._clients.values():
-                    clients.close(id)
+                self._outgoing.close_client(id)
                 self._jobs.close(id)
             elif kind in (edge.BLOCKED, edge.WRITABLE):
                 dispatcher.on_blocked(id, kind == edge.BLOCKED)
@@ -242,8 +238,7 @@ class Gateway:
             elif kind == edge.OPENED:
                 end = at + length
                 address, user = ip_address(data[at:end]), data[end : end + extra]
-                for clients in self._clients.values():
-                    clients.open(id, address)
+                self._outgoing.open_client(id, address)
                 self._jobs.open(id, (b"user " + user if user else address).decode())
                 if status == edge.HTTP1:
                     if method != edge.PLAIN:
@@ -394,7 +389,6 @@ def main(argv: Sequence[str]) -> int:
         tracer=tracer,
         counts_file=call_counts.CountsFile(counts_path),
         node_token=config.node_token.encode(),
-        audited=bool(config.audit_log),
     )
     process.freeze_heap()
     while not process.stopping:

@@ -182,10 +182,13 @@ class Dispatcher:
             return
         if id & INTERNAL:
             self.json_calls.receive(id, len(payload))
-        if id in self._watches:
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, id, payload))
-        else:
+        if id not in self._watches:
             self.keepalives.message(id, payload)
+        elif self._outgoing.watch_is_full:
+            self.on_cancelled(id)
+            self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
+        else:
+            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, id, payload))
 
     def on_half_closed(self, id: int) -> None:
         """The client has closed its sending side. A Watch stream stays open."""

@@ -1,17 +1,19 @@
 """The gateway's send queues for apply and watch.
 
     records ──▶ to_apply, to_watch ──flush──▶ frames within the size of a batch ──▶ sockets
-    calls ──▶ are held for batching (cluster/gateway/batcher.py) ─────┘    └─ one unsent frame for each process
+    calls ──▶ are held for batching (cluster/gateway/batcher.py) ─────┘    └─ unsent frames, for each process
 
-Records for the same process stay in order. While a frame is unsent the queue is *blocked*, and the gateway must not
-read from the edge. A process that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frame is
-dropped, and the clients get an error.
+Records for the same process stay in order, and neither process waits for the other. When UNSENT_BYTES_MAX wait for
+apply, the gateway must not read from the edge. When as many wait for watch, it must refuse requests to watch. A process
+that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frames are dropped, and the clients get an
+error.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Protocol
+from collections import deque
+from collections.abc import Callable
+from typing import Final, Protocol
 
 from cluster.gateway.batcher import Batcher
 from cluster.gateway.clients import Clients
@@ -23,6 +25,10 @@ FRAME_ITEMS_MAX = 4_096
 up to 10,240 records in total, and every other item holds one."""
 UNSENT_TICKS = 50
 """How long a call waits for an apply process that is starting or hangs."""
+UNSENT_BYTES_MAX = 16 << 20
+"""More than the edge passes on in large requests (native/src/edge/edge_dispatch.c)."""
+JOINED_BYTES_MAX: Final = 64 << 10
+"""Unsent frames are joined up to this size, at which they cannot have too many records."""
 
 
 class Sender(Protocol):
@@ -33,31 +39,74 @@ class Sender(Protocol):
     def to_watch(self, frame: bytes) -> bool: ...
 
 
+class _Queue:
+    """The frames that a process has not accepted yet, and the tick since which it has accepted none."""
+
+    def __init__(self, send: Callable[[bytes], bool], clients: Clients) -> None:
+        self._send, self.clients = send, clients
+        self.frames: deque[bytes] = deque()
+        self.size = self.since = 0
+
+    def flush(self, records: list[bytes], tick: int) -> None:
+        frames = self.frames
+        while frames and self._send(frames[0]):
+            self.size, self.since = self.size - len(frames.popleft()), tick
+        if records:
+            self.clients.join(records)
+        while records:
+            frame = _pop_frame(records)
+            if not frames:
+                if self._send(frame):
+                    continue
+                self.since = tick
+            self.size += len(frame)
+            if frames and len(frames[-1]) + len(frame) <= JOINED_BYTES_MAX:
+                frame = frames.pop() + frame
+            frames.append(frame)
+
+    def drop(self) -> None:
+        self.frames.clear()
+        self.size = 0
+        self.clients.forget()
+
+
 class Outgoing:
-    """Records appended to `to_apply` and `to_watch` are sent by the next `flush`.
+    """Records appended to `to_apply` and `to_watch` are sent by the next `flush`."""
 
-    clients: for each process, the announcer of client addresses.
-    """
-
-    def __init__(self, link: Sender, clock: Callable[[], float], clients: Mapping[str, Clients]) -> None:
-        self._link, self._clock, self._clients = link, clock, clients
+    def __init__(self, link: Sender, clock: Callable[[], float]) -> None:
+        self._clock = clock
         self.to_apply: list[bytes] = []
         self.to_watch: list[bytes] = []
+        self._apply = _Queue(lambda frame: link.to_apply(frame), Clients())
+        self._watch = _Queue(lambda frame: link.to_watch(frame), Clients())
         self._batcher = Batcher()
         self._pending = 0
-        self._unsent: dict[str, bytes] = {}  # by process: a frame that its socket has not accepted yet
-        self._unsent_since: dict[str, int] = {}
         self._ticks = 0
 
+    def open_client(self, connection: int, address: bytes) -> None:
+        self._apply.clients.open(connection, address)
+        self._watch.clients.open(connection, address)
+
+    def close_client(self, connection: int) -> None:
+        self._apply.clients.close(connection)
+        self._watch.clients.close(connection)
+
     @property
-    def blocked(self) -> bool:
-        """Whether a frame is waiting for buffer space. The socket does not signal when space becomes free."""
-        return bool(self._unsent)
+    def unsent_bytes(self) -> int:
+        return self._apply.size + self._watch.size
+
+    @property
+    def apply_is_full(self) -> bool:
+        return self._apply.size >= UNSENT_BYTES_MAX
+
+    @property
+    def watch_is_full(self) -> bool:
+        return self._watch.size >= UNSENT_BYTES_MAX
 
     @property
     def empty(self) -> bool:
         """Whether everything has been sent to apply, including the addresses of all clients."""
-        return not (self._unsent or self.to_apply or self._batcher.held or self._clients["apply"].has_unannounced)
+        return not (self._apply.size or self.to_apply or self._batcher.held or self._apply.clients.has_unannounced)
 
     def count_relayed(self, calls: int) -> None:
         """Count calls that the C relay forwarded to apply, bypassing this queue."""
@@ -65,8 +114,10 @@ class Outgoing:
 
     @property
     def wait_ms(self) -> int:
-        """How long the event loop can sleep before this queue must be flushed."""
-        return RETRY_MS if self._unsent else self._batcher.wait_ms(self._clock())
+        """How long the event loop can sleep before this queue must be flushed. A socket does not signal when it has
+        space again."""
+        batch_ms = self._batcher.wait_ms(self._clock())
+        return min(RETRY_MS, batch_ms) if self.unsent_bytes else batch_ms
 
     def add_calls(self, records: bytes, count: int) -> None:
         """Add plain calls, which the batcher can hold briefly."""
@@ -79,39 +130,29 @@ class Outgoing:
     def flush(self) -> None:
         if self._batcher.ready(self._pending, self._clock()) or self.to_apply:
             self.to_apply[:0] = self._batcher.release()
-        self._send("apply", self.to_apply, self._link.to_apply)
-        if not self.to_watch and "watch" in self._clients:
-            self._clients["watch"].drop_transient()
-        self._send("watch", self.to_watch, self._link.to_watch)
-
-    def _send(self, process: str, records: list[bytes], send: Callable[[bytes], bool]) -> None:
-        if records and process in self._clients:
-            self._clients[process].join(records)
-        while process in self._unsent or records:
-            frame = self._unsent.pop(process, b"") or _pop_frame(records)
-            if not send(frame):
-                self._unsent[process] = frame
-                self._unsent_since.setdefault(process, self._ticks)
-                return
-            self._unsent_since.pop(process, None)
+        if self.to_apply or self._apply.size:
+            self._apply.flush(self.to_apply, self._ticks)
+        if not self.to_watch:
+            self._watch.clients.drop_transient()
+        if self.to_watch or self._watch.size:
+            self._watch.flush(self.to_watch, self._ticks)
 
     def drop(self, process: str) -> None:
         """Drop everything queued for a process that has exited or hangs. Nothing can be kept, because a call must not
         arrive without the token record that preceded it. The caller fails the clients' calls."""
-        self._unsent.pop(process, None)
-        self._unsent_since.pop(process, None)
-        if process in self._clients:
-            self._clients[process].forget()
         if process == "watch":
+            self._watch.drop()
             self.to_watch.clear()
         else:
+            self._apply.drop()
             self.to_apply.clear()
             self._batcher.drop()
 
     def tick(self) -> list[str]:
         """Advance one tick. Returns the processes that have accepted nothing for more than UNSENT_TICKS."""
         self._ticks += 1
-        return [process for process, since in self._unsent_since.items() if self._ticks - since > UNSENT_TICKS]
+        queues = ("apply", self._apply), ("watch", self._watch)
+        return [process for process, queue in queues if queue.size and self._ticks - queue.since > UNSENT_TICKS]
 
 
 def _pop_frame(records: list[bytes]) -> bytes:

@@ -82,8 +82,10 @@ class Link:
         self.arriving: deque[Tick | ResponseFrame | WatchFrame | Disconnected] = deque()
         self.all: list[wire.Record] = []
         self.apply: list[wire.Record] = []  # without the addresses of clients
-        self.watch: list[wire.Record] = []
+        self.watch: list[wire.Record] = []  # likewise
+        self.announced_to_watch: list[wire.Record] = []
         self.room = True
+        self.refusing = ""  # a process that accepts nothing
         self.reconnected: list[str] = []
 
     def reconnect(self, process: str) -> None:
@@ -95,14 +97,18 @@ class Link:
         return items
 
     def to_apply(self, frame: bytes) -> bool:
+        if self.refusing == "apply":
+            return False
         if self.room:
             self.all += wire.decode(frame)
             self.apply += [record for record in wire.decode(frame) if record.kind != Kind.CLIENT]
         return self.room
 
     def to_watch(self, frame: bytes) -> bool:
-        if self.room:
-            self.watch += wire.decode(frame)
+        if self.refusing == "watch":
+            return False
+        for record in wire.decode(frame) if self.room else []:
+            (self.announced_to_watch if record.kind == Kind.CLIENT else self.watch).append(record)
         return self.room
 
 

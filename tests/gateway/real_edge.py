@@ -22,7 +22,7 @@ class Node:
     def __init__(self, front: Edge) -> None:
         self.edge, self.link, metrics = front, Link(), GatewayMetrics()
         metrics.open(None)
-        self.gateway = Gateway(front, self.link, metrics, audited=True)
+        self.gateway = Gateway(front, self.link, metrics)
 
     def respond(self, to: wire.Record, payload: bytes, status: int = 0, kind: int = Kind.REPLY) -> None:
         self.link.arriving.append(ResponseFrame(wire.encode(to.method, kind, status, to.id, payload)))

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
+from cluster.gateway import outgoing
 from cluster.gateway.batcher import NEVER_MS
 from cluster.gateway.dispatcher import WAITING_EVENTS_MAX
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
@@ -22,6 +25,7 @@ from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch
 from tests.gateway.harness import CALL, Said, World, local
+from tests.http.jsonclient import Client
 
 
 def test_plain_calls_and_their_answers_are_passed_on_unchanged(world: World) -> None:
@@ -99,16 +103,49 @@ def test_no_call_arrives_without_the_token_that_was_sent_before_it(world: World)
     assert world.link.apply == []
 
 
-def test_while_a_frame_for_apply_waits_the_edge_is_not_polled(world: World) -> None:
-    world.link.room = False
-    world.calls(wire.encode(Method.PUT, Kind.CALL, 0, CALL, b"1"))
-    assert world.gateway.wait_ms == RETRY_MS
-    world.calls(wire.encode(Method.PUT, Kind.CALL, 0, CALL + 2, b"2"))
-    assert len(world.front.batches) == 1
-    world.link.room = True
+def test_while_too_much_waits_for_apply_the_edge_is_not_polled(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outgoing, "UNSENT_BYTES_MAX", 3 * 17)
+    world.link.refusing = "apply"
+    for get in gets(4):
+        world.calls(get)
+    assert (world.gateway.wait_ms, len(world.front.batches), world.gateway.has_sent_all) == (RETRY_MS, 1, False)
+    world.link.refusing = ""
     world.gateway.turn()
-    assert [record.payload for record in world.link.apply] == [b"1", b"2"]
+    assert [record.payload for record in world.link.apply] == [b"0", b"1", b"2", b"3"]
     assert world.gateway.wait_ms == NEVER_MS
+
+
+def test_watch_does_not_wait_for_apply(world: World) -> None:
+    world.link.refusing = "apply"
+    world.calls(*gets(1))
+    world.event(edge.BEGUN, CALL + 2, method=Method.WATCH)
+    world.event(edge.BLOCKED, CALL + 2)
+    assert [record.kind for record in world.link.watch] == [Kind.STREAM_OPEN, Kind.STREAM_PAUSE]
+
+
+def test_apply_does_not_wait_for_watch_whose_queue_is_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outgoing, "UNSENT_BYTES_MAX", 2500)
+    world.link.refusing = "watch"
+    world.event(edge.BEGUN, CALL, method=Method.WATCH)
+    for _ in range(10):
+        world.event(edge.MESSAGE, CALL, payload=bytes(1000))
+    assert world.front.said == {CALL: [Said(edge.END, 8, errors.TooManyRequests.text.encode())]}
+    world.calls(*gets(1, CALL + 2))
+    assert (len(world.link.apply), world.gateway.has_sent_all) == (1, True)
+    world.link.refusing = ""
+    world.gateway.turn()
+    kinds = [record.kind for record in world.link.watch]
+    assert kinds == [Kind.STREAM_OPEN, *[Kind.STREAM_MESSAGE] * 3, Kind.STREAM_CLOSE]
+
+
+def test_watch_is_told_the_clients_that_it_may_hear_from(world: World) -> None:
+    connection = CALL >> 32 << 32
+    for id in (connection, 9 << 32):
+        world.event(edge.OPENED, id, payload=b"10.0.0.1:5000", status=edge.HTTP1)
+    world.event(edge.CLOSED, 9 << 32)
+    Client(world, connection).post("/v3/watch", b"{}")
+    assert world.link.announced_to_watch == [(0, Kind.CLIENT, 0, connection, b"10.0.0.1")]
+    assert {record.id >> 32 << 32 for record in world.link.watch} == {connection}
 
 
 def test_calls_fail_when_apply_accepts_nothing_for_long(world: World) -> None:

@@ -53,6 +53,7 @@ def settle(node: Node) -> None:
     assert node.edge.stats()["connections"] == 0
     node.link.all.clear()
     node.link.watch.clear()
+    node.link.announced_to_watch.clear()
 
 
 def begin_calls(client: Client, paths: list[str]) -> list[int]:
