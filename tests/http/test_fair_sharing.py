@@ -281,3 +281,14 @@ def test_a_large_response_over_http_2_has_its_length_and_an_end(world: Noisy) ->
     assert fields.endswith(b"content-length: %d" % len(text))
     assert first + b"".join(piece.payload for piece in pieces) == text
     assert (begun.kind, end.kind, world.gateway.json.unused) == (edge.RESPONSE_BEGUN, edge.END, True)
+
+
+def test_a_request_over_http_2_that_is_not_read_is_reset_for_another(world: Noisy) -> None:
+    head = b"POST /v3/kv/range"
+    world.front.batches.append(Batch(b"", 0, [(CALL, 0, 0, 0, len(head), edge.REQUEST, 0, 0)], head))
+    world.event(edge.BLOCKED, CALL)
+    world.run()
+    assert serve(world, BUDGET // 2) == 1
+    lists(world, 1, BUDGET // 2)
+    world.ticks(json_room.STALLED_TICKS + 1)
+    assert [one.kind for one in world.front.said[CALL]] == [edge.RESET]
