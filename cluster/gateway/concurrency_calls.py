@@ -4,6 +4,9 @@ A call waits either for a response from apply or for events on its own watch. It
 error is etcd's "connection lost" if the process that it waits for exits. If the client disconnects, the operation
 cleans up and leaves neither a call here nor a stream in the watch process. If the client of an observe call reads too
 slowly, its watch is paused like that of any slow watcher.
+
+A step builds and parses messages, so it waits for its connection's share of the time (cluster/gateway/jobs.py). The
+steps of a connection run in the order of their causes.
 """
 
 from __future__ import annotations
@@ -20,15 +23,23 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import Method
 
+QUEUE_BYTES = 64 << 10
+"""A watch is paused while more of its responses wait for their steps."""
+
+Later = Callable[[int, Callable[[], None], int], None]
+"""Jobs.later."""
+
 
 class _Operation:
-    __slots__ = ("blocked", "cancelled", "id", "notified", "read", "steps", "token", "watch")
+    __slots__ = ("blocked", "cancelled", "id", "notified", "paused", "queued", "read", "steps", "token", "watch")
 
     def __init__(self, id: int, steps: Steps[None], token: bytes) -> None:
         self.id, self.steps, self.token = id, steps, token
         self.watch = 0
         self.read = 0  # the id of a pending call to apply that is not `needed`
         self.blocked = False  # the client is not reading
+        self.queued = 0  # bytes of watch responses that wait for their steps
+        self.paused = False  # the watch
         self.cancelled = False  # the client has disconnected
         self.notified = False  # Cancelled has been raised in the generator
 
@@ -36,8 +47,8 @@ class _Operation:
 class ConcurrencyCalls:
     """The lock and election calls in flight. Methods ignore unknown call ids."""
 
-    def __init__(self, internal: InternalCalls, responses: Responses) -> None:
-        self._internal, self._responses = internal, responses
+    def __init__(self, internal: InternalCalls, responses: Responses, later: Later) -> None:
+        self._internal, self._responses, self._later = internal, responses, later
         self._operations: dict[int, _Operation] = {}
         self._cleaning_up = 0
 
@@ -48,7 +59,7 @@ class ConcurrencyCalls:
     def begin(self, id: int, steps: Steps[None], token: bytes = b"") -> None:
         """Start an operation. All its steps run with the client's `token`."""
         operation = self._operations[id] = _Operation(id, steps, token)
-        self._continue(operation, None)
+        self._later(id, lambda: self._continue(operation, None), 0)
 
     def cancel(self, id: int) -> None:
         """Cancel the operation of a client that has disconnected."""
@@ -59,7 +70,10 @@ class ConcurrencyCalls:
         operation.cancelled = True
         if operation.read:
             self._internal.cancel(Method.RANGE, operation.read)
-        if operation.read or operation.watch:  # otherwise the pending response from apply resumes it
+        self._later(id, lambda: self._interrupt(operation), 0)
+
+    def _interrupt(self, operation: _Operation) -> None:
+        if operation.read or operation.watch:  # otherwise it has ended, or a response from apply resumes it
             self._throw(operation, self._cancelled(operation))
 
     def stop(self) -> None:
@@ -73,8 +87,13 @@ class ConcurrencyCalls:
         operation = self._operations.get(id)
         if operation is not None:
             operation.blocked = blocked
-            if operation.watch:
-                self._internal.pause_watch(operation.watch, blocked)
+            self._update_pause(operation)
+
+    def _update_pause(self, operation: _Operation) -> None:
+        paused = operation.blocked or operation.queued > (0 if operation.paused else QUEUE_BYTES)
+        if operation.watch and paused != operation.paused:
+            operation.paused = paused
+            self._internal.pause_watch(operation.watch, paused)
 
     # ---- steps
 
@@ -125,8 +144,8 @@ class ConcurrencyCalls:
                     operation.token,
                     operation.id,
                 )
-                if operation.blocked:
-                    self._internal.pause_watch(operation.watch, True)
+                operation.paused = False
+                self._update_pause(operation)
             case Reply(message):
                 operation.steps.close()
                 self._finish(operation, body=message)
@@ -159,12 +178,29 @@ class ConcurrencyCalls:
     # ---- results
 
     def _on_response(self, operation: _Operation, method: Method, status: int, body: bytes) -> None:
-        if status:
-            self._throw(operation, _error(status, body))
-        else:
-            self._continue(operation, wire.METHODS[method].response.FromString(body))
+        def step() -> None:
+            if status:
+                self._throw(operation, _error(status, body))
+            else:
+                self._continue(operation, wire.METHODS[method].response.FromString(body))
+
+        self._later(operation.id, step, len(body))
 
     def _on_watch_response(self, operation: _Operation, status: int, body: bytes) -> None:
+        watch = operation.watch
+
+        def step() -> None:
+            operation.queued -= len(body)
+            if operation.watch == watch:
+                self._handle_watch_response(operation, status, body)
+            self._update_pause(operation)
+
+        operation.queued += len(body)
+        if not status:
+            self._update_pause(operation)
+        self._later(operation.id, step, len(body))
+
+    def _handle_watch_response(self, operation: _Operation, status: int, body: bytes) -> None:
         if status:
             operation.watch = 0  # the stream has ended
             self._throw(operation, _error(status, body))

@@ -59,7 +59,7 @@ class Dispatcher:
         self.responses = Responses(self.leader, self.json_calls)
         self.internal = InternalCalls(outgoing, metrics.reads_abandoned.add, node_token)
         self.certificates = CertificateUsers(node_token, self.internal.tokens["apply"].pin, self.responses.to_edge)
-        self.concurrency = ConcurrencyCalls(self.internal, self.responses)
+        self.concurrency = ConcurrencyCalls(self.internal, self.responses, jobs.later)
         self.snapshots = SnapshotStreams(self.internal, self.responses)
         self.keepalives = KeepAliveStreams(outgoing, self.internal, self.responses, self.certificates)
         self._local_services = LocalServices(self.responses, self.concurrency, self.snapshots)

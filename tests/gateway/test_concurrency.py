@@ -9,15 +9,17 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from cluster.gateway import concurrency
+from cluster.gateway import concurrency, concurrency_calls
 from cluster.gateway.concurrency_calls import ConcurrencyCalls
-from cluster.gateway.gateway_link import Disconnected, WatchFrame
+from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
+from cluster.scheduler import TURN_SECONDS
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from native import edge
+from native.edge import Batch
 from tests.gateway.harness import CALL, Said, World, local
 
 CLIENT = 5 << 32 | 1
@@ -28,7 +30,7 @@ class Backend:
     """InternalCalls and Responses in one: the test plays apply, watch and the client."""
 
     def __init__(self) -> None:
-        self.calls = ConcurrencyCalls(self, self)  # type: ignore[arg-type]
+        self.calls = ConcurrencyCalls(self, self, lambda id, step, size: step())  # type: ignore[arg-type]
         self.calls_to_apply: list[tuple[int, Any, Callable[[int, bytes], None]]] = []
         self.watches: dict[int, tuple[Any, Callable[[int, bytes], None]]] = {}
         self.answers: list[Any] = []
@@ -366,3 +368,58 @@ def test_a_waiting_lock_call_fails_when_the_watch_process_ends(world: World) -> 
 @pytest.fixture
 def world() -> World:
     return World()
+
+
+# ---- steps wait for their share
+
+
+def event_frame(watch: int, events: list[pb.Event]) -> WatchFrame:
+    response = pb.WatchResponse(header=HEADER, events=events).SerializeToString()
+    return WatchFrame(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, watch, response))
+
+
+def test_a_thousand_lock_calls_do_not_delay_that_of_another_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, key = World(), concurrency._key
+
+    def costly_key(prefix: bytes, lease: int) -> bytes:
+        world.cpu += TURN_SECONDS / 8
+        return key(prefix, lease)
+
+    monkeypatch.setattr(concurrency, "_key", costly_key)
+    payload, other = LOCK.SerializeToString(), 6 << 32 | 1
+    for id in (CALL, other):
+        world.event(edge.OPENED, id >> 32 << 32, payload=b"10.0.0.1:5000", status=edge.HTTP2)
+    for ids in (range(CALL, CALL + 2000, 2), [other]):
+        events = [(id, 0, 0, len(payload), 0, edge.CALL, local("/v3lockpb.Lock/Lock"), 0) for id in ids]
+        world.front.batches.append(Batch(b"", 0, events, payload))
+        world.link.apply.clear()
+        world.gateway.turn()
+        assert 8 <= len(world.link.apply) <= 9
+    assert other >> 32 in [call.id >> 32 for call in world.link.apply]
+
+
+@pytest.mark.parametrize("pending", ["events", "read", "answered read"])
+def test_a_cancellation_behind_steps_that_wait_deletes_the_key_once(world: World, pending: str) -> None:
+    watch = locking(world)
+    world.link.arriving += [event_frame(watch, deletion()), event_frame(watch, deletion())]
+    if pending != "events":
+        world.run()
+    read, before = world.link.apply[-1], len(world.link.apply)
+    if pending == "answered read":
+        world.link.arriving.append(ResponseFrame(wire.encode(Method.RANGE, Kind.REPLY, 0, read.id, b"")))
+    world.event(edge.CANCELLED, CALL, status=1)
+    *cancellations, delete = world.link.apply[before:]
+    assert cancellations == ([] if pending == "events" else [(Method.RANGE, Kind.STREAM_CLOSE, 0, read.id, b"")])
+    assert pb.TxnRequest.FromString(delete.payload).success[0].request_delete_range.key == b"n/a"
+    world.applied(delete, b"")
+    assert (len(world.gateway.dispatcher.concurrency), world.front.said) == (0, {})
+
+
+def test_the_watch_of_an_observer_is_paused_while_its_steps_wait(world: World) -> None:
+    world.event(edge.CALL, CALL, method=local("/v3electionpb.Election/Observe"))
+    world.applied(world.link.apply[-1], ranged((b"n/1", 4)).SerializeToString())
+    events = [pb.Event(kv=pb.KeyValue(key=b"n/1", value=bytes(concurrency_calls.QUEUE_BYTES // 2)))]
+    world.link.arriving += [event_frame(world.link.watch[0].id, events)] * 4
+    world.run()
+    assert [record.kind for record in world.link.watch[2:]] == [Kind.STREAM_PAUSE, Kind.STREAM_RESUME]
+    assert (len(world.front.said[CALL]), world.gateway.dispatcher.jobs.held) == (5, 0)
