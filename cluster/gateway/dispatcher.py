@@ -102,12 +102,13 @@ class Dispatcher:
         elif id & INTERNAL:
             sent = self.internal.call(method, payload, lambda status, body: self._reply(id, status, body), token, id)
             self._forwarded[id] = method, sent
+            self.internal.report_size(sent, lambda size: self.responses.announce(id, size))
         else:
             slot = self.internal.tokens["apply"].slot(token)
             self._outgoing.to_apply.append(wire.encode(method, Kind.CALL, slot, id, payload))
 
     def _reply(self, id: int, status: int, body: bytes) -> None:
-        del self._forwarded[id]
+        self._forwarded.pop(id, None)
         self.responses.route(edge.REPLY, id, body, status)
 
     def _serve_locally(self, local: LocalMethod, id: int, payload: bytes, token: bytes) -> None:

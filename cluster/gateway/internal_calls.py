@@ -33,6 +33,14 @@ Callback = Callable[[int, bytes], None]
 """Called with the status of a response, and its payload or error text."""
 
 
+class _Parts:
+    """A response that arrives in parts, so that others can pass it on the connection."""
+
+    def __init__(self, size: int) -> None:
+        self.parts: list[bytes] = []
+        self.missing = size
+
+
 class InternalCalls:
     """Each call and watch runs with the permissions of the token that it is given.
 
@@ -48,6 +56,8 @@ class InternalCalls:
         }
         self._last = 0
         self._calls: dict[int, Callback] = {}
+        self._on_size: dict[int, Callable[[int], None]] = {}
+        self._parts: dict[int, _Parts] = {}
         self._watches: dict[int, Callback] = {}
 
     def new_id(self, client: int = 0) -> int:
@@ -64,10 +74,14 @@ class InternalCalls:
         self._outgoing.to_apply.append(wire.encode(method, Kind.CALL, slot, id, payload))
         return id
 
+    def report_size(self, id: int, callback: Callable[[int], None]) -> None:
+        """If the response comes in parts, pass its size to `callback` when it begins."""
+        self._on_size[id] = callback
+
     def cancel(self, method: int, id: int) -> None:
         """No one waits for this call any more, be it a client's or an internal one. Its `callback` is not called. Apply
         drops it without a response if it is a read."""
-        self._calls.pop(id, None)
+        self._forget(id)
         if method in CANCELLABLE:
             self._on_abandoned()
             self._outgoing.to_apply.append(wire.encode(method, Kind.STREAM_CLOSE, 0, id, b""))
@@ -103,9 +117,34 @@ class InternalCalls:
         if not self._calls:
             return
         for record in internal_records(frame):
-            callback = self._calls.pop(record.id, None)
-            if callback is not None:
-                callback(record.status, record.payload)
+            if record.kind != Kind.PART:
+                self._complete(record.id, record.status, record.payload)
+            elif record.id in self._calls:
+                self._on_part(record)
+
+    def _on_part(self, record: wire.Record) -> None:
+        """The format is that of EDGE_PART (native/src/edge/edge.h)."""
+        id, part = record.id, record.payload
+        if record.status:
+            self._parts[id], part = _Parts(int.from_bytes(part[:4], "little")), part[4:]
+            if id in self._on_size:
+                self._on_size.pop(id)(self._parts[id].missing)
+        response = self._parts.get(id)
+        if response is not None:
+            response.parts.append(part)
+            response.missing -= len(part)
+            if not response.missing:
+                self._complete(id, 0, b"".join(response.parts))
+
+    def _complete(self, id: int, status: int, payload: bytes) -> None:
+        callback = self._forget(id)
+        if callback is not None:
+            callback(status, payload)
+
+    def _forget(self, id: int) -> Callback | None:
+        self._on_size.pop(id, None)
+        self._parts.pop(id, None)
+        return self._calls.pop(id, None)
 
     def on_event(self, record: wire.Record) -> bool:
         """Handle a record from watch. Returns whether it belongs to an internal watch."""
@@ -122,7 +161,7 @@ class InternalCalls:
         if process == "watch":
             failed, self._watches = self._watches, {}
         else:
-            failed, self._calls = self._calls, {}
+            failed, self._calls, self._on_size, self._parts = self._calls, {}, {}, {}
         for callback in failed.values():
             callback(CONNECTION_LOST.code, CONNECTION_LOST.text.encode())
 

@@ -27,7 +27,7 @@ unpacking the header."""
 
 Handler = Callable[[int, int, bytes], None]
 """Called for each response to a JSON call with the kind (edge.REPLY, SEND or END), the status, and the message or error
-text."""
+text. A large response is announced before: with edge.PART, and its size in place of the status."""
 
 
 class Responses:
@@ -73,6 +73,9 @@ class Responses:
     def add_handler(self, id: int, handler: Handler) -> None:
         """Pass the responses of call `id` to `handler`, until the call ends or the handler is removed."""
         self._handlers[id] = handler
+
+    def announce(self, id: int, size: int) -> None:
+        self._handlers[id](edge.PART, size, b"")
 
     def remove_handler(self, id: int) -> bool:
         """Returns whether the call was still pending."""

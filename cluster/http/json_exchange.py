@@ -147,9 +147,13 @@ class _Exchange:
         self._response.abort()
 
     def _cancel(self) -> None:
-        if self._id:
-            self._dispatcher.close_json_call(self._id)
+        self._close_call()
         self._end()
+
+    def _close_call(self) -> None:
+        id, self._id = self._id, 0
+        if id:
+            self._dispatcher.close_json_call(id)
 
     def _end(self) -> None:
         self._id, self._ended = 0, True
@@ -248,22 +252,28 @@ class Unary(_Exchange):
     def _on_response(self, kind: int, status: int, body: bytes) -> None:
         if self._path in STREAMS:
             super()._on_response(kind, status, body)
-            return
-        if status:
+        elif kind == edge.PART:
+            self._take_room(status)
+        elif status:
             self._fail(status, body.decode("utf-8", "replace"))
-            return
-        room, read, size, self._id = self._context.room, self._read, memory_of(len(body)), 0
+        else:
+            self._id = 0
+            if self._take_room(len(body)) and self._output is not None:
+                self._end()
+                self._output.add_body(body, self._kind)
+                self._output.end(self._release)
+
+    def _take_room(self, response_size: int) -> bool:
+        """Returns False if there is none. The read is then sent again later."""
+        room, read, size = self._context.room, self._read, memory_of(response_size)
         if read is not None:
             room.remember(read, size)
-        if not room.take(self, size, force=read is None):
-            assert read is not None
-            self._dispatcher.metrics.reads_repeated.add()
-            room.reserve(self, size, lambda: self._send(read))
-            return
-        self._end()
-        assert self._output is not None
-        self._output.add_body(body, self._kind)
-        self._output.end(self._release)
+        if room.take(self, size, force=read is None) or read is None:
+            return True
+        self._dispatcher.metrics.reads_repeated.add()
+        self._close_call()
+        room.reserve(self, size, lambda: self._send(read))
+        return False
 
     def _fail(self, code: int, text: str) -> None:
         self._refuse(status_of(code), error_text(code, text))

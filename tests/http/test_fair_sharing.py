@@ -231,6 +231,23 @@ def test_unread_lists_wait_within_the_budget_and_are_all_served(world: Noisy, co
     assert world.held == 0
 
 
+def test_a_response_in_parts_is_joined_or_cancelled_at_its_first(world: Noisy) -> None:
+    (hog,) = lists(world, 1, BUDGET // 2, reads=False)
+    client, whole = world.client(), listing(BUDGET // 2).SerializeToString()
+    client.post("/v3/kv/range", b"{}")
+
+    def respond_in_parts(call: wire.Record) -> None:
+        for first, part in ((1, len(whole).to_bytes(4, "little") + whole[:9]), (0, whole[9:-1]), (0, whole[-1:])):
+            world.arrives(ResponseFrame(wire.encode(Method.RANGE, Kind.PART, first, call.id, part)))
+
+    call = world.link.apply.pop()
+    respond_in_parts(call)
+    assert (world.link.apply, client.got()) == ([(Method.RANGE, Kind.STREAM_CLOSE, 0, call.id, b"")], b"")
+    world.event(edge.CLOSED, hog.id)
+    respond_in_parts(world.link.apply.pop())
+    assert said(client.got()) == (200, json_codec.text_of(listing(BUDGET // 2)).encode())
+
+
 def test_the_response_to_a_write_is_never_dropped(world: Noisy) -> None:
     lists(world, 1, BUDGET // 2, reads=False)
     client = world.client()
