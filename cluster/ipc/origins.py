@@ -16,8 +16,6 @@ from typing import NamedTuple
 PURGE_TICKS = 100
 CLOSED_MAX = 4096
 """The addresses of closed connections are kept for PURGE_TICKS at least, or until this many more have closed."""
-_BY_PYTHON = 1 << 31
-"""Set in the id of a call whose response the gateway handles in Python (cluster/gateway/responses.py)."""
 JSON_CALL = 3 << 30
 """Both bits are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's calls for
 gRPC clients never have the lower one."""
@@ -90,8 +88,8 @@ class Origins:
         return (clients and clients.get(connection)) or self._closed.get(key) or self._closed_earlier.get(key, "")
 
     def accepts_parts(self, identity: bytes, id: int) -> bool:
-        """Whether this is a gRPC client's call whose response the gateway's C edge forwards without Python."""
-        return bool(id >> 32 and not id & _BY_PYTHON and identity in self._clients)
+        """Whether this is the call of a gateway's client."""
+        return bool(id >> 32 and identity in self._clients)
 
     def tick(self) -> None:
         """Forget the gateways that have disconnected."""

@@ -50,12 +50,11 @@ def whole(parts: list[wire.Record]) -> pb.RangeResponse:
     return pb.RangeResponse.FromString(payload[4:])
 
 
-def test_a_gateway_gets_parts_and_the_others_the_same_in_one_piece(harness: ApplydHarness) -> None:
-    harness.turn(*(ClientFrame(client, everything(id)) for client, id in ((b"c", 1), (b"d", CLIENT | JSON))))
+@pytest.mark.parametrize("call", [1, JSON])
+def test_a_gateway_gets_parts_and_the_others_the_same_in_one_piece(harness: ApplydHarness, call: int) -> None:
+    harness.turn(ClientFrame(b"c", everything(1)))
     ((_, native),) = harness.answers(b"c").values()
-    ((_, json),) = harness.answers(b"d").values()
-    assert native == json
-    harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
+    harness.turn(ClientFrame(b"gateway", everything(CLIENT | call)))
     turns = 0
     while not harness.apply.idle:
         harness.turn()
