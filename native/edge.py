@@ -152,6 +152,16 @@ def self_signed(hosts: str, days: int) -> tuple[bytes, bytes]:
     return ffi.string(certificate), ffi.string(key)
 
 
+def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, int]:
+    """The JSON of the adjacent KeyValue records of one field that begin at data[at], and where the rest begins. The
+    text has at most `room` bytes, and is empty if the first record is unusual or too large."""
+    if not 0 <= at <= end <= len(data):
+        raise ValueError("edge: the records are not within the data")
+    text, place = bytearray(room), ffi.new("size_t *", at)
+    size = lib.edge_json_key_values(data, place, end, ffi.from_buffer(text), room)
+    return bytes(memoryview(text)[:size]), place[0]
+
+
 def _error(what: str) -> OSError:
     return OSError(ffi.errno, f"{what}: {os.strerror(ffi.errno)}")
 

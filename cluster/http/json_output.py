@@ -53,10 +53,10 @@ class Text:
         if text is None or self._is_small:
             self.rest = None
             unjoined += b"}\n" if self.key is not None else b""
-        if self.rest is None or len(unjoined) >= PIECE_BYTES:
-            self.pieces += [bytes(unjoined[at : at + PIECE_BYTES]) for at in range(0, len(unjoined), PIECE_BYTES)]
-            self.size += len(unjoined)
-            unjoined.clear()
+        while len(unjoined) >= PIECE_BYTES or (unjoined and self.rest is None):
+            self.pieces.append(bytes(unjoined[:PIECE_BYTES]))
+            self.size += len(self.pieces[-1])
+            del unjoined[:PIECE_BYTES]
 
 
 class Lines:

@@ -3,24 +3,37 @@
     a large message ──▶ runs of at most SLICE_BYTES, by field ──▶ the text of each run, in the order of the fields
                             └─ a single larger message: the same again
 
-A single large value is one step, because base64 takes a millisecond for a megabyte. Pure.
+Lists of KeyValues are converted in C. A single large value is one step, because base64 takes a millisecond for a
+megabyte. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from kvorum.etcd_pb2 import KeyValue
 from kvorum.json_codec import Field, is_repeated, text_of
+from native import edge
 
 SLICE_BYTES = 8 << 10
-"""At most about 500 keys, which take a millisecond."""
+"""A few hundred small messages, which take a millisecond or two."""
+KEY_VALUES_BYTES = 64 << 10
+"""The text that C writes in one step."""
 _VARINT, _FIXED64, _DELIMITED = 0, 1, 2
 
-Run = tuple[int, int, int]
-"""Where adjacent records of one field begin, where the payload of the first begins, and where they end."""
+
+class Run(NamedTuple):
+    """Adjacent records of one field. `payload` is where that of the first begins."""
+
+    start: int
+    payload: int
+    end: int
+    text: bytes = b""
+    """If C has converted them."""
 
 
 def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[bytes]:
@@ -28,7 +41,7 @@ def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[b
     if end - start <= SLICE_BYTES:
         yield text_of(kind.FromString(data[start:end])).encode()
         return
-    runs = yield from _runs(data, start, end)
+    runs = yield from _runs(data, kind, start, end)
     comma = b""
     yield b"{"
     for number in sorted(runs.keys() & kind.DESCRIPTOR.fields_by_number.keys()):
@@ -39,26 +52,36 @@ def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[b
     yield b"}"
 
 
-def _runs(data: bytes, at: int, end: int) -> Generator[bytes, None, dict[int, list[Run]]]:
+def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[bytes, None, dict[int, list[Run]]]:
+    """The runs of each field, by its number."""
     runs: dict[int, list[Run]] = {}
+    fields = kind.DESCRIPTOR.fields
+    lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
     while at < end:
-        start, tag, payload = at, data[at], 0
-        while at < end and data[at] == tag:
-            full_tag, body = (tag, at + 1) if tag < 0x80 else _varint(data, at)
-            if full_tag & 7 == _DELIMITED:
-                length, body = _varint(data, body)
-            elif full_tag & 7 == _VARINT:
-                length = _varint(data, body)[1] - body
-            else:
-                length = 8 if full_tag & 7 == _FIXED64 else 4
-            if payload and body + length - start > SLICE_BYTES:
-                break
-            payload, at = payload or body, body + length
-            if tag >= 0x80:  # the first byte does not tell such fields apart
-                break
-        runs.setdefault(full_tag >> 3, []).append((start, payload, at))
+        number = _varint(data, at)[0] >> 3
+        text, after = edge.json_key_values(data, at, end, KEY_VALUES_BYTES) if number in lists else (b"", at)
+        run = Run(at, at, after, text) if text else _run(data, at, end)
+        runs.setdefault(number, []).append(run)
+        at = run.end
         yield b""
     return runs
+
+
+def _run(data: bytes, start: int, end: int) -> Run:
+    """At least one record, and further ones within SLICE_BYTES."""
+    at, payload, first_tag = start, 0, _varint(data, start)[0]
+    while at < end:
+        tag, body = _varint(data, at)
+        if tag & 7 == _DELIMITED:
+            length, body = _varint(data, body)
+        elif tag & 7 == _VARINT:
+            length = _varint(data, body)[1] - body
+        else:
+            length = 8 if tag & 7 == _FIXED64 else 4
+        if payload and (tag != first_tag or body + length - start > SLICE_BYTES):
+            break
+        payload, at = payload or body, body + length
+    return Run(start, payload, at)
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
@@ -70,7 +93,7 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _is_large_message(field: Field, run: Run) -> bool:
-    return field.message_type is not None and run[2] - run[0] > SLICE_BYTES
+    return field.message_type is not None and run.end - run.start > SLICE_BYTES
 
 
 def _value(records: bytes, kind: type[Message]) -> bytes:
@@ -85,20 +108,24 @@ def _single(
     """Returns whether the field has a text."""
     if len(runs) == 1 and _is_large_message(field, runs[0]):
         yield head
-        yield from slices(data, GetMessageClass(field.message_type), *runs[0][1:])
+        yield from slices(data, GetMessageClass(field.message_type), runs[0].payload, runs[0].end)
         return True
-    value = _value(b"".join([data[start:end] for start, _, end in runs]), kind)
+    value = _value(b"".join([data[run.start : run.end] for run in runs]), kind)
     yield value and head + value
     return bool(value)
 
 
 def _list(data: bytes, kind: type[Message], field: Field, runs: list[Run], head: bytes) -> Generator[bytes, None, bool]:
     before = head + b"["
-    for run in runs:
-        if _is_large_message(field, run):
+    runs.reverse()
+    while runs:
+        run = runs.pop()  # its text is needed only once
+        if run.text:
+            yield before + run.text
+        elif _is_large_message(field, run):
             yield before
-            yield from slices(data, GetMessageClass(field.message_type), *run[1:])
-        elif value := _value(data[run[0] : run[2]], kind):
+            yield from slices(data, GetMessageClass(field.message_type), run.payload, run.end)
+        elif value := _value(data[run.start : run.end], kind):
             yield before + value[1:-1]
         else:
             continue

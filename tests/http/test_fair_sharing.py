@@ -32,12 +32,16 @@ class Noisy(World):
         super().__init__(bytes_max=BUDGET)
         self.counts = Counter[str]()
         self._connections = 100
-        next_event = h11.Connection.next_event
+        next_event, in_c = h11.Connection.next_event, edge.json_key_values
 
         def text_of(message: Message) -> str:
             self.counts["conversions"] += 1
             self.cpu += STEP_SECONDS_MAX * message.ByteSize() / json_text.SLICE_BYTES
             return json_codec.text_of(message)
+
+        def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, int]:
+            self.cpu += STEP_SECONDS_MAX
+            return in_c(data, at, end, room)
 
         def filling(message: Message, text: bytes) -> Iterator[None]:
             for _ in json_codec.filling(message, text):
@@ -49,6 +53,8 @@ class Noisy(World):
             return next_event(connection)
 
         monkeypatch.setattr(json_text, "text_of", text_of)
+        monkeypatch.setattr(edge, "json_key_values", json_key_values)
+        monkeypatch.setattr(json_text, "KEY_VALUES_BYTES", json_text.SLICE_BYTES)
         monkeypatch.setattr(json_exchange, "filling", filling)
         monkeypatch.setattr(h11.Connection, "next_event", parse)
 

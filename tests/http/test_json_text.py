@@ -16,6 +16,7 @@ from cluster.http import json_text
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.json_codec import is_repeated, text_of
+from native import edge
 
 KINDS = sorted({shape.response for shape in wire.METHODS.values()}, key=lambda kind: kind.__name__)
 
@@ -55,6 +56,14 @@ def sliced(data: bytes, kind: type[Message]) -> list[bytes]:
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 50))])
 def test_the_text_is_that_of_a_conversion_at_once(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     draw, reached = random.Random(seed), Counter[str]()
+    in_c = edge.json_key_values
+
+    def counted(*arguments: Any) -> tuple[bytes, int]:
+        found = in_c(*arguments)
+        reached["in C" if found[0] else "left by C"] += 1
+        return found
+
+    monkeypatch.setattr(edge, "json_key_values", counted)
     for kind in [*KINDS, *[pb.TxnResponse, pb.WatchResponse, pb.RangeResponse] * 15]:
         data = fill(kind(), draw, 4).SerializeToString()
         if draw.random() < 0.3:  # fields out of order and repeated, as when parts are joined; and an unknown one
@@ -62,6 +71,7 @@ def test_the_text_is_that_of_a_conversion_at_once(monkeypatch: pytest.MonkeyPatc
         whole = kind.FromString(data)
         for size in (1, 30, 400):
             monkeypatch.setattr(json_text, "SLICE_BYTES", size)
+            monkeypatch.setattr(json_text, "KEY_VALUES_BYTES", 25 * size)
             assert b"".join(sliced(data, kind)) == text_of(whole).encode(), (kind, size)
             reached["sliced"] += len(data) > size
         if kind in (pb.TxnResponse, pb.WatchResponse, pb.RangeResponse):
@@ -69,12 +79,16 @@ def test_the_text_is_that_of_a_conversion_at_once(monkeypatch: pytest.MonkeyPatc
             assert json.loads(b"".join(sliced(data, kind))) == wanted
             reached["nested"] += kind is pb.TxnResponse and any(one.ByteSize() > 400 for one in whole.responses)  # type: ignore[attr-defined]
     assert reached["sliced"] > 100
-    assert reached["nested"]
+    assert min(reached["nested"], reached["in C"], reached["left by C"]) > 0
 
 
 def test_no_step_converts_or_skips_more_than_a_slice() -> None:
     listed = pb.RangeResponse(kvs=[pb.KeyValue(key=b"%06d" % i, value=bytes(100)) for i in range(1000)], count=1000)
     data = pb.TxnResponse(responses=[pb.ResponseOp(response_range=listed)]).SerializeToString()
     steps = sliced(data, pb.TxnResponse)
+    assert max(map(len, steps)) <= json_text.KEY_VALUES_BYTES + 10
+    assert steps.count(b"") >= len(data) // json_text.KEY_VALUES_BYTES
+    data = pb.WatchResponse(events=[pb.Event(kv=kv) for kv in listed.kvs]).SerializeToString()
+    steps = sliced(data, pb.WatchResponse)
     assert max(map(len, steps)) < 2 * json_text.SLICE_BYTES
     assert steps.count(b"") >= len(data) // json_text.SLICE_BYTES

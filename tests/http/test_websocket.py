@@ -68,7 +68,7 @@ def test_a_large_line_is_one_message_in_fragments(world: World, client: Client) 
     socket.say(CREATE)
     watched(world, pb.WatchResponse(cancel_reason=reason))
     fragments = [event for event in socket.told() if isinstance(event, TextMessage)]
-    assert [one.message_finished for one in fragments] == [False, False, False, True]
+    assert [one.message_finished for one in fragments] == [False, False, True]
     assert "".join(one.data for one in fragments) == f'{{"result":{{"cancel_reason":"{reason}"}}}}'
 
 

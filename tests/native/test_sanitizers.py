@@ -49,6 +49,7 @@ EDGE_SUBJECTS = (
     "_gzip",
     "_hostile",
     "_http1",
+    "_json",
     "_listeners",
     "_memory",
     "_room",
