@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from cluster.gateway.jobs import Job
-from cluster.scheduler import Scheduler
+from cluster.scheduler import Scheduler, Share
 
 SMALL_BYTES = 128 << 10
 """So much memory needs no room."""
@@ -79,6 +79,8 @@ class Room:
         self._admit()
 
     def _admit(self) -> None:
+        """The accounts that hold least are first."""
+        self._waiting = dict(sorted(self._waiting.items(), key=lambda item: _held_by_account(item[0].job.share)))
         for holder, (size, then) in list(self._waiting.items()):
             if holder in self._waiting and self.take(holder, size, force=False):
                 del self._waiting[holder]
@@ -126,3 +128,9 @@ class Room:
             return True
         has_taken = holder is self._unbounded or self._sizes.get(holder, 0) > SMALL_BYTES
         return has_taken and any(other.connection != holder.connection for other in self._waiting)
+
+
+def _held_by_account(share: Share) -> int:
+    while share.parent is not None and share.parent.parent is not None:
+        share = share.parent
+    return share.held

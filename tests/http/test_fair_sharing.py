@@ -274,6 +274,16 @@ def test_a_client_that_reads_nothing_is_closed_only_when_another_needs_its_room(
     assert said(other.got())[0] == 200
 
 
+def test_the_account_that_holds_least_is_the_next_to_get_room(world: Noisy) -> None:
+    hogs = lists(world, 8, 300_000, reads=False)
+    other = world.client(b"10.0.0.2")
+    other.post("/v3/kv/range", b"{}")
+    world.applied(world.link.apply.pop(), listing(BUDGET // 2).SerializeToString())
+    assert not world.link.apply
+    world.event(edge.CLOSED, hogs[1].id)  # it has the unbounded response
+    assert [call.id >> 32 << 32 for call in world.link.apply] == [other.id]
+
+
 def test_a_read_that_waits_for_room_can_be_abandoned(world: Noisy) -> None:
     first, second = lists(world, 2, BUDGET // 2, reads=False)
     for client in (second, first):

@@ -60,8 +60,13 @@ class Call:
 class Client:
     """Sends a piece of each of its calls in turn, as gRPC's libraries do, and whatever its windows allow."""
 
-    def __init__(self, to: Edge, piece: int) -> None:
-        self.socket, theirs = socket.socketpair()
+    def __init__(self, to: Edge, piece: int, family: int = socket.AF_UNIX) -> None:
+        if family == socket.AF_UNIX:
+            self.socket, theirs = socket.socketpair()
+        else:
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                self.socket = socket.create_connection(listener.getsockname())
+                theirs = listener.accept()[0]
         to.adopt(theirs.detach())
         self.socket.setblocking(False)
         self.piece, self.reads = piece, True

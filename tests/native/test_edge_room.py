@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import struct
 from contextlib import closing
 from dataclasses import replace
@@ -66,6 +67,18 @@ def test_responses_beyond_the_budget_get_through_one_at_a_time() -> None:
             resume(client)
         w.finish()
         assert BUDGET < w.peak["outbound"] < 2 * BUDGET
+
+
+def test_addresses_take_turns_at_the_unbounded_response() -> None:
+    with world(ROOM) as w:
+        hogs = [stalled(w, [BUDGET]) for _ in range(5)]
+        w.clients.append(Client(w.edge, 1000, socket.AF_INET))
+        call = w.clients[-1].call(READ, [w.request(8, BUDGET)])
+        while w.edge.stats()["repeated"] < 5:
+            w.step(1)
+        for hog in hogs[:2]:  # the one that has it, and the first that waits
+            resume(hog)
+        w.finish([call])
 
 
 def test_the_memory_of_the_caller_counts() -> None:

@@ -162,8 +162,7 @@ void edge_dispatch_waiting(struct edge_connection *k) {
         e->has_new_room |= e->starved.next == &k->starved; /* it is the next one's turn */
         edge_unlink(&k->starved);
     } else if (!k->starved.next) {
-        edge_append(&e->starved, &k->starved);
-        edge_room_watch(e);
+        edge_room_starve(k);
     }
 }
 

@@ -304,6 +304,7 @@ struct edge_connection {
     struct edge_link due, throttled, starved;   /* in the edge's queues of these names */
     struct edge_account briefs, reads, repeats; /* EDGE_REPEATABLE calls: modest responses; larger ones; repeated ones */
     struct edge_account others;     /* the other calls of EDGE_PIPE */
+    uint64_t round;                 /* while it is starved: the queue is in this order */
     uint32_t usual;                 /* a decaying maximum of the sizes of their responses */
 };
 
@@ -473,6 +474,7 @@ void edge_count_outbound(struct edge_connection *k, uint64_t added);
 
 uint64_t edge_room_free(const struct edge *e);
 bool edge_room_is_long(const struct edge *e, uint64_t queued); /* whether a stream with so many unsent bytes is blocked */
+void edge_room_starve(struct edge_connection *k);
 void edge_room_watch(struct edge *e);                          /* edge_room_tick() runs while memory is short */
 void edge_room_tick(struct edge *e);
 

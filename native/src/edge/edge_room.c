@@ -8,7 +8,8 @@
  *                        budget, because they may stay unread for ever
  *
  * A response can exceed the whole budget, so one at a time is *unbounded* and does not count. A connection is *starved*
- * if it cannot get room by reading its own responses. Starved connections take turns at the unbounded response.
+ * if it cannot get room by reading its own responses. Starved connections take turns at the unbounded response, one
+ * of each address in a round.
  *
  * A client that has read nothing for stall_ms is closed only if it harms others: if it holds responses for whose room
  * another connection is starved, or if the budget is exceeded by responses that could not wait. */
@@ -40,6 +41,19 @@ void edge_room_watch(struct edge *e) {
     if (e->room_timer.index || (used(e) <= e->config.outbound_max && edge_is_empty(&e->starved))) return;
     uint32_t ms = e->config.stall_ms < TICK_MS && edge_is_empty(&e->starved) ? e->config.stall_ms : TICK_MS;
     if (edge_timer_set(e, &e->room_timer, e->now + ms)) e->failed = true;
+}
+
+static struct edge_connection *starved(struct edge_link *link) {
+    return EDGE_OWNER(link, struct edge_connection, starved);
+}
+
+void edge_room_starve(struct edge_connection *k) {
+    struct edge_link *head = &k->edge->starved, *at = head->prev;
+    while (at != head && starved(at)->address != k->address) at = at->prev;
+    k->round = at != head ? starved(at)->round + 1 : edge_is_empty(head) ? 0 : starved(head->next)->round;
+    for (at = at->next; at != head && starved(at)->round <= k->round;) at = at->next;
+    edge_append(at, &k->starved); /* before `at` */
+    edge_room_watch(k->edge);
 }
 
 /* ---- clients that do not read */
