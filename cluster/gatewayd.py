@@ -24,7 +24,6 @@ Backpressure: if apply or watch stops accepting frames, they wait here, up to a 
 from __future__ import annotations
 
 import resource
-import struct
 import time
 from array import array
 from collections.abc import Callable, Iterable, Sequence
@@ -37,12 +36,12 @@ from cluster.gateway.batcher import HOLD_CALLS_MIN
 from cluster.gateway.call_counter import CallCounter
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
-from cluster.gateway.internal_calls import CONNECTION_LOST, internal_records
+from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.jobs import Jobs
 from cluster.gateway.limits import LimitLog, edge_limits
 from cluster.gateway.methods import methods, unknown
 from cluster.gateway.outgoing import Outgoing
-from cluster.gateway.responses import INTERNAL_MASK, INTERNAL_OFFSET, KIND_OFFSET
+from cluster.gateway.watch_frames import route_watch_frame
 from cluster.http.access import ALL, Access
 from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import RETRY_MS
@@ -52,14 +51,11 @@ from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_s
 from cluster.runtime.process import Process
 from cluster.scheduler import Scheduler
 from cluster.startup import certificates
-from cluster.watch.streams import SHARED_HEAD
 from kvorum import wire
 from kvorum.errors import Code
-from kvorum.wire import Kind, Method
+from kvorum.wire import Method
 from native import edge
 from native.edge import Batch, Edge
-from storage import tags
-from storage.protobuf import int_field
 
 if TYPE_CHECKING:
     from cluster.gateway.tracing import Tracer
@@ -172,7 +168,7 @@ class Gateway:
                 self.front.deliver(item.frame)
                 self.dispatcher.on_responses(item.frame)
             elif isinstance(item, WatchFrame):
-                self._on_watch_frame(item.frame)
+                route_watch_frame(item.frame, self.front, self.dispatcher)
             elif isinstance(item, Disconnected):
                 self._on_lost(item.process)
             else:
@@ -256,32 +252,6 @@ class Gateway:
             self._json.event(id, kind, b"")
 
     # ---- apply and watch
-
-    def _on_watch_frame(self, frame: bytes) -> None:
-        if not frame:
-            return  # a liveness probe from the watch process
-        if frame[KIND_OFFSET] == Kind.STREAM_SHARE:
-            self._fan_out(frame)
-            return
-        if frame[INTERNAL_OFFSET] & INTERNAL_MASK:  # a frame holds records of a single stream
-            for record in internal_records(frame):
-                self.dispatcher.on_internal_event(record)
-            return
-        self.front.deliver(frame)
-        if frame[KIND_OFFSET] == Kind.STREAM_CLOSE:  # always the only record in its frame
-            self.dispatcher.on_watch_closed(wire.HEADER.unpack_from(frame)[4])
-
-    def _fan_out(self, frame: bytes) -> None:
-        """Send one response to many streams, appending each one's watch_id. Protobuf allows fields in any order."""
-        (count,) = SHARED_HEAD.unpack_from(frame, wire.HEADER.size)
-        at = wire.HEADER.size + SHARED_HEAD.size
-        end = at + 16 * count
-        suffixes, ends, calls = b"", array("I"), array("Q")
-        for id, watch_id in struct.iter_unpack("<Qq", frame[at:end]):
-            calls.append(id)
-            suffixes += int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
-            ends.append(len(suffixes))
-        self.front.fan_out(frame[end:], calls, suffixes, ends)
 
     def _on_lost(self, process: str) -> None:
         if process == "apply":

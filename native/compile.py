@@ -212,6 +212,7 @@ MODULES = {
         "cluster.gateway.local_calls",
         "cluster.gateway.outgoing",
         "cluster.gateway.responses",
+        "cluster.gateway.watch_frames",
         "cluster.gatewayd",
         "cluster.gateway.gateway_link",
         "cluster.replica.peer_codec",
