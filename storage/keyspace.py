@@ -331,14 +331,18 @@ class Keyspace:
         """Compute, in slices, checksums of the state that reads see at the last commit."""
         return hashes.state_hashes(self.engine, self.tombstones, self.key_counts, self.revision, Meter())
 
-    def history(self, first: int, last: int, max_bytes: int, *, unswept: bool = False) -> list[Change]:
+    def history(
+        self, first: int, last: int, max_bytes: int, *, unswept: bool = False, prev: bool = True
+    ) -> list[Change]:
         """The changes of revisions `first` to `last` inclusive: whole revisions up to about `max_bytes`, and at least
         one. A range tombstone counts as one change; `revision_changes` expands it.
+        Without `prev`, Change.prev is empty.
 
         Raises Compacted if `first` is below the compaction revision or, with `unswept`, once the sweep has reached it.
         """
         self._require_events(first, unswept)
-        return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, self.compacted)
+        without_prev = self.compacted if prev else self.revision
+        return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, without_prev)
 
     def revision_changes(self, revision: int, *, prev: bool = True, unswept: bool = False) -> Iterator[list[Change]]:
         """All changes of a revision, with a deletion for each key, in slices. Raises like `history`."""
