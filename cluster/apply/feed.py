@@ -48,6 +48,9 @@ from storage.state import auth
 
 WINDOW_BYTES: Final = 32 << 20
 HOLD_TICKS: Final = 50
+HISTORY_CHANGES = 400
+"""A slice of history ends with the read that exceeds this many changes, so that it takes about as long as a turn."""
+READ_BYTES = 16 << 10
 _READER: Final = "watch"
 
 
@@ -184,11 +187,17 @@ class Feed:
     def _history(self, request: HistoryRequest) -> History:
         keyspace, first = self._keyspace, request.first
         head = keyspace.revision
-        try:
-            changes = keyspace.history(first, head, request.bytes_max, unswept=True) if first <= head else []
-        except errors.Compacted:
-            return History(request.session, request.id, first, first - 1, keyspace.compacted, [])
-        covered = changes[-1].revision if changes else head
+        changes: list[Change] = []
+        covered, size = min(first - 1, head), 0
+        while covered < head and size < request.bytes_max and len(changes) < HISTORY_CHANGES:
+            bytes_max = min(READ_BYTES, request.bytes_max)
+            try:
+                read = keyspace.history(covered + 1, head, bytes_max, unswept=True, prev=self._prev)
+            except errors.Compacted:
+                break  # only the first read can fail
+            changes += read
+            covered = read[-1].revision if read else head
+            size += sum([len(change.event) + len(change.prev) for change in read])
         return History(request.session, request.id, first, covered, keyspace.compacted, changes)
 
     def _part(self, request: RevisionRequest) -> RevisionPart:
