@@ -2,22 +2,25 @@
 
     apply ──▶ changes, progress, history        clients ──▶ streams of WatchRequest, as on etcd's Watch call
 
-    Watchd             routes each input of a turn to one of the parts below
+    Watchd             routes each input of a turn to one of the parts below, and then runs the scheduler's jobs
     ApplySession       the session with apply: changes and history            cluster/watch/session.py
-    RequestHandler     the requests of clients                                cluster/watch/requests.py
+    Intake             the frames of clients                                  cluster/watch/intake.py
+    RequestHandler     their requests                                         cluster/watch/requests.py
     Delivery           decides what each watcher is sent                      cluster/watch/delivery.py
-    WatchClients       streams, watchers and their states, unsent responses   cluster/watch/clients.py
+    CatchUp            shared passes for watchers that are behind             cluster/watch/catch_up.py
+    WatchClients       clients, streams, watchers, and their jobs             cluster/watch/clients.py
+    Outbox             frames, and connections that are full                  cluster/watch/outbox.py
     Groups             watchers that get their changes by broadcast           cluster/watch/broadcast.py
     Guard              authorization                                          cluster/watch/guard.py
     LeaderRequirement  closes streams while the member has no leader          cluster/watch/leader.py
 
 The guarantees are etcd's. They depend on `next`, the first revision that a watcher has not been sent. `next` advances
-only after a message that covers all revisions up to some r has been handed to ZeroMQ for the watcher's connection; it
+only after a message that covers all revisions up to some r has been put into the outbox of the watcher's connection; it
 then becomes r + 1.
 
   ordered       revisions are sent in ascending order from `next`, and the events of a revision in the request's order
   unique        nothing below `next` is sent
-  reliable      `next` skips nothing that was not sent. If something fails before a message is handed over, `next`
+  reliable      `next` skips nothing that was not sent. If something fails before a message is put, `next`
                 stays, the watcher is behind, and it is sent the history from `next` on
   atomic        apply sends whole revisions, and a WatchResponse is split only between revisions, unless the watcher
                 asked for fragments, which are marked
@@ -41,6 +44,9 @@ They hold across
                        watchers whose clients keep up. Apply reports a compaction to this process before it responds to
                        the client that requested it
 
+Whatever is done for each watcher or request is a step of a job, and cluster/scheduler.py shares the time of a turn and
+MEMORY_BYTES among the clients. Outside of jobs, a turn only matches and publishes the new changes.
+
 While changes are frequent, this process pauses between turns and delivers them in batches (cluster/entry/watch.py). A
 client's request ends the pause. Without watch streams and subscribers there is no session with apply.
 
@@ -55,7 +61,8 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable, Container, Iterable
-from typing import TYPE_CHECKING, Protocol
+from math import inf
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.config.identity import Node
 from cluster.ipc.message_types import (
@@ -74,23 +81,31 @@ from cluster.ipc.origins import Origins
 from cluster.ipc.subscribers import Exposed, Subscription
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import WatchMetrics
+from cluster.scheduler import Scheduler, Share
 from cluster.watch.broadcast import TOPIC_BYTES, Groups
-from cluster.watch.clients import PROBE_TICKS, WatchClients
+from cluster.watch.catch_up import CatchUp
+from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import ANONYMOUS, Guard
+from cluster.watch.intake import Intake
 from cluster.watch.leader import LeaderRequirement
+from cluster.watch.outbox import Sockets
 from cluster.watch.requests import RequestHandler
 from cluster.watch.session import ApplySession
-from cluster.watch.streams import Watcher
 
 if TYPE_CHECKING:
     from cluster.audit import Audit
 
+MEMORY_BYTES = 48 << 20
+"""The budget for waiting requests, queued events and the backlogs of connections."""
+STEP_NOTIFICATIONS: Final = 64
+BUNDLES_PER_TURN, HELD_TURNS_MAX = 200, 8
+"""While jobs are ready, new changes are collected for a turn for each BUNDLES_PER_TURN of Delivery.fan_out."""
 DETACH_TICKS = 50
 """The session with apply ends after this many ticks without watch streams and subscribers."""
 
 
-class Link(Protocol):
+class Link(Sockets, Protocol):
     """The connections of the watch process."""
 
     def receive(self, topics: Container[bytes]) -> Iterable[Tick | ClientFrame | Subscription | Exposed | Message]:
@@ -102,10 +117,6 @@ class Link(Protocol):
 
     def visible_revision(self) -> int:
         """The newest revision that clients of this node can have seen."""
-        ...
-
-    def send(self, identity: bytes, frame: bytes) -> bool | None:
-        """Returns False if the client's queue is full, None if the client is gone."""
         ...
 
     def enable_chunks(self, identity: bytes) -> None:
@@ -123,6 +134,7 @@ class Watchd:
     Args:
       key_user: returns the user to whom a client's CURVE key is mapped, or "".
       broadcast, share_from: see RequestHandler.
+      work_clock: see Scheduler.
     """
 
     def __init__(
@@ -135,6 +147,7 @@ class Watchd:
         response_bytes_max: int,
         progress_ticks: int,
         election_ticks: int,
+        work_clock: Callable[[], float],
         broadcast: str = "",
         key_user: Callable[[bytes], str] = lambda identity: "",
         share_from: int = 2,
@@ -145,11 +158,15 @@ class Watchd:
     ) -> None:
         self.link, self.metrics = link, metrics
         self._progress_ticks, self._clock = progress_ticks, clock
-        self._clients = WatchClients(link.send)
+        self.scheduler = Scheduler(work_clock, MEMORY_BYTES)
+        self._origins = origins = Origins(address)
+        self._clients = WatchClients(link, self.scheduler, origins, lambda gone: self._guard.forget_client(gone))
         self._groups = Groups(new_topic)
         self._delivery = Delivery(node, metrics, self._clients, self._groups, link.publish, response_bytes_max)
-        self._session = ApplySession(link.to_apply, self._delivery, metrics, epoch, clock)
-        self._guard = Guard(self._session.identify, key_user)
+        self._catch_up = CatchUp(self._delivery)
+        self._session = ApplySession(link.to_apply, self._delivery, self._catch_up, epoch)
+        self._guard: Guard = Guard(self._session.identify, key_user)
+        self._intake = Intake(link, self._clients, self._guard, origins, metrics, address, link.enable_chunks)
         self._requests = RequestHandler(
             self._session,
             self._delivery,
@@ -157,40 +174,74 @@ class Watchd:
             metrics,
             broadcast=broadcast,
             share_from=share_from,
-            enable_chunks=link.enable_chunks,
-            origins=Origins(address),
+            origins=origins,
             audit=audit,
             clock=clock,
         )
         self._leader = LeaderRequirement(self._delivery, election_ticks)
+        self._progress_job = Share(self.scheduler.root, self._notify_progress)
+        self._visible_revision = self._held_turns = 0
         self._idle_ticks = 0
         self._ticks = 0
 
     def turn(self) -> int:
         """Returns how many changes were delivered."""
-        session, requests = self._session, self._requests
-        requests.visible_revision = self.link.visible_revision()
+        session, clients = self._session, self._clients
+        self._visible_revision, clients.now = self.link.visible_revision(), self._clock()
         delivered = 0
         for item in self.link.receive(self._groups.topics):
             if isinstance(item, Changes):
                 if item.session == session.id:
-                    delivered += self._note_delivered(session.on_changes(item, self._ticks))
+                    delivered += session.on_changes(item, self._ticks)
             else:
-                delivered += self._note_delivered(session.deliver(self._ticks))
+                if not isinstance(item, ClientFrame):
+                    delivered += session.deliver(self._ticks)
                 self._dispatch(item)
-        delivered += self._note_delivered(session.deliver(self._ticks))
-        if requests.retry_due:
-            requests.retry_waiting()
-        if session.id and self._guard.ready and self._clients.behind:
-            session.catch_up()
-        if self._leader.close_overdue(self._ticks):
-            requests.streams_closed = True
+        if session.has_changes and self.scheduler.busy and self._held_turns < self._turns_to_hold():
+            self._held_turns += 1
+        else:
+            delivered += session.deliver(self._ticks)
+        if delivered:
+            self._held_turns = 0
+        if delivered and self._requests.awaits_changes:
+            self._requests.retry_waiting()
+        if self.scheduler.busy:
+            self._run_jobs()
+        else:
+            clients.outbox.flush()
+        if session.id and self._guard.ready:
+            session.fetch()
         return delivered
+
+    def _turns_to_hold(self) -> int:
+        """Matching a change with thousands of clients takes longer than a turn's jobs. If every turn did that, little
+        time would be left to send the events."""
+        return min(self._delivery.fan_out // BUNDLES_PER_TURN, HELD_TURNS_MAX)
+
+    def _run_jobs(self) -> None:
+        clients, requests, metrics = self._clients, self._requests, self.metrics
+        clients.oldest_task = requests.oldest_request = inf
+        self.scheduler.turn()
+        clients.outbox.flush()
+        now, events = self._clock(), self._delivery.events
+        if events:
+            self._delivery.events = 0
+            metrics.events.add(events)
+            metrics.delivery_seconds.observe(now - clients.now)
+            metrics.event_seconds.observe((now - clients.now) / events)
+        if clients.oldest_task < inf:
+            metrics.event_queue_seconds.observe(now - clients.oldest_task)
+        if requests.oldest_request < inf:
+            metrics.request_queue_seconds.observe(now - requests.oldest_request)
 
     @property
     def busy(self) -> bool:
         """Whether the next turn has work even without input."""
-        return self._leader.busy
+        return self.has_jobs or self._session.has_changes
+
+    @property
+    def has_jobs(self) -> bool:
+        return self.scheduler.busy or self._clients.outbox.busy
 
     @property
     def awaits_changes(self) -> bool:
@@ -198,24 +249,21 @@ class Watchd:
         return self._requests.awaits_changes
 
     @property
+    def may_pause(self) -> bool:
+        """Whether nothing but new changes is expected from apply."""
+        return not (self._requests.awaits_changes or self._session.is_fetching)
+
+    @property
     def unused(self) -> bool:
         """Whether there are no watchers, and no session or group is left from earlier ones."""
         return self._idle_ticks > 0 and not (self._session.id or self._clients.streams or self._groups.exist)
 
-    def _note_delivered(self, count: int) -> int:
-        """Schedule a retry of the requests that wait for changes. Returns `count`."""
-        if count and self._requests.awaits_changes:
-            self._requests.retry_due = True  # deferred: apply's next message might change permissions
-        return count
-
     def _dispatch(self, item: Tick | ClientFrame | Subscription | Exposed | Message) -> None:
-        """Handle any input but Changes. All changes that precede it have been delivered."""
+        """Handle any input but Changes. Unless it is a client's frame, all earlier changes have been delivered."""
         session, requests = self._session, self._requests
         match item:
             case ClientFrame(identity, frame):
-                if requests.retry_due:
-                    requests.retry_waiting()
-                requests.on_frame(identity, frame)
+                self._intake.on_frame(identity, frame, self._visible_revision)
             case Subscription(topic, wanted):
                 self._on_subscription(topic, wanted)
             case Exposed(topic):
@@ -235,14 +283,17 @@ class Watchd:
             case WatchAttached():
                 session.on_attached(item)
                 self._guard.begin(guarded=bool(item.guarded))
+                if not item.guarded:
+                    self._clients.unblock_all()  # no rules will come
                 requests.retry_waiting()
+                self._run_jobs()  # so that the first watches begin before the changes that follow this message
             case Rules():
                 if item.session == session.id and session.advance(item.sequence):
                     self._on_rules(item.rules)
             case Identified():
                 if item.session == session.id:
                     self._guard.on_identified(item.number, item.user.decode(), self._ticks)
-                    requests.retry_due = True
+                    requests.retry_waiting()
             case WatchLost():
                 if item.session == session.id:
                     session.restart()
@@ -255,8 +306,9 @@ class Watchd:
         """Permissions have changed: cancel the watches that are no longer permitted, and revoke their topics.
 
         Apply sends the rules before the changes that are committed with them or later. All earlier changes have been
-        delivered when this is called (`turn`), and the later ones are published to the new topics only. So a user who
-        has lost a permission gets nothing that was written afterwards, over streams or broadcasts.
+        queued and published when this is called (`turn`). The later ones are queued behind the check of permissions,
+        and published to the new topics only. So a user who has lost a permission gets nothing that was written
+        afterwards, over streams or broadcasts.
         """
         self._guard.set_rules(rules)
         self._publish(self._groups.revoke_topics(self._guard.permits, self._ticks))
@@ -300,25 +352,31 @@ class Watchd:
         session.tick()
         if session.id:
             self._publish(self._groups.tick(self._delivery.head, self._ticks))
-        self._clients.tick(self._ticks)
-        self._requests.tick(self._ticks)
-        if self._ticks % PROBE_TICKS == 0:
-            self._guard.forget_clients(lambda identity: self.link.send(identity, b"") is None)
-        began = self._clock()
-        if sum([self._notify_progress(watcher) for watcher in list(self._clients.progress_watchers)]):
-            self.metrics.progress_seconds.observe(self._clock() - began)
-        self.metrics.pending_events.set(
-            self._clients.unsent_events + sum([one.events for one in self._delivery.large.ready])
-        )
-        self.metrics.streams.set(len(self._clients.streams))
-        self.metrics.watchers.set(self._clients.watcher_count)
-        self.metrics.slow_watchers.set(len(self._clients.behind))
+        clients, metrics = self._clients, self.metrics
+        clients.tick(self._ticks)
+        self._origins.tick()
+        self._leader.tick(self._ticks)
+        if clients.quiet:
+            self.scheduler.wake(self._progress_job)
+        ready = self._delivery.large.ready.values()
+        metrics.pending_events.set(clients.unsent_events + sum([one.events for one in ready]))
+        metrics.streams.set(len(clients.streams))
+        metrics.watchers.set(clients.watcher_count)
+        metrics.slow_watchers.set(clients.behind_count)
+        metrics.held_bytes.set(self.scheduler.root.held)
+        metrics.clients_dropped.add(clients.outbox.disconnected)
+        clients.outbox.disconnected = 0
 
-    def _notify_progress(self, watcher: Watcher) -> bool:
-        """Report progress to a watcher that has had no event for `progress_ticks`. Returns whether it did."""
-        watcher.idle_ticks += 1
-        due = watcher.idle_ticks >= self._progress_ticks and self._delivery.is_current(watcher)
-        if due:
-            watcher.idle_ticks = 0
-            self._delivery.send_progress(watcher)
-        return due
+    def _notify_progress(self) -> bool:
+        """Queue notifications for some of the watchers that have had no response for `progress_ticks`."""
+        quiet, began, count = self._clients.quiet, self._clock(), 0
+        while quiet and count < STEP_NOTIFICATIONS:
+            watcher, since = next(iter(quiet.items()))
+            if self._ticks - since < self._progress_ticks:
+                break
+            self._clients.note_response(watcher)
+            self._delivery.notify_progress(watcher)
+            count += 1
+        if count:
+            self.metrics.progress_seconds.observe(self._clock() - began)
+        return count == STEP_NOTIFICATIONS

@@ -53,6 +53,7 @@ def main(argv: Sequence[str]) -> int:
         response_bytes_max=config.max_request_bytes + (512 << 10),
         progress_ticks=max(1, config.watch_progress_ms // config.heartbeat_ms),
         election_ticks=config.election_ms // config.heartbeat_ms,
+        work_clock=time.thread_time,
         broadcast=config.advertise_broadcast,
         address=link.address,
         audit=audit,
@@ -60,16 +61,20 @@ def main(argv: Sequence[str]) -> int:
     )
     process.freeze_heap()
     process.wake_without_preempting()
-    used, busy_until = time.process_time(), 0.0
+    used, busy_until, busy, delivered = time.process_time(), 0.0, False, 0
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)
-        busy = time.monotonic() < busy_until
-        delivered = watchd.turn()
+        if not delivered:
+            busy = time.monotonic() < busy_until
+        delivered += watchd.turn()
         metrics.last_turn.set_to_current_time()
+        if delivered and watchd.has_jobs:
+            continue  # the delivery takes several turns
         before, used = used, time.process_time()  # over the whole loop: ZeroMQ's thread works between the turns, too
-        if delivered and not watchd.awaits_changes:
+        if delivered and watchd.may_pause:
             seconds = min(PAUSE_SECONDS_MAX, max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (used - before)))
             if busy:  # when changes are rare, a pause would batch nothing and cost a wake-up
                 link.pause(seconds)
             busy_until = time.monotonic() + (PAUSE_SECONDS_MIN if busy else seconds)
+        delivered = 0
     return 0

@@ -61,8 +61,8 @@ BROADCAST_MAX = 256
 """Publications queued for each subscriber. Further ones are dropped."""
 SUBSCRIPTION_BYTES_MAX, CURVE_BYTES_MAX = 256, 1024
 """Size limits for a subscriber's messages. The second fits the CURVE handshake: 257 bytes and ZeroMQ's metadata."""
-WATCH_MAX = 64
-"""Messages with changes queued for each client."""
+WATCH_MAX = 2
+"""Messages with changes queued for each client. What is queued for a gateway is no longer shared fairly."""
 SUBSCRIBERS_MAX, PEERS_MAX = 10_000, 1_000
 """Connection limits per port. A subscriber's connection uses 25 KB before it has subscribed to anything."""
 FILES_RESERVED = 2048

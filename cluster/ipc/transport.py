@@ -436,6 +436,15 @@ class WatchLink:
             self._meter.sent(identity, frame, _now())
         return accepted
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return self._sockets.poller.queued_bytes(self._clients, identity)
+
+    def disconnect(self, identity: bytes) -> None:
+        self._sockets.poller.disconnect(self._clients, identity)
+
+    def pause_input(self, identity: bytes, paused: bool) -> None:
+        self._sockets.poller.pause(self._clients, identity, paused)
+
     def enable_chunks(self, identity: bytes) -> None:
         """From now on, send large batches to this client in chunks."""
         self._sockets.poller.enable_chunks(self._clients, identity)

@@ -527,6 +527,28 @@ class WatchMetrics(MetricSet):
             "Time to send one round of watch progress notifications, in seconds.",
             _MILLISECONDS,
         )
+        self.request_queue_seconds, self.event_queue_seconds = (
+            self.histogram(
+                "kvorum_watch_queue_seconds",
+                "Time that the oldest of each turn's requests or events waited for its client's share, in seconds.",
+                _MILLISECONDS,
+                (("kind", kind),),
+            )
+            for kind in ("request", "event")
+        )
+        self.held_bytes = self.gauge(
+            "kvorum_watch_held_bytes", "Memory of queued requests, events and responses, which has a budget of 48 MiB."
+        )
+        self.refused = self.counter(
+            "kvorum_watch_too_many_requests_total", "Watch streams closed because their requests found no memory."
+        )
+        self.dropped_batches = self.counter(
+            "kvorum_watch_dropped_batches_total",
+            "Batches of events not kept for a slow client. Its watchers read them again later, and lose nothing.",
+        )
+        self.clients_dropped = self.counter(
+            "kvorum_watch_dropped_clients_total", "Native clients disconnected for not reading while memory was short."
+        )
         self.malformed_frames = self.counter(
             "kvorum_watch_malformed_frames_total", "Malformed client frames received by the watch process."
         )

@@ -1,309 +1,458 @@
-"""The clients of the watch process: their streams, the watchers on them, and the responses not yet sent.
+"""The clients of the watch process, and the jobs that serve them (cluster/watch/streams.py, cluster/scheduler.py).
 
-    client ──▶ streams ──▶ watchers ──▶ an index of their ranges, and a count for each WatchSpec
-                 └─ unsent: responses to requests, and the remaining fragments of a revision; they are sent first
+    account ──▶ client ─┬─ its tasks, in order: events, progress, checks of permissions
+                        └─ each stream: unsent responses, stalled watchers, requests; at its end, removing its watchers
 
-Records of one stream are sent in order. ZeroMQ reports that a client is gone only when something is sent to it; the
-client is then removed with its streams and watchers. A stream whose client keeps sending requests and never reads the
-responses is closed. After every call that sends, the stream and its watchers can therefore be gone. An idle client is
-probed periodically with an empty batch, to detect a disconnect.
+A step handles about STEP_WORK watchers or requests. A job that cannot send waits until it can, and costs nothing
+meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
+only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
 
-A client that is still connected is always notified that a stream was closed, as soon as its queue has free space.
-Otherwise it would wait for events forever.
+The socket reports that a client is gone only when something is sent to it, so an idle client is probed periodically
+with an empty batch. A client that is still connected is always notified that a stream was closed. Otherwise it would
+wait for events forever.
 
 cluster/watch/delivery.py decides what a watcher is sent, which determines its state. `set_state` makes every
-transition, and maintains the indexes of watchers by state. The only I/O is the `send` callback.
+transition.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
+from typing import Final
 from zlib import crc32
 
-from cluster.runtime import log
+from cluster.ipc.origins import Origins
+from cluster.scheduler import Scheduler, Share
 from cluster.watch.broadcast import WatchSpec
+from cluster.watch.encoding import count_events, encode_response
 from cluster.watch.guard import Login
-from cluster.watch.range_index import RangeIndex
-from cluster.watch.streams import Response, Stream, StreamKey, Watcher, WatcherState, count_events
+from cluster.watch.outbox import Outbox, Sockets
+from cluster.watch.streams import (
+    NEVER,
+    Bundle,
+    Client,
+    Connection,
+    Parcel,
+    Request,
+    Response,
+    Stream,
+    Task,
+    Watcher,
+    WatcherState,
+)
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Kind, Method
+from kvorum.wire import Kind
 
 STREAMS_MAX = 200_000
+STEP_WORK = 32
+WORK_BYTES: Final = 8 << 10
+"""Sending this many bytes counts as much as handling one watcher."""
 PROBE_TICKS = 100
-"""How often an idle client is sent an empty batch."""
+"""How often a client is sent an empty batch."""
+WAIT_TICKS = 2
+"""How long the tasks of a client wait for it to read."""
 PATIENCE_TICKS = 20
 """A watcher that falls behind counts as current until it has waited for its client for this many ticks in total."""
-UNSENT_MAX, ALL_UNSENT_MAX = 50_000, 250_000
-"""Limits for unsent responses to requests: per stream, and in total."""
-CLOSES_MAX = 2 * STREAMS_MAX
-"""The limit for unsent STREAM_CLOSE records. Beyond it, those of the client with the most are dropped."""
-FLUSH_BYTES = 8 << 20
-"""The limit for one flush. More would delay other clients: the fragments of a revision with a million events have 40
-MB."""
+LIGHT_BYTES = 8 << 10
+"""A client always has room for this much."""
+ITEM_BYTES: Final = 200
+"""The size of the objects of a task or a request."""
+
+
+def _unset(stream: Stream) -> bool:
+    raise AssertionError("the watch process is not fully built")
 
 
 class WatchClients:
-    """All watch streams and watchers of this process.
+    """All connections, streams and watchers of this process.
 
     Args:
-      send: hands a frame to ZeroMQ. Returns False if the client's queue is full, None if the client is gone.
+      on_gone: called with the identity of each connection that has ended.
     """
 
-    def __init__(self, send: Callable[[bytes, bytes], bool | None]) -> None:
-        self._send = send
-        self.streams: dict[StreamKey, Stream] = {}
-        self.requiring_leader: dict[Stream, int] = {}
+    def __init__(
+        self, sockets: Sockets, scheduler: Scheduler, origins: Origins, on_gone: Callable[[bytes], None]
+    ) -> None:
+        self.scheduler, self._origins, self._on_gone = scheduler, origins, on_gone
+        self.outbox = Outbox(sockets, scheduler, self._remove_connection)
+        self.serve_request: Callable[[Stream], bool] = _unset
+        """Serves the stream's first request. Returns False if the stream must wait."""
+        self.resume: Callable[[Watcher], None] = self.remove
+        """Called for each stalled watcher when its stream can take responses again."""
+        self.connections: dict[bytes, Connection] = {}
+        self.streams: dict[Stream, None] = {}
+        self.requiring_leader: OrderedDict[Stream, int] = OrderedDict()
         """With the tick at which each was opened, the oldest first (cluster/watch/leader.py)."""
-        self.ranges: RangeIndex[Watcher] = RangeIndex()
-        self.watcher_count = 0
-        self.progress_watchers: dict[Watcher, None] = {}  # those with progress_notify
-        # Indexes of Watcher.state, in order of arrival. `set_state` maintains them.
-        self.behind: dict[Watcher, None] = {}
+        self.waiting: dict[Stream, None] = {}
+        """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
+        self.quiet: OrderedDict[Watcher, int] = OrderedDict()
+        """The watchers with progress_notify, by the tick of their last response, the oldest first."""
         self.current: dict[Watcher, int] = {}
-        """The watchers that are behind although their clients keep up, for example because their events must first be
-        fetched. A compaction does not cancel them. Each has the rest of its PATIENCE_TICKS."""
-        self.catching_up: dict[Watcher, None] = {}
-        self.awaiting_history: dict[Watcher, None] = {}
-        self._stalled: dict[Watcher, None] = {}
-        self._streams_of: dict[bytes, dict[int, Stream]] = {}  # by the client's identity
-        self._probes: list[dict[bytes, None]] = [{} for _ in range(PROBE_TICKS)]  # clients by the tick of their probe
-        self._unsent: dict[Stream, None] = {}  # streams with unsent records
-        self._unsent_responses = 0
-        self._closes: dict[bytes, dict[int, bytes]] = {}  # unsent STREAM_CLOSE records, by client and stream
-        self._close_count = 0
+        """The watchers that have fallen behind, each with the value of `waited` at which its patience ends. Until then
+        the sweep of a compaction waits for it."""
+        self.with_tasks: dict[Client, None] = {}
+        self.watcher_count = self.behind_count = self.unsent_events = 0
+        self.work = 0
+        """Counts the watchers, requests and WORK_BYTES that jobs have handled."""
+        self.ticks = 0
+        self.now = self.oldest_task = 0.0
+        """In seconds: when this turn began, and when the oldest task was queued that has begun since the last reset."""
+        self._blocked: dict[Client, None] = {}  # whose tasks wait
+        self._probes: list[dict[Connection, None]] = [{} for _ in range(PROBE_TICKS)]  # by the tick of their probe
         self._count_by_spec: dict[WatchSpec, int] = {}
 
-    # ---- streams and watchers
+    # ---- connections and clients
 
-    def open(self, key: StreamKey, login: Login | None = None, *, accepts_shared: bool = False) -> Stream:
+    def connect(self, identity: bytes, address: str) -> Connection:
+        share = self.scheduler.connect(address)
+        connection = self.connections[identity] = Connection(identity, address, share, Share(self.outbox.memory))
+        self._probes[crc32(identity) % PROBE_TICKS][connection] = None
+        return connection
+
+    def _remove_connection(self, connection: Connection) -> None:
+        """The connection's job closes its streams."""
+        del self.connections[connection.identity]
+        del self._probes[crc32(connection.identity) % PROBE_TICKS][connection]
+        self.scheduler.disconnect(connection.address)
+        self.scheduler.wake(connection.job)
+        self._on_gone(connection.identity)
+
+    def _acquire(self, connection: Connection, id: int, login: Login | None) -> Client:
+        """The client of a new stream."""
+        if login is not None and login.user:
+            account = f"user {login.user}"
+        else:
+            origin = self._origins.of(connection.identity, id)
+            account = "" if origin is None else origin.address
+        number = self._origins.connection(connection.identity, id)
+        client = connection.clients.get((number, account))
+        if client is None:
+            client = Client(connection, number, account, self.scheduler.connect(account))
+            connection.clients[number, account] = client
+        client.streams += 1
+        if client in self._blocked:  # its tasks may wait for a stream that is no longer the only one
+            self.scheduler.wake(client.job)
+        return client
+
+    def _release(self, client: Client) -> None:
+        client.streams -= 1
+        if not client.streams:
+            del client.connection.clients[client.number, client.account]
+            self.scheduler.disconnect(client.account)
+            client.recheck = None
+
+    def has_room(self, job: Share, size: int) -> bool:
+        """Whether a job of a client may hold `size` more bytes."""
+        assert job.parent is not None
+        return job.parent.held + size <= LIGHT_BYTES or self.scheduler.has_room(job)
+
+    # ---- streams
+
+    def open(self, connection: Connection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
         """Open a stream. Raises Refused if it is open already, and TooManyRequests."""
-        if key in self.streams:
-            raise errors.Refused(f"kvorum: stream {key.id} is already open", errors.Code.ALREADY_EXISTS)
+        if id in connection.streams:
+            raise errors.Refused(f"kvorum: stream {id} is already open", errors.Code.ALREADY_EXISTS)
         if len(self.streams) >= STREAMS_MAX:
             raise errors.TooManyRequests
-        if self._closes.get(key.identity, {}).pop(key.id, None) is not None:  # left by a previous stream
-            self._close_count -= 1
-        if key.identity not in self._streams_of:
-            self._streams_of[key.identity] = {}
-            self._probes[crc32(key.identity) % PROBE_TICKS][key.identity] = None
-        stream = self.streams[key] = self._streams_of[key.identity][key.id] = Stream(key, accepts_shared, login)
+        self.outbox.drop_close(connection, id)
+        stream = connection.streams[id] = Stream(self._acquire(connection, id, login), id, accepts_shared, login)
+        stream.job.step = lambda: self._serve(stream)
+        self.streams[stream] = None
         return stream
+
+    def assign_to_user(self, stream: Stream) -> None:
+        """Move a stream without watchers to the account of its user, who was not known when it was opened."""
+        login, client, job = stream.login, stream.client, stream.job
+        if login is not None and login.user and not stream.watchers and client.account != f"user {login.user}":
+            stream.client = self._acquire(stream.connection, stream.id, login)
+            stream.job, job.step = Share(stream.client.share, job.step), None
+            stream.job.hold(job.held)
+            job.hold(-job.held)
+            self._release(client)
+            self.scheduler.wake(stream.job)
+
+    def add_request(self, stream: Stream, request: Request) -> None:
+        """Queue a request. Raises TooManyRequests."""
+        size = len(request.payload) + ITEM_BYTES
+        if not self.has_room(stream.job, size):
+            raise errors.TooManyRequests
+        stream.job.hold(size)
+        stream.requests.append(request)
+        if len(stream.requests) == 1:
+            self.scheduler.wake(stream.job)
+
+    def pop_request(self, stream: Stream) -> None:
+        stream.job.hold(-len(stream.requests.pop(0).payload) - ITEM_BYTES)
 
     def pause(self, stream: Stream, paused: bool) -> None:
         stream.paused = paused
-        for watcher in stream.watchers.values():
-            if watcher in self.behind and watcher.state is not WatcherState.AWAITING_HISTORY:
-                self.set_state(watcher, WatcherState.CATCHING_UP)
-        self.flush(stream)
+        if not paused:
+            self.scheduler.wake(stream.job)
+            self._unblock(stream.client)
+
+    def close(self, stream: Stream) -> None:
+        """End a stream. Nothing more is sent on it, and its job removes its watchers."""
+        if not stream.closed:
+            stream.closed = True
+            del self.streams[stream]
+            stream.connection.streams.pop(stream.id, None)
+            self.requiring_leader.pop(stream, None)
+            self.waiting.pop(stream, None)
+            self.unsent_events -= sum([count_events(response) for response in stream.unsent])
+            stream.unsent, stream.requests = [], []
+            stream.job.hold(-stream.job.held)
+            self.scheduler.wake(stream.job)
+            self._unblock(stream.client)
+
+    def refuse(self, connection: Connection, id: int, method: int, error: errors.KvorumError) -> None:
+        """Close the stream, if it is open, and send the client the reason."""
+        stream = connection.streams.get(id)
+        if stream is not None:
+            self.close(stream)
+        record = wire.encode(method, Kind.STREAM_CLOSE, error.code, id, error.text.encode())
+        self.outbox.put_close(connection, id, record)
+
+    def _serve(self, stream: Stream) -> bool:
+        """The step of a stream's job."""
+        limit, job = self.work + STEP_WORK, stream.job
+        while self.work < limit and stream.job is job:
+            self.work += 1
+            if stream.closed:
+                if not stream.watchers:
+                    job.step = None
+                    self._release(stream.client)
+                    return False
+                self.remove(stream.watchers.popitem()[1])
+            elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
+                return False
+            elif not self.outbox.accepts(stream.connection, _size(stream.unsent[0]) if stream.unsent else 0):
+                self.outbox.wait(stream.connection, job)
+                return False
+            elif stream.unsent:
+                self.unsent_events -= count_events(stream.unsent[0])
+                self._put(stream, stream.unsent.pop(0))
+                self._unblock(stream.client)
+            elif stream.stalled:
+                watcher = stream.stalled.popitem()[0]
+                self._count_stall(stream)
+                self.resume(watcher)
+            elif stream.awaits_progress or not self.serve_request(stream):
+                return False
+        return True
+
+    # ---- watchers
 
     def add(self, watcher: Watcher) -> None:
         watcher.stream.watchers[watcher.id] = watcher
-        self.ranges.add(watcher.spec.key, watcher.spec.end, watcher)
+        watcher.stream.client.watchers[watcher] = None
         self._count_by_spec[watcher.spec] = self._count_by_spec.get(watcher.spec, 0) + 1
         self.watcher_count += 1
         if watcher.progress:
-            self.progress_watchers[watcher] = None
+            self.quiet[watcher] = self.ticks
 
     def count(self, spec: WatchSpec) -> int:
         """The number of watchers with this spec."""
         return self._count_by_spec.get(spec, 0)
 
     def remove(self, watcher: Watcher) -> None:
-        """Does nothing if the watcher is gone already: it might have been removed with its client."""
-        if watcher.state is WatcherState.CLOSED:
-            return
-        del watcher.stream.watchers[watcher.id]
-        self.ranges.remove(watcher.spec.key, watcher.spec.end, watcher)
+        stream = watcher.stream
+        stream.watchers.pop(watcher.id, None)
+        del stream.client.watchers[watcher]
+        if watcher in stream.stalled:
+            del stream.stalled[watcher]
+            self._count_stall(stream)
         self.watcher_count -= 1
         left = self._count_by_spec[watcher.spec] = self._count_by_spec[watcher.spec] - 1
         if not left:
             del self._count_by_spec[watcher.spec]
-        self.progress_watchers.pop(watcher, None)
+        self.quiet.pop(watcher, None)
         self.set_state(watcher, WatcherState.CLOSED)
 
-    def set_state(self, watcher: Watcher, state: WatcherState) -> None:
-        """Move a watcher to `state`. A closed watcher stays closed: any send can find that its client is gone."""
-        if watcher.state is state or watcher.state is WatcherState.CLOSED:
-            return
-        old, new = self._index_of(watcher.state), self._index_of(state)
-        if watcher.state is WatcherState.SYNCED:
-            self.current[watcher] = PATIENCE_TICKS
-        watcher.state = state
-        if old is not None:
-            del old[watcher]
-        if new is not None:
-            new[watcher] = None
+    def set_state(self, watcher: Watcher, state: WatcherState, bundle: Bundle | None = None) -> None:
+        """Move a watcher that is not closed to `state`, and from its bundle into `bundle`."""
+        old, left = watcher.state, watcher.bundle
+        assert old is not WatcherState.CLOSED
+        watcher.state, watcher.bundle = state, bundle
+        if left is not None:
+            del left.watchers[watcher]
+        if bundle is not None:
+            bundle.watchers[watcher] = None
+        if left is not None:
+            left.prune()
+        if old is not WatcherState.SYNCED and old is not WatcherState.NEW:
+            self.behind_count -= 1
         if state is WatcherState.SYNCED or state is WatcherState.CLOSED:
-            self.behind.pop(watcher, None)
             self.current.pop(watcher, None)
         else:
-            self.behind[watcher] = None
+            self.behind_count += 1
+            if old is WatcherState.SYNCED:
+                self.current[watcher] = self.waited(watcher.stream) + PATIENCE_TICKS
 
-    def _index_of(self, state: WatcherState) -> dict[Watcher, None] | None:
-        if state is WatcherState.CATCHING_UP:
-            return self.catching_up
-        if state is WatcherState.AWAITING_HISTORY:
-            return self.awaiting_history
-        return self._stalled if state is WatcherState.STALLED else None
+    def waited(self, stream: Stream) -> int:
+        """The ticks for which responses have waited for this stream to be read."""
+        return stream.client.waited + stream.waited + (self.ticks - stream.stalled_at if stream.stalled else 0)
 
-    def close(self, stream: Stream) -> None:
-        for watcher in list(stream.watchers.values()):
-            self.remove(watcher)
-        self.streams.pop(stream.key, None)
-        self.requiring_leader.pop(stream, None)
-        self._forget_unsent(stream)
-        streams = self._streams_of.get(stream.key.identity)
-        if streams is not None:
-            streams.pop(stream.key.id, None)
-            if not streams:
-                del self._streams_of[stream.key.identity]
-                del self._probes[crc32(stream.key.identity) % PROBE_TICKS][stream.key.identity]
+    def _count_stall(self, stream: Stream) -> None:
+        """Call it after a watcher was taken from `stalled`."""
+        stream.waited += self.ticks - stream.stalled_at
+        stream.stalled_at = self.ticks
 
-    def remove_client(self, identity: bytes) -> None:
-        for stream in list(self._streams_of.get(identity, {}).values()):
-            self.close(stream)
+    def note_response(self, watcher: Watcher) -> None:
+        """A watcher with progress_notify begins a new period."""
+        self.quiet[watcher] = self.ticks
+        self.quiet.move_to_end(watcher)
+
+    # ---- tasks
+
+    def add_task(self, client: Client, task: Task, size: int = 0, held: int = 0) -> None:
+        """Queue a task. `size`, `held`: see `charge`."""
+        task.queued_at = self.now
+        self.charge(client, task, size + ITEM_BYTES, held + ITEM_BYTES)
+        if task.parcel is None:
+            client.extensible.clear()
+        elif task.bundle is not None:
+            client.extensible[task.bundle] = task
+        client.tasks.append(task)
+        if len(client.tasks) == 1:
+            self.with_tasks[client] = None
+            client.job.step = lambda: self._run_tasks(client)
+            self.scheduler.wake(client.job)
+
+    def charge(self, client: Client, task: Task, size: int, held: int) -> None:
+        """A task has grown by `size` bytes, of which its client pays for `held`."""
+        task.size += size
+        task.held += held
+        client.job.hold(held)
+        if task.bundle is not None:
+            task.bundle.queued_bytes += size
+
+    def _run_tasks(self, client: Client) -> bool:
+        """The step of a client's job."""
+        limit, tasks = self.work + STEP_WORK, client.tasks
+        if self._blocked:
+            self._blocked.pop(client, None)
+        while tasks:
+            task = tasks[0]
+            rest, bundle = task.rest, task.bundle
+            if rest is None:
+                rest = task.rest = list(task.watchers)
+                rest.reverse()
+                if bundle is not None and client.extensible.get(bundle) is task:
+                    del client.extensible[bundle]
+                self.oldest_task = min(self.oldest_task, task.queued_at)
+            while rest:
+                if self.work >= limit:
+                    return True
+                self.work += 1
+                watcher = rest[-1]
+                is_member = watcher.state is not WatcherState.CLOSED if bundle is None else watcher.bundle is bundle
+                if is_member and not watcher.stream.closed and not task.action(watcher):
+                    self._blocked[client] = None
+                    return False
+                rest.pop()
+            self.charge(client, task, -task.size, -task.held)
+            if task.done is not None:
+                task.done()
+            tasks.popleft()
+            self.work += 1
+            if tasks and self.work >= limit:
+                return True
+        del self.with_tasks[client]
+        client.job.step = None
+        return False
+
+    def _unblock(self, client: Client) -> None:
+        if client in self._blocked:
+            self.scheduler.wake(client.job)
+
+    def unblock_all(self) -> None:
+        """Repeat the actions that have returned False."""
+        for client in self._blocked:
+            self.scheduler.wake(client.job)
 
     # ---- sending
 
+    def is_ready(self, stream: Stream, size: int = 0) -> bool:
+        """Whether the stream can take a response of this size."""
+        return not stream.paused and not stream.unsent and self.outbox.accepts(stream.connection, size)
+
     def send(self, stream: Stream, responses: list[Response]) -> bool:
-        """Send `responses` in order, unless the stream is paused or has unsent records. Returns False if none was sent.
+        """Send `responses` in order. Returns False if the stream is not ready.
 
-        Once the first has been sent the others count as sent: if the queue fills up in between, they wait in `unsent`.
+        Once the first has been sent the others count as sent. The stream's job sends them from `unsent`.
         """
-        stream.blocked = True
-        if stream.paused or stream.unsent:
+        if not self.is_ready(stream, _size(responses[0])):
             return False
-        sent = self._send(stream.key.identity, _record(stream, responses[0]))
-        stream.blocked = not sent
-        if sent is None:
-            self.remove_client(stream.key.identity)
-        elif sent and len(responses) > 1:
-            stream.unsent += responses[1:]
-            self.flush(stream)
-        return bool(sent)
+        stream.client.waiting_since = NEVER
+        self._put(stream, responses[0])
+        for response in responses[1:]:
+            self._defer(stream, response)
+        return True
 
-    def send_shared(self, identity: bytes, record: bytes) -> bool | None:
-        """Send a record for several streams of one client. Returns False if its queue is full, None if it is gone."""
-        sent = self._send(identity, record)
-        if sent is None:
-            self.remove_client(identity)
-        return sent
-
-    @property
-    def unsent_events(self) -> int:
-        """The number of events in unsent records."""
-        return sum([count_events(response) for stream in self._unsent for response in stream.unsent])
-
-    def flush(self, stream: Stream) -> None:
-        """Send up to FLUSH_BYTES of the unsent records. Later ticks send the rest."""
-        if stream.unsent and not stream.paused:
-            records: list[bytes] = []
-            size = 0
-            for response in stream.unsent:
-                size += wire.HEADER.size + sum([len(part) for part in response])
-                if records and size > FLUSH_BYTES:
-                    break
-                records.append(_record(stream, response))
-            sent = self._send(stream.key.identity, b"".join(records))
-            if sent is None:
-                self.remove_client(stream.key.identity)
-                return
-            if sent:
-                del stream.unsent[: len(records)]
-        if stream.unsent:
-            self._unsent[stream] = None
-        else:
-            self._forget_unsent(stream)
-
-    def _forget_unsent(self, stream: Stream) -> None:
-        self._unsent.pop(stream, None)
-        self._unsent_responses -= stream.unsent_responses
-        stream.unsent, stream.unsent_responses = [], 0
+    def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
+        """Like `send`, for a whole parcel in one response."""
+        stream = watcher.stream
+        if not stream.accepts_shared:
+            return self.send(stream, [encode_response(parcel.header, watcher.id, [parcel.events])])
+        if not self.is_ready(stream, len(parcel.events)):
+            return False
+        stream.client.waiting_since = NEVER
+        self.work += self.outbox.put_shared(watcher, parcel) // WORK_BYTES
+        return True
 
     def respond(self, stream: Stream, response: pb.WatchResponse) -> None:
-        """Respond to a request. Responses are sent in order, and before the events that follow them."""
-        if self.streams.get(stream.key) is not stream:
+        """Send a short response that cannot be repeated. It precedes all later events."""
+        if stream.closed:
             return
-        stream.unsent.append([response.SerializeToString()])
-        if len(stream.unsent) == 1:
-            self.flush(stream)
-        elif stream.unsent_responses >= UNSENT_MAX or self._unsent_responses >= ALL_UNSENT_MAX:
-            self.refuse(stream.key, Method.WATCH, errors.TooManyRequests())
-        else:  # the next tick tries again
-            stream.unsent_responses += 1
-            self._unsent_responses += 1
+        if stream.paused or stream.unsent:
+            self._defer(stream, [response.SerializeToString()])
+        else:
+            self._put(stream, [response.SerializeToString()])
 
-    def refuse(self, key: StreamKey, method: int, error: errors.KvorumError) -> None:
-        """Close the stream and send the client the reason."""
-        stream = self.streams.get(key)
-        if stream is not None:
-            self.close(stream)
-        if key.id in self._closes.get(key.identity, {}):
-            return  # keep the first reason
-        record = wire.encode(method, Kind.STREAM_CLOSE, error.code, key.id, error.text.encode())
-        if self._send(key.identity, record) is False:
-            self._defer_closes(key.identity, {key.id: record})
+    def _put(self, stream: Stream, response: Response) -> None:
+        self.work += _size(response) // WORK_BYTES
+        self.outbox.put(stream, response)
 
-    def refuse_all(
-        self, streams: list[Stream], error: errors.KvorumError, last: Callable[[Stream], list[Response]]
-    ) -> None:
-        """Like `refuse`, with one frame for each client. Not for the gateway's streams.
+    def _defer(self, stream: Stream, response: Response) -> None:
+        stream.unsent.append(response)
+        self.unsent_events += count_events(response)
+        self.scheduler.wake(stream.job)
 
-        `last` returns a stream's last responses. They are dropped if its client is not reading.
-        """
-        text = error.text.encode()
-        responses: dict[bytes, list[bytes]] = {}
-        closes: dict[bytes, dict[int, bytes]] = {}
-        for stream in streams:
-            if not stream.paused and not stream.unsent:
-                responses.setdefault(stream.key.identity, []).extend([_record(stream, one) for one in last(stream)])
-            self.close(stream)
-            record = wire.encode(Method.WATCH, Kind.STREAM_CLOSE, error.code, stream.key.id, text)
-            closes.setdefault(stream.key.identity, {})[stream.key.id] = record
-        for identity, records in closes.items():
-            if self._send(identity, b"".join([*responses.get(identity, []), *records.values()])) is False:
-                self._defer_closes(identity, records)
-
-    def _defer_closes(self, identity: bytes, records: dict[int, bytes]) -> None:
-        """Keep STREAM_CLOSE records, by stream, until the client's queue has space. None of them is kept already."""
-        self._closes.setdefault(identity, {}).update(records)
-        self._close_count += len(records)
-        if self._close_count > CLOSES_MAX:
-            dropped = len(self._closes.pop(max(self._closes, key=lambda client: len(self._closes[client]))))
-            self._close_count -= dropped
-            log.warn(f"a watch client does not read: dropped the close notifications of {dropped} of its streams")
-
-    def _send_closes(self, identity: bytes) -> None:
-        """Send each STREAM_CLOSE in a separate frame, as the gateway expects."""
-        closes, done = self._closes[identity], list[int]()
-        for id, record in closes.items():
-            if self._send(identity, record) is False:
-                break
-            done.append(id)
-        for id in done:
-            del closes[id]
-        self._close_count -= len(done)
-        if not closes:
-            del self._closes[identity]
+    def wait_or_stall(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
+        """Handle a response that the watcher's stream has refused. Returns the result for the task's action."""
+        stream = watcher.stream
+        client, is_held = stream.client, stream.paused or bool(stream.unsent)
+        if may_wait and (client.streams == 1 or not is_held):
+            if client.waiting_since == NEVER:
+                client.waiting_since = self.ticks
+            if self.ticks - client.waiting_since < WAIT_TICKS:
+                if not is_held:
+                    self.outbox.wait(stream.connection, client.job)
+                return False
+        self.set_state(watcher, WatcherState.STALLED)
+        if not stream.stalled:
+            stream.stalled_at = self.ticks
+            self.scheduler.wake(stream.job)
+        stream.stalled[watcher] = None
+        return True
 
     def tick(self, now: int) -> None:
-        """Probe the clients that are due, and retry stalled watchers and unsent records. `now` counts ticks."""
-        for watcher, patience in list(self.current.items()):
-            if watcher.stream.blocked or watcher.stream.paused:
-                self.current[watcher] = patience - 1
-                if patience == 1:
-                    del self.current[watcher]
-        for watcher in list(self._stalled):
-            self.set_state(watcher, WatcherState.CATCHING_UP)
-        for identity in list(self._probes[now % PROBE_TICKS]):
-            if self._send(identity, b"") is None:
-                self.remove_client(identity)
-        for identity in list(self._closes):
-            self._send_closes(identity)
-        for stream in list(self._unsent):
-            self.flush(stream)
+        """Probe the clients that are due, and end the waits that have lasted too long. `now` counts ticks."""
+        self.ticks = now
+        self.outbox.tick()
+        for client in self._blocked:
+            if client.waiting_since != NEVER:
+                client.waited += 1
+                if now - client.waiting_since >= WAIT_TICKS:
+                    self.scheduler.wake(client.job)
+        for connection in list(self._probes[now % PROBE_TICKS]):
+            self.outbox.probe(connection)
 
 
-def _record(stream: Stream, response: Response) -> bytes:
-    return wire.join(Method.WATCH, Kind.STREAM_MESSAGE, 0, stream.key.id, response)
+def _size(response: Response) -> int:
+    size = 0
+    for part in response:
+        size += len(part)
+    return size

@@ -1,21 +1,20 @@
 """Delivery: tracks the position of every watcher, and decides what it is sent.
 
     new changes ──▶ ring ──▶ one publication for each group of watchers      (cluster/watch/broadcast.py)
-                     │  └──▶ the synced watchers whose range holds a changed key
-                     └─────▶ watchers that are behind, until they have reached `head`
-    older changes, from apply's history ──▶ watchers that are further behind than the ring reaches
+                     │  └──▶ the scan of synced watchers ─────┐
+                     └─────▶ scans of watchers that are behind ├──▶ parcels ──▶ tasks of clients ──▶ responses
+    apply's history ───────▶     (cluster/watch/catch_up.py) ──┘
 
-A watcher is *synced* if it has been sent everything up to `head`, else *behind* (WatcherState). `next` is the first
-revision that it has not been sent; it advances only when a message that covers all revisions before its new value has
-been handed to ZeroMQ. A watcher becomes synced only when a message has covered `head`, with no new changes in between.
+A scan finds the bundles of a change in an index of ranges (cluster/watch/streams.py), so the cost of a change is
+proportional to its matches. All bundles of the same WatchSpec share one parcel, which is encoded once.
 
-An index of ranges finds the watchers of a change, so the cost of a change is proportional to its watchers. A synced
-watcher without a match is not touched. Its `next` then falls behind `head` and is treated as `head + 1`, until the
-watcher is sent something or the session with apply ends.
+`next` is the first revision that a watcher has not been sent. A watcher without a match is not touched, so its `next`
+falls behind the position of its scan. Every task of its bundle therefore first advances `next` to the revision after
+the position that the scan had when the task was queued: the earlier tasks have sent all that precedes it.
 
-A client that doesn't read costs the few messages that its queue holds. Its watchers are then behind, and are tried
-again at every tick. A turn visits only the watchers that can be sent something. It skips those that wait for their
-client or for apply's history: after a mass reconnect there can be 100,000 of them.
+Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
+their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the
+time can serve, costs the others nothing.
 """
 
 from __future__ import annotations
@@ -24,32 +23,25 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from cluster.config.identity import Node
-from cluster.ipc.message_types import History, RevisionPart
+from cluster.ipc.message_types import RevisionPart
 from cluster.runtime.metrics import WatchMetrics
-from cluster.watch.broadcast import Groups, ParsedChange, WatchSpec, event_field
+from cluster.watch.broadcast import Groups, ParsedChange, WatchSpec
 from cluster.watch.clients import WatchClients
-from cluster.watch.large_revisions import FetchedRevision, LargeRevisions
+from cluster.watch.encoding import encode_response, encode_responses, parse_changes
+from cluster.watch.large_revisions import LargeRevisions, affects
 from cluster.watch.range_index import Interval
 from cluster.watch.ring import Ring
-from cluster.watch.streams import (
-    Response,
-    Stream,
-    Watcher,
-    WatcherState,
-    encode_response,
-    encode_responses,
-    parse_changes,
-    shared_record,
-)
+from cluster.watch.streams import Bundle, Client, Parcel, Response, Scan, Stream, Task, Watcher, WatcherState
 from kvorum import etcd_pb2 as pb
 from storage.failpoint import hit
 from storage.keyspace import Change
 from storage.mvcc.range_tombstones import RangeTombstone
 
-HISTORY_BYTES = 1 << 20
 RING_BYTES = 8 << 20
-CATCH_UP_BYTES = 8 << 20
-"""The limit for what is sent from the ring in one turn."""
+BUNDLE_BYTES = 1 << 20
+"""A bundle with more queued bytes has no room."""
+JOINED_BYTES = 64 << 10
+"""Parcels that wait for the same bundle are joined up to this size. So a busy process sends fewer, larger responses."""
 
 
 class Delivery:
@@ -73,71 +65,169 @@ class Delivery:
         self.head = 0  # every change up to here has arrived in this session
         self.compacted = 0
         self.term = 0
+        self.synced = Scan(0)  # its position is `head`
         self.ring = Ring(RING_BYTES)
         self.large = LargeRevisions()
+        self.fan_out = 0  # by how much the last delivery matched more bundles than changes
+        self.events = 0  # sent since the last reset
+        self.fall_behind: Callable[[Watcher], None] = clients.remove
+        """Takes a watcher that must catch up. CatchUp sets it."""
+        clients.resume = lambda watcher: self.place(watcher)
 
-    def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> None:
-        """Begin a new session with apply, which sends the changes after `head`. Watchers that lack earlier ones get
-        them from history."""
-        after_old_head = self.head + 1
+    def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> Scan | None:
+        """Begin a new session with apply, which sends the changes after `head`. Returns the scan of the previous
+        session if it must catch up."""
+        left: Scan | None = None
         if self.head != head:
-            self.groups.restart(after_old_head, head)
+            self.groups.restart(self.head + 1, head)
+            left, self.synced = self.synced, Scan(head)
         if self.head != head or not keep_ring:
             self.ring.restart(head)
         self.head, self.compacted, self.term = head, compacted, term
         self.large.restart()
-        for stream in self.clients.streams.values():
-            for watcher in stream.watchers.values():
-                if watcher.state is WatcherState.SYNCED:
-                    watcher.next = max(watcher.next, after_old_head)
-                self.update_state(watcher)
+        return left if left is not None and left.bundles else None
 
-    def update_state(self, watcher: Watcher, *, stalled: bool = False) -> None:
-        """Set the state that follows from the watcher's position. `stalled`: its stream has just refused a response."""
+    # ---- the positions of watchers
+
+    def place(self, watcher: Watcher) -> None:
+        """Put the watcher where it gets the changes from its `next` on."""
         if watcher.next > self.head:
-            self.clients.set_state(watcher, WatcherState.SYNCED)
-        elif stalled or watcher.state is WatcherState.STALLED:
-            self.clients.set_state(watcher, WatcherState.STALLED)
+            self.clients.set_state(
+                watcher, WatcherState.SYNCED, self.synced.bundle(watcher.stream.client, watcher.spec)
+            )
         else:
             self.clients.set_state(watcher, WatcherState.CATCHING_UP)
+            self.fall_behind(watcher)
 
-    def is_current(self, watcher: Watcher) -> bool:
-        """Whether the watcher is exactly at `head`, so that it can be sent a progress notification."""
-        return watcher.state is WatcherState.SYNCED and watcher.next <= self.head + 1
+    def move_to_head(self, bundle: Bundle) -> None:
+        """The bundle's scan has reached `head`. Its watchers join the synced bundle before that one's next task."""
+        target = self.synced.bundle(bundle.client, bundle.spec)
+        target.expected += 1
 
-    # ---- new changes
+        def done() -> None:
+            target.expected -= 1
+            target.prune()
+
+        self._leave(bundle, lambda watcher: self.clients.set_state(watcher, WatcherState.SYNCED, target), done)
+
+    def leave_swept(self, bundle: Bundle, compacted: int) -> None:
+        """The revision after the position of the bundle's scan no longer exists. Cancel the watchers that need it, and
+        those that need another compacted one unless they are current."""
+        assert bundle.scan is not None
+        swept = bundle.scan.position + 1
+
+        def cancel_or_place(watcher: Watcher) -> None:
+            if watcher.next <= swept or (watcher.next < compacted and not self._is_patient(watcher)):
+                self.cancel_compacted(watcher, compacted)
+            else:
+                self.place(watcher)
+
+        self._leave(bundle, cancel_or_place, None)
+
+    def _leave(self, bundle: Bundle, move: Callable[[Watcher], None], done: Callable[[], None] | None) -> None:
+        """Take the bundle out of its scan. After its queued tasks, `move` is called for each of its watchers."""
+        scan = bundle.scan
+        assert scan is not None
+        first = scan.position + 1
+
+        def action(watcher: Watcher) -> bool:
+            watcher.next = max(watcher.next, first)
+            move(watcher)
+            return True
+
+        task = Task(bundle.watchers, action, bundle, done)
+        task.first = first if scan.is_synced else 0
+        self.clients.work += 1
+        self.clients.add_task(bundle.client, task)
+        scan.remove(bundle)
+
+    def _is_patient(self, watcher: Watcher) -> bool:
+        """Whether the watcher's client keeps up."""
+        until = self.clients.current.get(watcher, 0)
+        return watcher.state is WatcherState.SYNCED or self.clients.waited(watcher.stream) < until
+
+    def oldest_needed(self) -> int:
+        """The first revision that a current watcher, or a subscriber who is repairing a gap, has not been sent."""
+        clients, needed = self.clients, [self.head + 1, *self.groups.gaps()]
+        needed += [task.first for client in clients.with_tasks for task in client.tasks if task.first]
+        for watcher in list(clients.current):
+            bundle = watcher.bundle
+            if not self._is_patient(watcher):
+                del clients.current[watcher]
+            elif bundle is None or bundle.scan is None or bundle.queued_bytes:
+                needed.append(watcher.next)
+            else:
+                needed.append(max(watcher.next, bundle.scan.position + 1))
+        return min(needed)
+
+    # ---- matching
 
     def deliver(self, new: list[Change], revision: int, now: int) -> None:
-        """Send all changes after `head` up to `revision` to the synced watchers. `now` counts ticks."""
-        first, self.head = self.head + 1, revision
+        """Queue all changes after `head` up to `revision` for the synced watchers. `now` counts ticks."""
+        self.head = revision
         tombstones: list[RangeTombstone] = []
         parsed = parse_changes(new, tombstones)
-        self.ring.add(parsed, revision)
-        changes = self.without_compacted_prev(parsed)
+        self.ring.add(parsed, revision, tombstones)
         hit("watchBeforeSend")
         if self.groups.exist:
-            header = self.node.header(revision, self.term)
+            header, changes = self.node.header(revision, self.term), self.without_compacted_prev(parsed)
             for frame in self.groups.publications(changes, revision, header, now, tombstones):
                 self.publish(frame)
-        found: dict[Interval[Watcher], list[ParsedChange]] = {}
+        self.fan_out = self.match(self.synced, parsed, tombstones, revision) - len(parsed)
+
+    def match(
+        self, scan: Scan, changes: Sequence[ParsedChange], tombstones: Sequence[RangeTombstone], covered: int
+    ) -> int:
+        """Advance the scan to `covered`, with all changes and range tombstones after its position. Returns the number
+        of bundles that they concern."""
+        found: dict[Interval[Bundle], list[ParsedChange]] = {}
         if tombstones:
-            self._add_tombstones(tombstones)
-            found = {interval: [] for interval in self.clients.ranges.all() if _in_any(interval, tombstones)}
-        large = set(found)
-        for change in changes:
-            for interval in self.clients.ranges.containing(change.key):
+            found = {interval: [] for interval in scan.ranges.all() if _in_any(interval, tombstones)}
+        for change in self.without_compacted_prev(changes):
+            for interval in scan.ranges.containing(change.key):
                 found.setdefault(interval, []).append(change)
+        header, matched = self.node.header(self.head, self.term) if found else b"", 0
         for interval, matching in found.items():
-            shared: dict[tuple[bytes, WatchSpec], list[Watcher]] = {}
-            for watcher in list(interval.values):
-                if watcher.state is WatcherState.SYNCED:
-                    watcher.next = max(watcher.next, first)
-                    if watcher.stream.accepts_shared and watcher.next == first and interval not in large:
-                        shared.setdefault((watcher.stream.key.identity, watcher.spec), []).append(watcher)
-                    else:
-                        self.send(watcher, matching, revision)
-            for (identity, spec), watchers in shared.items():
-                self._send_shared(identity, spec, watchers, matching, revision)
+            parcels: dict[WatchSpec, Parcel] = {}
+            joined: dict[Parcel, Parcel] = {}
+            bundles = list(interval.values)
+            for bundle in bundles:
+                spec = bundle.spec
+                parcel = parcels.get(spec)
+                if parcel is None:
+                    parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
+                    if tombstones:
+                        parcel.large = [one.main for one in tombstones if affects(one, spec)]
+                if parcel.changes or parcel.large:
+                    self._queue(bundle, parcel, len(bundles), scan.is_synced, joined)
+            matched += len(bundles)
+        scan.position = covered
+        return matched
+
+    def _queue(
+        self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
+    ) -> None:
+        """`joined`: for earlier parcels, what they have become by joining this one."""
+        client, held = bundle.client, parcel.size // sharers
+        if client.tasks and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.has_room(client.job, held)):
+            self.metrics.dropped_batches.add()
+            self._leave(bundle, self.place, None)
+            return
+        task = client.extensible.get(bundle)
+        earlier = None if task is None else task.parcel
+        if task is None or earlier is None or earlier.large or parcel.large or earlier.size > JOINED_BYTES:
+            task = Task(bundle.watchers, self._sender(parcel), bundle)
+            task.parcel, task.first = parcel, parcel.first if is_synced else 0
+            self.clients.add_task(client, task, parcel.size, held)
+        else:
+            both = joined.get(earlier)
+            if both is None:
+                both = joined[earlier] = earlier.joined(parcel)
+            task.parcel, task.action = both, self._sender(both)
+            self.clients.charge(client, task, parcel.size, held)
+
+    def _sender(self, parcel: Parcel) -> Callable[[Watcher], bool]:
+        return lambda watcher: self.send(watcher, parcel)
 
     def without_compacted_prev(self, changes: Sequence[ParsedChange]) -> Sequence[ParsedChange]:
         """The changes, without previous states that are compacted. As in etcd, a change at or before the compacted
@@ -147,170 +237,153 @@ class Delivery:
             return changes
         return [replace(one, prev=b"") if one.revision <= self.compacted else one for one in changes]
 
-    # ---- watchers that are behind
+    # ---- sending
 
-    def catch_up(self) -> None:
-        """Send missing changes from the ring to the watchers that are behind."""
-        clients, budget = self.clients, CATCH_UP_BYTES
-        for watcher in list(clients.catching_up):
-            while watcher.state is WatcherState.CATCHING_UP:
-                if watcher.stream.paused:
-                    clients.set_state(watcher, WatcherState.PAUSED)
-                elif watcher.next <= self.ring.floor:
-                    clients.set_state(watcher, WatcherState.AWAITING_HISTORY)
-                elif budget <= 0:
-                    return
-                else:
-                    changes, covered, size = self.ring.since(watcher.next, HISTORY_BYTES)
-                    budget -= size
-                    self.send(watcher, self.without_compacted_prev(changes), covered)
+    def send(self, watcher: Watcher, parcel: Parcel) -> bool:
+        """Send the watcher the events of the parcel that it lacks, as the action of a task. Stop before a large
+        revision."""
+        if watcher.next > parcel.covered:
+            return True
+        watcher.next = max(watcher.next, parcel.first)
+        changes, clients = parcel.changes, self.clients
+        is_whole = not parcel.large and watcher.next <= changes[0].revision and parcel.size <= self.response_bytes_max
+        if not is_whole or len(parcel.events) > self.response_bytes_max:
+            return self._send_in_parts(watcher, parcel)
+        if not clients.send_parcel(watcher, parcel):
+            return self._on_refused(watcher)
+        self._count(watcher, len(changes))
+        watcher.next = parcel.covered + 1
+        return True
 
-    def oldest_missing(self) -> int:
-        """The first revision that must be fetched from apply; 0 if there is none."""
-        return min((watcher.next for watcher in self.clients.awaiting_history), default=0)
+    def _send_in_parts(self, watcher: Watcher, parcel: Parcel) -> bool:
+        large = min([revision for revision in parcel.large if revision >= watcher.next], default=0)
+        covered = large - 1 if large else parcel.covered
+        self.clients.work += len(parcel.changes) // 16
+        matching = [one for one in parcel.changes if watcher.next <= one.revision <= covered]
+        if matching and not self.clients.is_ready(watcher.stream):
+            return self._on_refused(watcher)
+        for messages, last in self.encode(watcher, matching, covered, parcel.header):
+            if messages:
+                if not self.clients.send(watcher.stream, messages):
+                    return self._on_refused(watcher)
+                self._count(watcher, sum([watcher.next <= one.revision <= last for one in matching]))
+            watcher.next = max(watcher.next, last + 1)
+        if large:
+            self.clients.set_state(watcher, WatcherState.AWAITING_REVISION)
+            self.large.waiting[watcher] = large
+        return True
 
-    def oldest_needed(self) -> int:
-        """The first revision that a current watcher, or a subscriber who is repairing a gap, has not been sent."""
-        return min([self.head + 1, *self.groups.gaps(), *[watcher.next for watcher in self.clients.current]])
+    def encode(
+        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes
+    ) -> Iterable[tuple[list[Response], int]]:
+        return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
 
-    def on_history(self, item: History) -> None:
-        """Send a slice of apply's history to the watchers that need it. Cancel those whose next revision is compacted,
-        but a current one only if apply no longer has that revision."""
-        clients, swept = self.clients, item.covered < item.first
-        if item.first < item.compacted:
-            self.compacted = item.compacted
-            for watcher in [w for w in clients.awaiting_history if w.next < item.compacted]:
-                if watcher not in clients.current or (swept and watcher.next <= item.first):
-                    self.cancel_compacted(watcher)
-        if swept:
-            return
-        tombstones: list[RangeTombstone] = []
-        changes = self.without_compacted_prev(parse_changes(item.changes, tombstones))
-        if tombstones:
-            self._add_tombstones(tombstones)
-        for watcher in [w for w in self.clients.awaiting_history if item.first <= w.next <= item.covered]:
-            self.send(watcher, changes, item.covered)
+    def _on_refused(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
+        stalled = self.clients.wait_or_stall(watcher, may_wait=may_wait)
+        if stalled:
+            self.metrics.dropped_batches.add()
+        return stalled
 
-    def cancel_compacted(self, watcher: Watcher) -> None:
+    def _count(self, watcher: Watcher, events: int) -> None:
+        self.events += events
+        if watcher.progress:
+            self.clients.note_response(watcher)
+
+    def cancel_compacted(self, watcher: Watcher, compacted: int) -> None:
         """Cancel a watcher whose next revision is compacted. The response includes the compaction revision."""
-        self._cancel(watcher, pb.WatchResponse(header=self.header(0), compact_revision=self.compacted))
+        self.cancel(watcher, pb.WatchResponse(header=self.header(0), compact_revision=max(compacted, self.compacted)))
 
-    def _cancel(self, watcher: Watcher, response: pb.WatchResponse) -> None:
+    def cancel(self, watcher: Watcher, response: pb.WatchResponse) -> None:
         """Does nothing if the watcher has ended meanwhile: its id might have been reused."""
         if watcher.state is not WatcherState.CLOSED:
             self.clients.remove(watcher)
             response.watch_id, response.canceled = watcher.id, True
             self.clients.respond(watcher.stream, response)
 
-    # ---- sending
-
-    def send(self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int) -> None:
-        """Send the watcher its missing events. `changes` must include all changes in its range from its `next` to
-        `covered`. Stop before a revision that deletes very many of its keys."""
-        large = self.large.first(watcher, covered) if self.large.tombstones else 0
-        if large:
-            covered = large - 1
-            changes = [one for one in changes if one.revision < large]
-        matching = [one for one in changes if one.revision >= watcher.next and watcher.matches(one.kind, one.key)]
-        if matching:
-            watcher.idle_ticks = 0
-            self.metrics.events.add(len(matching))
-        for messages, last in self.encode(watcher, matching, covered):
-            if messages and not self.clients.send(watcher.stream, messages):
-                self.update_state(watcher, stalled=True)
-                return
-            watcher.next = max(watcher.next, last + 1)
-        self.update_state(watcher)
-        if watcher.next == large and watcher.state is not WatcherState.CLOSED:
-            self.clients.set_state(watcher, WatcherState.AWAITING_REVISION)
-            self.large.waiting[watcher] = large
-
     # ---- revisions that delete very many keys
-
-    def _add_tombstones(self, tombstones: Sequence[RangeTombstone]) -> None:
-        self.large.add_tombstones(tombstones, min(self.compacted, self.ring.floor + 1))
 
     def on_revision_part(self, item: RevisionPart) -> None:
         """Handle the next changes of the large revision that is being fetched."""
         for watcher, reason in self.large.add_changes(
             self.without_compacted_prev(parse_changes(item.changes)), self.response_bytes_max
         ):
-            self._cancel(watcher, pb.WatchResponse(header=self.header(), cancel_reason=reason))
+            self.cancel(watcher, pb.WatchResponse(header=self.header(), cancel_reason=reason))
         if item.more:
             return
-        watchers = self.large.end()
-        if item.revision < item.compacted:
-            self.large.ready.clear()
+        is_compacted = item.revision < item.compacted
+        if is_compacted:
             self.compacted = item.compacted
+        by_client: dict[Client, dict[Watcher, None]] = {}
+        for watcher in self.large.end():
+            by_client.setdefault(watcher.stream.client, {})[watcher] = None
+        for client, watchers in by_client.items():
+            self._queue_large(client, watchers, item.compacted if is_compacted else 0)
+
+    def _queue_large(self, client: Client, watchers: dict[Watcher, None], compacted: int) -> None:
+        def action(watcher: Watcher) -> bool:
+            if not compacted:
+                return self._send_large(watcher)
+            self.cancel_compacted(watcher, compacted)
+            return True
+
+        def done() -> None:
             for watcher in watchers:
-                self.cancel_compacted(watcher)
+                del self.large.ready[watcher]
 
-    def send_large(self) -> None:
-        """Send watchers their events of a large revision: about CATCH_UP_BYTES per turn, but at least one watcher's."""
-        budget = CATCH_UP_BYTES
-        while self.large.ready and budget > 0:
-            ready = self.large.ready.popleft()
-            budget -= sum(map(len, ready.parts))
-            self._send_ready(ready)
+        self.clients.add_task(client, Task(watchers, action, None, done))
 
-    def _send_ready(self, ready: FetchedRevision) -> None:
-        watcher = ready.watcher
-        if watcher.state is WatcherState.CLOSED or watcher.next != ready.revision:
-            return
+    def _send_large(self, watcher: Watcher) -> bool:
+        ready = self.large.ready[watcher]
         responses = ready.responses(self.node.header(self.head, self.term), self.response_bytes_max)
-        sent = not responses or self.clients.send(watcher.stream, responses)
-        if sent:
-            watcher.next = ready.revision + 1
-            watcher.idle_ticks = 0
-            self.metrics.events.add(ready.events)
-        self.update_state(watcher, stalled=not sent)
+        if responses and not self.clients.send(watcher.stream, responses):
+            return self._on_refused(watcher, may_wait=not self.large.waiting)  # the next fetch follows this task
+        self._count(watcher, ready.events)
+        watcher.next = ready.revision + 1
+        self.place(watcher)
+        return True
 
-    # ---- encoding
+    # ---- progress
 
-    def encode(
-        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int
-    ) -> Iterable[tuple[list[Response], int]]:
-        header = self.node.header(self.head, self.term)
-        return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
+    def is_at(self, watcher: Watcher, revision: int) -> bool:
+        """Whether the watcher can be sent a progress notification for `revision`. The caller is a task that was queued
+        when that was `head`, or the watcher's bundle has no tasks."""
+        bundle = watcher.bundle
+        return bundle is not None and bundle.scan is self.synced and watcher.next <= revision + 1
 
-    def _send_shared(
-        self,
-        identity: bytes,
-        spec: WatchSpec,
-        watchers: list[Watcher],
-        changes: Sequence[ParsedChange],
-        covered: int,
-    ) -> None:
-        """Like `send`, for watchers of one client with the same spec, whose `next` is the first of `changes`."""
-        events = [event_field(one, spec.prev_kv) for one in changes if one.kind not in spec.filters]
-        if not events:
-            return  # they stay synced
-        together = [w for w in watchers if not (w.stream.paused or w.stream.unsent)]
-        if len(together) < 2 or sum(map(len, events)) > self.response_bytes_max:
-            together = []
-        for watcher in watchers if not together else [w for w in watchers if w.stream.paused or w.stream.unsent]:
-            self.send(watcher, changes, covered)
-        if not together:
-            return
-        record = shared_record(together, self.node.header(self.head, self.term), events)
-        sent = self.clients.send_shared(identity, record)
-        if sent is None:
-            return
-        self.metrics.events.add(len(events) * len(together) if sent else 0)
-        for watcher in together:
-            if sent:
-                watcher.idle_ticks = 0
-                watcher.next = covered + 1
-            self.update_state(watcher, stalled=not sent)
+    def notify_progress(self, watcher: Watcher) -> None:
+        """Send an empty response after the queued events, unless the watcher is behind or its stream is not ready."""
+        revision, header = self.head, self.node.header(self.head, self.term)
 
-    def send_progress(self, watcher: Watcher) -> None:
-        """Send an empty response. Everything up to the revision in its header has been sent."""
-        self.clients.send(watcher.stream, [encode_response(self.node.header(self.head, self.term), watcher.id, [])])
+        def action(one: Watcher) -> bool:
+            if self.is_at(one, revision):
+                self.clients.send(one.stream, [encode_response(header, one.id, [])])
+            return True
+
+        self.clients.add_task(watcher.stream.client, Task({watcher: None}, action))
+
+    def respond_with_progress(self, stream: Stream) -> None:
+        """Respond to a progress request after the queued events, if all watchers of the stream are then up to date. The
+        stream's later requests wait, so that it gets no new watcher meanwhile."""
+        revision, response = self.head, pb.WatchResponse(header=self.header(), watch_id=-1)
+
+        def done() -> None:
+            self.clients.work += len(stream.watchers) // 16
+            if all(self.is_at(watcher, revision) for watcher in stream.watchers.values()):
+                self.clients.respond(stream, response)
+            stream.awaits_progress = False
+            self.clients.scheduler.wake(stream.job)
+
+        stream.awaits_progress = True
+        self.clients.add_task(stream.client, Task({}, lambda watcher: True, None, done))
 
     def progress_of(self, stream: Stream) -> list[Response]:
-        """A progress notification for each watcher of the stream that is at `head`."""
+        """A progress notification for each watcher of the stream that has been sent everything up to `head`."""
         header = self.node.header(self.head, self.term)
-        return [encode_response(header, one.id, []) for one in stream.watchers.values() if self.is_current(one)]
+        return [
+            encode_response(header, one.id, [])
+            for one in stream.watchers.values()
+            if one.bundle is not None and not one.bundle.queued_bytes and self.is_at(one, self.head)
+        ]
 
     def header(self, revision: int | None = None) -> pb.ResponseHeader:
         """A response header. `revision` defaults to `head`."""
@@ -318,7 +391,15 @@ class Delivery:
         return pb.WatchResponse.FromString(raw).header
 
 
-def _in_any(interval: Interval[Watcher], tombstones: Sequence[RangeTombstone]) -> bool:
+def _parcel(spec: WatchSpec, changes: list[ParsedChange], first: int, covered: int, header: bytes) -> Parcel:
+    wanted = [one for one in changes if one.kind not in spec.filters] if spec.filters else changes
+    size = 0
+    for change in wanted:
+        size += len(change.event) + len(change.prev)
+    return Parcel(wanted, size, first, covered, header, spec.prev_kv)
+
+
+def _in_any(interval: Interval[Bundle], tombstones: Sequence[RangeTombstone]) -> bool:
     """Whether the range has watchers, and overlaps one of the range tombstones."""
     if not interval.values:
         return False

@@ -132,9 +132,8 @@ class Guard:
             login.user, login.cached_until, login.retry_at = user, now + TOKEN_CACHE_TICKS, 0
             login.rules = self._rules
 
-    def forget_clients(self, is_gone: Callable[[bytes], bool]) -> None:
-        for identity in [identity for identity in self._slots if is_gone(identity)]:
-            del self._slots[identity]
+    def forget_client(self, identity: bytes) -> None:
+        self._slots.pop(identity, None)
 
     # ---- checks
 

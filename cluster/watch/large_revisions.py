@@ -15,13 +15,13 @@ WatchSpec is dropped. Its watchers wait for another fetch, or are cancelled if i
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from cluster.watch.broadcast import ParsedChange, WatchSpec, event_field
+from cluster.watch.encoding import IS_FRAGMENT, encode_response
 from cluster.watch.range_index import RangeIndex
-from cluster.watch.streams import IS_FRAGMENT, Response, Watcher, WatcherState, encode_response
+from cluster.watch.streams import Response, Watcher, WatcherState
 from storage import protobuf
 from storage.mvcc.history import WHOLE_REVISION
 from storage.mvcc.range_tombstones import RangeTombstone
@@ -57,14 +57,13 @@ class FetchedRevision(NamedTuple):
 
 
 class LargeRevisions:
-    """The known range tombstones, the watchers that wait for one, and the revision that is being fetched."""
+    """The watchers that wait for a large revision, and the revision that is being fetched."""
 
     def __init__(self) -> None:
-        self.tombstones: dict[tuple[int, bytes, bytes | None], None] = {}
-        """(revision, start, end) of each, in any order."""
         self.waiting: dict[Watcher, int] = {}
         """The revision that each waits for."""
-        self.ready: deque[FetchedRevision] = deque()
+        self.ready: dict[Watcher, FetchedRevision] = {}
+        """The last fetch, until its tasks are done. No other begins before."""
         self.fetching = 0
         """The revision that is being fetched, 0 for none."""
         self._recipients: list[Watcher] = []
@@ -73,26 +72,9 @@ class LargeRevisions:
         self._counts: dict[WatchSpec, int] = {}
         self._bytes: dict[WatchSpec, int] = {}
 
-    def add_tombstones(self, tombstones: Sequence[RangeTombstone], oldest: int) -> None:
-        """Add range tombstones, and forget those before revision `oldest`, whose changes will not be sent again."""
-        self.tombstones = {one: None for one in self.tombstones if one[0] >= oldest}
-        self.tombstones.update(
-            dict.fromkeys([(tombstone.main, tombstone.start, tombstone.end) for tombstone in tombstones])
-        )
-
-    def first(self, watcher: Watcher, covered: int) -> int:
-        """The first large revision from watcher.next to `covered` that affects the watcher, 0 if there is none."""
-        low, high = watcher.next, covered
-        spec = watcher.spec
-        found = [
-            (main, start) for main, start, end in self.tombstones if low <= main <= high and spec.overlaps(start, end)
-        ]
-        deletions = protobuf.DELETE not in spec.filters
-        return min([main for main, start in found if deletions or start == WHOLE_REVISION], default=0)
-
     def restart(self) -> None:
-        """The session with apply has ended. Watchers that still need a large revision will register again."""
-        self.waiting.clear()
+        """The session with apply has ended. The next one fetches the revision again."""
+        self.waiting.update(dict.fromkeys(self._recipients, self.fetching))
         self.fetching, self._recipients, self._events = 0, [], {}
 
     def begin(self) -> int:
@@ -153,11 +135,17 @@ class LargeRevisions:
     def end(self) -> list[Watcher]:
         """End the fetch: the revision is complete or compacted. Returns the watchers that it was fetched for."""
         watchers, revision, self._recipients, self.fetching = self._recipients, self.fetching, [], 0
-        self.ready += [
-            FetchedRevision(one, revision, self._counts[one.spec], self._events[one.spec]) for one in watchers
-        ]
+        self.ready = {
+            one: FetchedRevision(one, revision, self._counts[one.spec], self._events[one.spec]) for one in watchers
+        }
         self._events, self._counts = {}, {}
         return watchers
+
+
+def affects(tombstone: RangeTombstone, spec: WatchSpec) -> bool:
+    """Whether watchers of this spec must fetch the revision of the tombstone."""
+    wanted = protobuf.DELETE not in spec.filters or tombstone.start == WHOLE_REVISION
+    return wanted and spec.overlaps(tombstone.start, tombstone.end)
 
 
 def _joined(events: list[bytes], bytes_max: int) -> list[bytes]:

@@ -15,14 +15,13 @@ sent a progress notification. A watcher of quiet keys would otherwise resume at 
 
 from __future__ import annotations
 
-from typing import Final
-
+from cluster.scheduler import Share
 from cluster.watch.delivery import Delivery
-from cluster.watch.streams import Stream
 from kvorum import errors
+from kvorum.wire import Method
 
-CLOSES_PER_TURN: Final = 2_000
-"""The limit for streams and their watchers together. The watchers of one stream are always closed in one turn."""
+STEP_CLOSES = 64
+"""The limit for streams and their watchers together. A stream is always closed in one step."""
 
 
 class LeaderRequirement:
@@ -32,28 +31,28 @@ class LeaderRequirement:
         self._delivery, self._clients, self._election_ticks = delivery, delivery.clients, election_ticks
         self._patience_ticks = 2 * election_ticks + election_ticks // 4
         self._in_touch_at = 0
-        self.busy = False
-        """The last turn has left streams to close."""
+        self._job = Share(self._clients.scheduler.root, self._close_overdue)
 
     def on_report(self, out_of_touch: int, now: int) -> None:
         """A restarted raft or apply process knows nothing of earlier contacts, so the latest one counts."""
         self._in_touch_at = max(self._in_touch_at, now - out_of_touch)
 
-    def close_overdue(self, now: int) -> bool:
-        """Close some of the overdue streams, the oldest first. Returns whether there were any."""
-        self.busy = False
-        if now - self._in_touch_at < self._patience_ticks:
-            return False
-        overdue: list[Stream] = []
-        count = 0
-        for stream, opened_at in self._clients.requiring_leader.items():
-            if now - opened_at < self._election_ticks:
+    def tick(self, now: int) -> None:
+        if self._clients.requiring_leader and now - self._in_touch_at >= self._patience_ticks:
+            self._clients.scheduler.wake(self._job)
+
+    def _close_overdue(self) -> bool:
+        """Close some of the overdue streams, the oldest first."""
+        clients = self._clients
+        limit = clients.work + STEP_CLOSES
+        while clients.requiring_leader and clients.ticks - self._in_touch_at >= self._patience_ticks:
+            stream, opened_at = next(iter(clients.requiring_leader.items()))
+            if clients.ticks - opened_at < self._election_ticks:
                 break
-            if count >= CLOSES_PER_TURN:
-                self.busy = True
-                break
-            overdue.append(stream)
-            count += 1 + len(stream.watchers)
-        if overdue:
-            self._clients.refuse_all(overdue, errors.NoLeader(), self._delivery.progress_of)
-        return bool(overdue)
+            if clients.work >= limit:
+                return True
+            clients.work += 1 + len(stream.watchers)
+            for response in self._delivery.progress_of(stream):
+                clients.send(stream, [response])
+            clients.refuse(stream.connection, stream.id, Method.WATCH, errors.NoLeader())
+        return False

@@ -12,6 +12,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from cluster.watch.broadcast import ParsedChange
+from storage.mvcc.range_tombstones import RangeTombstone
 
 
 class Ring:
@@ -26,6 +27,7 @@ class Ring:
         self._blocks: list[Sequence[ParsedChange]] = []
         self._ends: list[int] = []  # the last revision that each block covers
         self._sizes: list[int] = []
+        self._tombstones: list[RangeTombstone] = []
         self._bytes = 0
         self.floor = 0
 
@@ -34,10 +36,13 @@ class Ring:
         self._blocks.clear()
         self._ends.clear()
         self._sizes.clear()
+        self._tombstones.clear()
         self._bytes, self.floor = 0, floor
 
-    def add(self, block: Sequence[ParsedChange], revision: int) -> None:
-        """Add all changes after the last block up to `revision`."""
+    def add(self, block: Sequence[ParsedChange], revision: int, tombstones: Sequence[RangeTombstone] = ()) -> None:
+        """Add all changes and range tombstones after the last block up to `revision`."""
+        if tombstones:
+            self._tombstones = [*[one for one in self._tombstones if one.main > self.floor], *tombstones]
         size = sum(len(change.event) + len(change.prev) for change in block)
         self._blocks.append(block)
         self._ends.append(revision)
@@ -52,17 +57,21 @@ class Ring:
             self.floor = self._ends[dropped - 1]
             del self._blocks[:dropped], self._ends[:dropped], self._sizes[:dropped]
 
-    def since(self, revision: int, bytes_max: int) -> tuple[list[ParsedChange], int, int]:
-        """The changes from the block that holds `revision`: (changes, the last revision they cover, bytes).
+    def since(self, revision: int, bytes_max: int) -> tuple[list[ParsedChange], int]:
+        """The changes from `revision` on, and the last revision that they cover.
 
-        Returns at least one block, and further ones while they fit into `bytes_max`. `revision` must be above the floor
-        and not newer than the newest block.
+        Returns the rest of a block, and further ones while they fit into `bytes_max`. `revision` must be above the
+        floor and not newer than the newest block.
         """
         assert self.floor < revision <= self._ends[-1], (self.floor, revision)
         at = bisect_left(self._ends, revision)
-        changes, size = list(self._blocks[at]), self._sizes[at]
+        changes, size = [one for one in self._blocks[at] if one.revision >= revision], self._sizes[at]
         while at + 1 < len(self._ends) and size + self._sizes[at + 1] <= bytes_max:
             at += 1
             changes += self._blocks[at]
             size += self._sizes[at]
-        return changes, self._ends[at], size
+        return changes, self._ends[at]
+
+    def tombstones(self, first: int, last: int) -> list[RangeTombstone]:
+        """The range tombstones of these revisions, which are above the floor."""
+        return [one for one in self._tombstones if first <= one.main <= last]

@@ -29,8 +29,8 @@ from cluster.ipc.message_types import (
     WatchAttached,
     WatchDetach,
 )
-from cluster.runtime.metrics import WatchMetrics
-from cluster.watch.delivery import HISTORY_BYTES, Delivery
+from cluster.watch.catch_up import CatchUp
+from cluster.watch.delivery import Delivery
 from storage.keyspace import Change
 
 DELIVERY_BYTES: Final = 1 << 18
@@ -38,6 +38,8 @@ DELIVERY_BYTES: Final = 1 << 18
 ACKNOWLEDGE_BYTES: Final = 1 << 18
 """Changes are acknowledged after this many bytes, and at every tick. More frequent acknowledgements would only wake
 apply: its flow-control window is far larger (cluster/apply/feed.py)."""
+HISTORY_BYTES = 1 << 18
+"""The size of a slice of history. One is requested at a time, so a turn of apply reads at most one."""
 PARTS_AHEAD = 2
 """The number of parts of a large revision that are requested ahead."""
 
@@ -48,16 +50,8 @@ class ApplySession:
     The caller drops messages whose session is not `id`. `now` counts ticks.
     """
 
-    def __init__(
-        self,
-        to_apply: Callable[[Message], None],
-        delivery: Delivery,
-        metrics: WatchMetrics,
-        epoch: int,
-        clock: Callable[[], float],
-    ) -> None:
-        self._to_apply, self._delivery, self._metrics = to_apply, delivery, metrics
-        self._epoch, self._clock = epoch, clock
+    def __init__(self, to_apply: Callable[[Message], None], delivery: Delivery, catch_up: CatchUp, epoch: int) -> None:
+        self._to_apply, self._delivery, self._catch_up, self._epoch = to_apply, delivery, catch_up, epoch
         self.id = 0
         """0 while there is no session."""
         self.attaching = False
@@ -91,7 +85,9 @@ class ApplySession:
         self._history_requested = False
         keep_ring = self._has_prev == bool(item.prev)  # else the ring's changes have the wrong form
         self._has_prev = bool(item.prev)  # not `wants_prev`: several attach requests can be in flight, and differ in it
-        self._delivery.restart(item.revision, item.compacted, item.term, keep_ring=keep_ring)
+        left = self._delivery.restart(item.revision, item.compacted, item.term, keep_ring=keep_ring)
+        if left is not None:
+            self._catch_up.adopt(left)
 
     def restart(self) -> None:
         self.id = 0
@@ -122,7 +118,7 @@ class ApplySession:
         self._apply_ticked = True
         self._delivery.compacted, self._delivery.term = compacted, term
         if compacted > self._needed:  # the sweep waits for this report
-            self._needed = self._delivery.oldest_needed()
+            self._needed = self._catch_up.oldest_needed()
             self._acknowledge()
 
     def tick(self) -> None:
@@ -153,6 +149,11 @@ class ApplySession:
         self._undelivered_bytes += sum(len(change.event) + len(change.prev) for change in item.changes)
         return self.deliver(now) if self._undelivered_bytes > DELIVERY_BYTES else 0
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether changes have been collected and not delivered."""
+        return bool(self._undelivered)
+
     def deliver(self, now: int) -> int:
         """Deliver the collected changes. Returns their number."""
         if not self._undelivered:
@@ -161,46 +162,34 @@ class ApplySession:
         if self._unacknowledged_bytes >= ACKNOWLEDGE_BYTES:
             self._acknowledge()
         changes, self._undelivered, self._undelivered_bytes = self._undelivered, [], 0
-        began, before = self._clock(), self._metrics.events.value
         self._delivery.deliver(changes, self._undelivered_revision, now)
-        self._time_delivery(began, before)
         return len(changes)
-
-    def _time_delivery(self, began: float, events_before: float) -> None:
-        events = self._metrics.events.value - events_before
-        if events:
-            seconds = self._clock() - began
-            self._metrics.delivery_seconds.observe(seconds)
-            self._metrics.event_seconds.observe(seconds / events)
 
     # ---- watchers that are behind
 
-    def catch_up(self) -> None:
-        """Serve the watchers that are behind from the ring, and request from apply what the ring does not hold."""
+    @property
+    def is_fetching(self) -> bool:
+        """Whether watchers wait for a response of apply."""
+        return self._history_requested or self._delivery.large.fetching > 0
+
+    def fetch(self) -> None:
+        """Request from apply what watchers lack and the ring does not hold."""
         delivery = self._delivery
-        began, before = self._clock(), self._metrics.events.value
-        delivery.catch_up()
-        self._time_delivery(began, before)
-        oldest = 0 if self._history_requested else delivery.oldest_missing()
+        oldest = 0 if self._history_requested else self._catch_up.wanted
         if oldest:
             self._history_id += 1
             self._history_requested = True
             self._to_apply(HistoryRequest(self.id, self._history_id, oldest, HISTORY_BYTES))
-        if delivery.large.ready:
-            delivery.send_large()
-        elif delivery.large.waiting and not delivery.large.fetching:
+        if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
             revision = delivery.large.begin()
             for _ in range(PARTS_AHEAD if revision else 0):
                 self._request_part(revision)
 
     def on_history(self, item: History) -> None:
-        if item.id != self._history_id:
-            return
-        self._history_requested = False
-        began, before = self._clock(), self._metrics.events.value
-        self._delivery.on_history(item)
-        self._time_delivery(began, before)
+        if item.id == self._history_id and self._history_requested:
+            self._history_requested = False
+            self._catch_up.on_history(item)
 
     def _request_part(self, revision: int) -> None:
         """Request the next changes of a large revision (cluster/watch/large_revisions.py)."""

@@ -1,62 +1,53 @@
-"""Watch streams, their watchers, and the encoding of what is sent on them.
+"""The state that the watch process keeps for its clients.
 
-    changes in a watcher's range ──▶ split between revisions ──▶ WatchResponse, or fragments of one
+    Connection ──▶ Client ──▶ Stream ──▶ Watcher          a gateway's connection has many clients, a native one has one
+                     │                      ▲
+                     └─▶ Task ──▶ Bundle ───┘             a bundle is a client's watchers of one WatchSpec in one Scan
+                                    ▲
+                        Scan ───────┘                     a scan matches changes with its bundles, in revision order
 
-If a client has several watchers of the same keys that are at the same revision, they can get one *shared* record: it
-lists the watchers, and holds a WatchResponse without watch_id once. The gateway asks for this, because hundreds of etcd
-clients with the same watch can be connected to it. Pure.
+Matching costs the same for a bundle of any size: it queues one task. The work for each watcher is done when the
+scheduler runs the client's tasks, strictly in order. So the following holds for every watcher in a bundle: each change
+in its range, from its `next` up to the position of the scan, is in one of the bundle's queued tasks. Pure.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from cluster.scheduler import Share
 from cluster.watch.broadcast import ParsedChange, WatchSpec, event_field
 from cluster.watch.guard import Login
+from cluster.watch.range_index import RangeIndex
 from kvorum import etcd_pb2 as pb
-from kvorum import wire
-from kvorum.wire import Kind, Method
-from storage import protobuf, tags
-from storage.keyspace import Change
-from storage.mvcc.range_tombstones import RangeTombstone, tombstone_of
-from storage.protobuf import int_field
 
 ACCEPTS_SHARED = b"\1"
 """Payload of the STREAM_OPEN of a client that accepts shared records. Any other payload is a WatchStreamOptions, which
 this is not."""
 SHARED_HEAD = struct.Struct("<I")
 """Number of watchers; then for each of them u64 stream, i64 watch_id; then a WatchResponse without watch_id."""
-IS_FRAGMENT: Final = tags.WATCH_RESPONSE_FRAGMENT + tags.TRUE
-
+NEVER: Final = -1
 
 Response = list[bytes]
 """An encoded WatchResponse, in parts."""
 
 
-class StreamKey(NamedTuple):
-    identity: bytes
-    id: int
-
-
 class WatcherState(Enum):
     """Only WatchClients.set_state changes a watcher's state. In all states but NEW, SYNCED and CLOSED, the watcher is
-    *behind*: it lacks changes up to Delivery.head."""
+    *behind*: it lacks changes up to Delivery.head that are not queued for it."""
 
     NEW = auto()
     """Not yet compared with `head`."""
     SYNCED = auto()
-    """It has been sent everything up to `head`, and gets new changes as they arrive."""
+    """It has joined the scan of new changes."""
     CATCHING_UP = auto()
-    """The next turn serves it from the ring, or moves it to one of the following four states."""
+    """It is in a scan of older changes, or waits for one (cluster/watch/catch_up.py)."""
     STALLED = auto()
-    """Its stream did not accept a response. It catches up again at the next tick."""
-    PAUSED = auto()
-    """Its client has paused the stream. It catches up again when the stream is resumed."""
-    AWAITING_HISTORY = auto()
-    """Its next revision is older than the ring, and must come from apply."""
+    """Its stream did not accept a response. It is in no scan until the stream can take one."""
     AWAITING_REVISION = auto()
     """Its next revision is a large one (cluster/watch/large_revisions.py)."""
     CLOSED = auto()
@@ -66,17 +57,7 @@ class WatcherState(Enum):
 class Watcher:
     """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watchd.py)."""
 
-    __slots__ = (
-        "fragment",
-        "id",
-        "idle_ticks",
-        "next",
-        "prev_kv",
-        "progress",
-        "spec",
-        "state",
-        "stream",
-    )
+    __slots__ = ("bundle", "fragment", "id", "next", "prev_kv", "progress", "spec", "state", "stream")
 
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
         self.stream, self.id, self.next = stream, id, next
@@ -86,105 +67,200 @@ class Watcher:
         self.spec = WatchSpec(request.key or b"\0", bound, filters, request.prev_kv)
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
         self.state = WatcherState.NEW
-        self.idle_ticks = 0
+        self.bundle: Bundle | None = None
 
-    def matches(self, kind: int, key: bytes) -> bool:
-        return kind not in self.spec.filters and self.spec.in_range(key)
+
+class Bundle:
+    """`scan` is None once the bundle has left it. Its last task then moves its watchers elsewhere."""
+
+    __slots__ = ("client", "expected", "queued_bytes", "scan", "spec", "watchers")
+
+    def __init__(self, client: Client, spec: WatchSpec, scan: Scan) -> None:
+        self.client, self.spec = client, spec
+        self.scan: Scan | None = scan
+        self.watchers: dict[Watcher, None] = {}
+        self.queued_bytes = 0  # of its tasks; 0 only if it has none
+        self.expected = 0  # queued tasks that will move watchers into it
+
+    def prune(self) -> None:
+        """Leave the scan if the bundle is unused."""
+        if self.scan is not None and not self.watchers and not self.expected:
+            self.scan.remove(self)
+
+
+class Scan:
+    """Bundles that have been matched with all changes up to `position`."""
+
+    def __init__(self, position: int) -> None:
+        self.position = position
+        self.ranges: RangeIndex[Bundle] = RangeIndex()
+        self.bundles: dict[tuple[Client, WatchSpec], Bundle] = {}
+        self.is_synced = True
+        """Its watchers are SYNCED. That stays so if it has missed changes between two sessions with apply."""
+
+    def bundle(self, client: Client, spec: WatchSpec) -> Bundle:
+        """The bundle of this client and spec, added if there is none."""
+        bundle = self.bundles.get((client, spec))
+        if bundle is None:
+            bundle = self.bundles[client, spec] = Bundle(client, spec, self)
+            self.ranges.add(spec.key, spec.end, bundle)
+        return bundle
+
+    def remove(self, bundle: Bundle) -> None:
+        del self.bundles[bundle.client, bundle.spec]
+        self.ranges.remove(bundle.spec.key, bundle.spec.end, bundle)
+        bundle.scan = None
+
+
+class Parcel:
+    """The changes of one WatchSpec in the revisions from `first` to `covered`, shared by all bundles of that spec.
+    `large`: those of the revisions whose changes must be fetched separately."""
+
+    __slots__ = ("_events", "changes", "covered", "first", "header", "large", "prev_kv", "size")
+
+    def __init__(
+        self, changes: list[ParsedChange], size: int, first: int, covered: int, header: bytes, prev_kv: bool
+    ) -> None:
+        self.changes, self.size, self.first, self.covered = changes, size, first, covered
+        self.header, self.prev_kv = header, prev_kv
+        self.large: list[int] = []
+        self._events = b""
+
+    @property
+    def events(self) -> bytes:
+        """All changes, encoded."""
+        if not self._events:
+            self._events = b"".join([event_field(one, self.prev_kv) for one in self.changes])
+        return self._events
+
+    def joined(self, later: Parcel) -> Parcel:
+        """This parcel and the next one of its spec, as one. Neither has large revisions."""
+        changes, size = self.changes + later.changes, self.size + later.size
+        return Parcel(changes, size, self.first, later.covered, later.header, self.prev_kv)
+
+
+class Task:
+    """Calls `action` for each of `watchers`, as they are when the task begins, and then `done`. An action returns False
+    if it must be repeated later. With a `bundle`, watchers that have left it are skipped."""
+
+    __slots__ = ("action", "bundle", "done", "first", "held", "parcel", "queued_at", "rest", "size", "watchers")
+
+    def __init__(
+        self,
+        watchers: dict[Watcher, None],
+        action: Callable[[Watcher], bool],
+        bundle: Bundle | None = None,
+        done: Callable[[], None] | None = None,
+    ) -> None:
+        self.watchers, self.action, self.bundle, self.done = watchers, action, bundle, done
+        self.rest: list[Watcher] | None = None  # in reverse order; None until the task begins
+        self.size = self.held = 0  # the bytes of its changes, and the part of them that its client is charged for
+        self.first = 0  # the revision from which SYNCED watchers depend on it, or 0
+        self.parcel: Parcel | None = None  # what `action` sends
+        self.queued_at = 0.0
+
+
+class Client:
+    """A connection of a native client or of a gateway's client, and a user. `job` runs its `tasks`."""
+
+    def __init__(self, connection: Connection, number: int, account: str, share: Share) -> None:
+        self.connection, self.number, self.account, self.share = connection, number, account, share
+        self.job = Share(share)
+        self.tasks: deque[Task] = deque()
+        self.watchers: dict[Watcher, None] = {}
+        self.extensible: dict[Bundle, Task] = {}
+        """The last task of each bundle, if it has not begun and only parcels follow it. Later changes can join it."""
+        self.streams = 0
+        self.recheck: Task | None = None  # the last task that checks its permissions
+        self.waiting_since = NEVER  # the tick of the first refused response since the last accepted one
+        self.waited = 0  # the ticks for which its tasks have waited for it to read
+
+
+class Request(NamedTuple):
+    """An encoded WatchRequest, the revision that was visible when it arrived, and the time."""
+
+    payload: bytes
+    revision: int
+    arrived: float
 
 
 class Stream:
-    """One watch stream of a client: its watchers by id, and the records that did not fit into the client's queue."""
+    """One watch stream. Its `job` sends `unsent`, then continues the `stalled` watchers, then serves `requests`."""
 
     __slots__ = (
         "accepts_shared",
-        "blocked",
-        "key",
+        "awaits_progress",
+        "client",
+        "closed",
+        "connection",
+        "id",
+        "job",
+        "last_record",
         "login",
         "next_id",
         "paused",
+        "requests",
+        "stalled",
+        "stalled_at",
         "unsent",
-        "unsent_responses",
+        "waited",
         "watchers",
     )
 
-    def __init__(self, key: StreamKey, accepts_shared: bool = False, login: Login | None = None) -> None:
-        self.key, self.accepts_shared, self.login = key, accepts_shared, login
+    def __init__(self, client: Client, id: int, accepts_shared: bool = False, login: Login | None = None) -> None:
+        self.client, self.connection, self.id = client, client.connection, id
+        self.accepts_shared, self.login = accepts_shared, login
+        self.job = Share(client.share)
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.paused = False  # by the client: nothing is sent until it resumes the stream
-        self.blocked = False  # the last attempt to send events failed
+        self.closed = False  # its job removes the remaining watchers
+        self.requests: list[Request] = []
+        self.awaits_progress = False  # a task responds to its last request
         self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
-        self.unsent_responses = 0  # responses to requests since `unsent` was last empty
+        self.stalled: dict[Watcher, None] = {}
+        self.stalled_at = self.waited = (
+            0  # in ticks: since when it has stalled watchers, and for how long it had before
+        )
+        self.last_record = 0  # the number of its last record in the outbox
 
 
-def parse_changes(changes: Sequence[Change], tombstones: list[RangeTombstone] | None = None) -> list[ParsedChange]:
-    """Parse the changes. Range tombstones are not returned, but added to `tombstones`. A newly created key has no
-    previous state, even if the same txn deleted it first (etcd's IsCreateEvent).
-    """
-    parsed = []
-    for change in changes:
-        revision, event, prev = change.revision, change.event, change.prev
-        if protobuf.is_range_tombstone(event):
-            assert tombstones is not None
-            tombstones.append(tombstone_of(event, 0))
-            continue
-        deleted = protobuf.is_deletion(event)
-        if prev and not deleted and protobuf.creates_key(event):
-            prev = b""
-        kind = protobuf.DELETE if deleted else protobuf.PUT
-        parsed.append(ParsedChange(revision, kind, protobuf.event_key(event), event, prev))
-    return parsed
+class SharedRecord:
+    """The same response for several watchers. More can be added until the connection is flushed."""
+
+    __slots__ = ("number", "parcel", "watchers")
+
+    def __init__(self, number: int, parcel: Parcel) -> None:
+        self.number, self.parcel = number, parcel
+        self.watchers: list[Watcher] = []
 
 
-def encode_responses(
-    watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes, bytes_max: int
-) -> Iterator[tuple[list[Response], int]]:
-    """Split into messages of bounded size, between revisions. Yields (messages to send together, last revision)."""
-    events: list[bytes] = []
-    size = i = last = 0
-    while i < len(changes):
-        revision, of_revision = changes[i].revision, []
-        while i < len(changes) and changes[i].revision == revision:
-            of_revision.append(event_field(changes[i], watcher.prev_kv))
-            i += 1
-        weight = sum(map(len, of_revision))
-        if events and size + weight > bytes_max:
-            yield [encode_response(header, watcher.id, events)], last
-            events, size = [], 0
-        if weight > bytes_max and watcher.fragment:
-            yield _fragments(watcher, of_revision, header, bytes_max), revision
-        else:
-            events += of_revision
-            size += weight
-        last = revision
-    yield ([encode_response(header, watcher.id, events)] if events else []), covered
+class Input(NamedTuple):
+    """A frame from a client. See Request."""
+
+    frame: bytes
+    revision: int
+    arrived: float
 
 
-def _fragments(watcher: Watcher, events: list[bytes], header: bytes, bytes_max: int) -> list[Response]:
-    """One revision in several messages, all but the last marked as fragments. Send all of them or none."""
-    cut: list[list[bytes]] = [[]]
-    size = 0
-    for event in events:
-        if cut[-1] and size + len(event) > bytes_max:
-            cut.append([])
-            size = 0
-        cut[-1].append(event)
-        size += len(event)
-    marked = [encode_response(header, watcher.id, part, IS_FRAGMENT) for part in cut[:-1]]
-    return [*marked, encode_response(header, watcher.id, cut[-1])]
+class Connection:
+    """A connection to the watch port. `address` is "" for a process of this node. `job` reads its `input`
+    (cluster/watch/intake.py), and cluster/watch/outbox.py writes to it."""
 
-
-def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra: bytes = b"") -> Response:
-    return [header, int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id), extra, *events]  # the id can be negative
-
-
-def count_events(response: Response) -> int:
-    """The number of events. It is too low for a large revision, where one part holds several events."""
-    return max(len(response) - 3, 0)
-
-
-def shared_record(watchers: Sequence[Watcher], header: bytes, events: Sequence[bytes]) -> bytes:
-    """One record that delivers `events` to all of `watchers`."""
-    ids = struct.pack(f"<{'Qq' * len(watchers)}", *(n for one in watchers for n in (one.stream.key.id, one.id)))
-    payload = b"".join([SHARED_HEAD.pack(len(watchers)), ids, header, *events])
-    return wire.encode(Method.WATCH, Kind.STREAM_SHARE, 0, 0, payload)
+    def __init__(self, identity: bytes, address: str, share: Share, memory: Share) -> None:
+        self.identity, self.address, self.job = identity, address, Share(share)
+        self.clients: dict[tuple[int, str], Client] = {}  # by number and account
+        self.streams: dict[int, Stream] = {}
+        self.gone = False
+        self.input: deque[Input] = deque()
+        self.input_paused = False
+        self.records: list[bytes | SharedRecord] = []  # not yet in a frame
+        self.shared: dict[Parcel, SharedRecord] = {}  # of `records`
+        self.frames: deque[bytes] = deque()  # that its queue has not accepted
+        self.closes: dict[int, bytes] = {}  # unsent STREAM_CLOSE records, by stream
+        self.new_bytes = self.unsent_bytes = 0  # of `records`; of `frames` and `closes`
+        self.unmeasured_bytes = 0  # in its queue when that was last measured, and sent since
+        self.memory = memory  # holds its backlog
+        self.shrunk_at = 0  # the tick at which its backlog began or last shrank
+        self.full = False
+        self.waiting: dict[Share, dict[Share, None]] = {}  # jobs that wait for free space, by their parents

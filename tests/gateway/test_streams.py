@@ -9,7 +9,9 @@ import pytest
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import Tick
-from cluster.watch.streams import ACCEPTS_SHARED, Stream, StreamKey, Watcher, shared_record
+from cluster.scheduler import Share
+from cluster.watch.encoding import shared_record
+from cluster.watch.streams import ACCEPTS_SHARED, Client, Connection, Stream, Watcher
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -33,10 +35,11 @@ def test_a_watch_stream_is_passed_on_to_the_watch_process(world: World) -> None:
 
 
 def test_one_message_for_many_streams_has_each_ones_watch_id(world: World) -> None:
-    watchers = []
+    watchers, share = [], Share(None)
+    client = Client(Connection(b"gateway", "", share, share), 0, "", share)
     for at, watch_id in ((0, 0), (2, 7), (4, -1)):
         world.event(edge.BEGUN, CALL + at, method=Method.WATCH)
-        stream = Stream(StreamKey(b"gateway", CALL + at), accepts_shared=True)
+        stream = Stream(client, CALL + at, accepts_shared=True)
         watchers.append(Watcher(stream, watch_id, pb.WatchCreateRequest(key=b"k"), 1))
     assert {record.payload for record in world.link.watch} == {ACCEPTS_SHARED}
     header = pb.WatchResponse(header=pb.ResponseHeader(revision=9)).SerializeToString()

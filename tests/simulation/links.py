@@ -204,6 +204,15 @@ class WatchLink:
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self.node.publish(identity, frame)
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return 0
+
+    def disconnect(self, identity: bytes) -> None:
+        raise AssertionError("the simulated clients are local, and are never disconnected")
+
+    def pause_input(self, identity: bytes, paused: bool) -> None:
+        raise AssertionError("no simulated client sends that much")
+
     def enable_chunks(self, identity: bytes) -> None:
         """The simulated network carries whole batches."""
 

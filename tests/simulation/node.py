@@ -14,6 +14,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import count
 
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.store_health import StoreHealth
@@ -30,6 +32,7 @@ from cluster.replica.listening import Listening
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import LogLost
 from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
+from cluster.scheduler import TURN_SECONDS
 from cluster.watch.broadcast import TOPIC_BYTES
 from cluster.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
@@ -356,6 +359,7 @@ class Node:
             epoch=actor.runs + 1,
             response_bytes_max=RESPONSE_BYTES_MAX,
             progress_ticks=20,
+            work_clock=partial(next, count(0, TURN_SECONDS / (1 + actor.runs % 2 * 7))),  # a turn has 1 or 8 steps
             election_ticks=ELECTION_TICKS,
             broadcast=self.config.advertise_broadcast,
             share_from=self._sizes.share_from,
@@ -552,6 +556,9 @@ class Node:
             self.watchd.turn()
         except Killed as why:
             self._ends(self.watch, str(why))
+            return
+        if self.watchd.busy:
+            self.watch.wake()
 
     def _flush(self, run: int) -> None:
         """If a flush has begun, finish it some time later."""

@@ -25,6 +25,7 @@ import cluster.applyd
 import cluster.raftd
 import cluster.replica.apply_feed
 import cluster.watch.broadcast
+import cluster.watch.catch_up
 import cluster.watch.delivery
 import cluster.watch.session
 import kvorum.core.watch
@@ -180,7 +181,8 @@ class Knobs:
             (cluster.watch.broadcast, "GRACE_TICKS", self.grace_ticks),
             (kvorum.core.watch, "BACKLOG_BYTES_MAX", self.backlog_bytes),
             (cluster.watch.session, "HISTORY_BYTES", self.history_bytes),
-            (cluster.watch.delivery, "HISTORY_BYTES", self.history_bytes),
+            (cluster.watch.catch_up, "SLICE_BYTES", self.history_bytes),
+            (cluster.watch.delivery, "BUNDLE_BYTES", self.delivery_bytes),
             (cluster.watch.delivery, "RING_BYTES", self.ring_bytes),
             (cluster.watch.session, "DELIVERY_BYTES", self.delivery_bytes),
             (cluster.watch.delivery, "hit", hit),

@@ -8,7 +8,8 @@ from typing import Any
 from cluster.watch.broadcast import ParsedChange, event_field
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
-from cluster.watch.streams import Response, Stream, Watcher, WatcherState, encode_response
+from cluster.watch.encoding import encode_response
+from cluster.watch.streams import Parcel, Response, Stream, Watcher, WatcherState
 from cluster.watchd import Watchd
 
 
@@ -36,8 +37,8 @@ class DropsWhenFull(WithMutantPart):
 
 
 class _BelievesItIsSynced(Delivery):
-    def update_state(self, watcher: Watcher, *, stalled: bool = False) -> None:
-        self.clients.set_state(watcher, WatcherState.SYNCED)
+    def place(self, watcher: Watcher) -> None:
+        self.clients.set_state(watcher, WatcherState.SYNCED, self.synced.bundle(watcher.stream.client, watcher.spec))
 
 
 class BelievesItIsSynced(WithMutantPart):
@@ -46,21 +47,30 @@ class BelievesItIsSynced(WithMutantPart):
     kind = _BelievesItIsSynced
 
 
-class TellsOfProgressTooEarly(Watchd):
+class _TellsTooEarly(Delivery):
+    def is_at(self, watcher: Watcher, revision: int) -> bool:
+        return True
+
+    def place(self, watcher: Watcher) -> None:
+        super().place(watcher)
+        if watcher.progress:
+            self.notify_progress(watcher)
+
+
+class TellsOfProgressTooEarly(WithMutantPart):
     """Sends progress notifications before the stream has sent all events (etcd #15220)."""
 
-    def _notify_progress(self, watcher: Watcher) -> bool:
-        early = watcher.next <= self._delivery.head
-        if early:
-            self._delivery.send_progress(watcher)
-        return early
+    kind = _TellsTooEarly
 
 
 class _CutsWithinARevision(Delivery):
+    def send(self, watcher: Watcher, parcel: Parcel) -> bool:
+        watcher.next = max(watcher.next, parcel.first)
+        return self._send_in_parts(watcher, parcel)
+
     def encode(
-        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int
+        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes
     ) -> Iterable[tuple[list[Response], int]]:
-        header = self.node.header(self.head, self.term)
         for change in changes:
             yield [encode_response(header, watcher.id, [event_field(change, watcher.prev_kv)])], change.revision
         yield [], covered

@@ -52,6 +52,15 @@ class Link:
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self._world.send(identity, frame)
 
+    def queued_bytes(self, identity: bytes) -> int:
+        return self._world.queued.get(identity, 0)
+
+    def disconnect(self, identity: bytes) -> None:
+        self._world.gone.add(identity)
+
+    def pause_input(self, identity: bytes, paused: bool) -> None:
+        (self._world.not_read.add if paused else self._world.not_read.remove)(identity)
+
     def enable_chunks(self, identity: bytes) -> None:
         self._world.chunked.add(identity)
 
@@ -65,6 +74,11 @@ class World:
     def __init__(self, response_bytes_max: int = 1 << 20, caught_up: bool = True, election_ticks: int = 10) -> None:
         self.election_ticks = election_ticks
         self.chunked: set[bytes] = set()
+        self.addresses: dict[bytes, str] = {}  # of the native clients; all others are local
+        self.queued: dict[bytes, int] = {}
+        self.not_read: set[bytes] = set()
+        self.step_seconds = 0.0  # what each step costs
+        self._worked = 0.0
         self.keyspace = Keyspace(MemoryEngine())
         self.to_watch: deque[object] = deque()
         self.to_apply: deque[Message] = deque()
@@ -93,8 +107,14 @@ class World:
             response_bytes_max=self.response_bytes_max,
             progress_ticks=10,
             election_ticks=self.election_ticks,
+            work_clock=self.work_clock,
+            address=lambda identity: self.addresses.get(identity, ""),
         )
         self.to_watch.append(Tick())
+
+    def work_clock(self) -> float:
+        self._worked += self.step_seconds
+        return self._worked
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         if identity in self.gone:
@@ -115,6 +135,11 @@ class World:
         changes = self.keyspace.commit(turn).changes
         self.events += [(change.revision, change.event) for change in singles(self.keyspace, changes)]
         self.feed.changed(changes)
+
+    def stall(self, identity: bytes) -> None:
+        """The client stops reading, and the watch process knows: the error for an unknown stream has not fitted."""
+        self.stalled.add(identity)
+        self.ask(identity, wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 99, b""))
 
     def put(self, key: bytes, value: bytes) -> None:
         self.commit((Method.PUT, pb.PutRequest(key=key, value=value).SerializeToString()))

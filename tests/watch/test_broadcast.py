@@ -200,6 +200,7 @@ class BroadcastWorld(World):
             response_bytes_max=self.response_bytes_max,
             progress_ticks=10,
             election_ticks=self.election_ticks,
+            work_clock=self.work_clock,
             broadcast="tcp://127.0.0.1:9",
             share_from=1,
             new_topic=lambda: self.dice.randbytes(16),

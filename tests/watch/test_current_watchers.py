@@ -90,7 +90,7 @@ def watched():
 
 @pytest.mark.parametrize("ticks", [PATIENCE_TICKS // 2, 2 * PATIENCE_TICKS])
 def test_client_that_stops_reading_delays_the_sweep_only_briefly(watched, ticks):
-    watched.stalled.add(b"c")
+    watched.stall(b"c")
     watched.delete(b"a", b"b")
     compact_and_sweep(watched)
     run(watched, ticks + 10)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc.message_types import Identified, Identify
+from cluster.watch.clients import WAIT_TICKS
 from cluster.watch.guard import SLOTS_MAX, Guard
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -197,9 +198,9 @@ def test_a_watch_from_before_auth_goes_on_if_its_user_may_read_it() -> None:
 def test_a_watcher_that_is_behind_gets_no_history_that_it_may_not_read(world: Guarded) -> None:
     """The permission is revoked while the watch process has no session with apply."""
     world.watch_as(b"token of ada", key=b"a")
-    world.stalled.add(b"token of ada")
+    world.stall(b"token of ada")
     world.put(b"a", b"1")
-    world.settle(2)
+    world.settle(2 + WAIT_TICKS)
     world.watchd._session.restart()
     world.to_apply.clear()  # lost
     revoke = pb.AuthRoleRevokePermissionRequest(role="ada", key=b"a", range_end=b"c")

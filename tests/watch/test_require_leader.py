@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc.message_types import NEVER_IN_TOUCH, Tick
-from cluster.watch import requests
-from cluster.watch.leader import CLOSES_PER_TURN
+from cluster.scheduler import TURN_SECONDS
+from cluster.watch.leader import STEP_CLOSES
 from cluster.watch.streams import ACCEPTS_SHARED
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -92,26 +92,26 @@ def test_without_a_leader_a_new_stream_gets_the_history_and_lasts_an_election_ti
     assert closes(world) == [NO_LEADER]
 
 
-def test_requests_of_closed_streams_do_not_pile_up_while_apply_is_down(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "WAITING_REQUESTS_MAX", 2)
+def test_requests_of_closed_streams_do_not_pile_up_while_apply_is_down() -> None:
     world = World()
     world.prompt = False
     for id in range(1, 6):
         world.ask(b"c", opened(id), created(id))
         tick(world, None, 25)
     assert closes(world) == [NO_LEADER] * 5
+    assert (world.watchd.scheduler.root.held, world.watchd._clients.waiting) == (0, {})
 
 
 def test_many_streams_are_closed_in_slices_also_if_the_client_does_not_read() -> None:
-    world, count = World(), 2 * CLOSES_PER_TURN + 1
+    world, count = World(), 2 * STEP_CLOSES + 1
     world.ask(b"c", *map(opened, range(1, count + 1)))
+    world.step_seconds = TURN_SECONDS
     while not closes(world):
         tick(world, None)
-    assert (len(closes(world)), world.watchd.busy) == (CLOSES_PER_TURN, True)
+    assert (len(closes(world)), world.watchd.busy) == (STEP_CLOSES, True)
     world.stalled.add(b"c")
-    world.watchd.turn()
-    world.watchd.turn()
-    assert not world.watchd.busy
+    while world.watchd.busy:
+        world.watchd.turn()
     world.stalled.clear()
     tick(world, None)
     assert sorted(record.id for record in world.inbox[b"c"]) == list(range(1, count + 1))

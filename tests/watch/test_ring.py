@@ -27,10 +27,11 @@ def test_the_ring_returns_what_was_added_without_a_gap(
         kept = [seen for seen in everything if seen.revision > ring.floor]
         assert sum(len(seen.event) for seen in kept) <= most
         for start in range(ring.floor + 1, revision + 1):
-            given, covered, bytes_ = ring.since(start, slice)
+            given, covered = ring.since(start, slice)
             assert covered >= start
-            assert [s for s in given if s.revision >= start] == [s for s in kept if start <= s.revision <= covered]
-            assert bytes_ == sum(len(seen.event) for seen in given)
+            assert given == [s for s in kept if start <= s.revision <= covered]
+            later_blocks = given[len(ring.since(start, 0)[0]) :]
+            assert sum(len(seen.event) for seen in later_blocks) <= slice
 
 
 def test_a_restart_of_the_ring_drops_everything() -> None:

@@ -11,7 +11,7 @@ from cluster.apply import feed
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Progress, Rules, Tick, WatchAttach, WatchLost
 from cluster.ipc.subscribers import Subscription
-from cluster.watch import broadcast, clients, large_revisions, requests, session
+from cluster.watch import broadcast, clients, intake, large_revisions, outbox, session
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Watch
@@ -101,7 +101,8 @@ def test_rules_for_a_stuck_watch_process_stay_within_the_window(world: World, mo
 
 
 def test_waiting_requests_are_bounded_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "WAITING_BYTES_MAX", 2500)
+    monkeypatch.setattr(clients, "LIGHT_BYTES", 0)
+    monkeypatch.setattr("cluster.watchd.MEMORY_BYTES", 5000)
     world = World(caught_up=False)
     for stream in (1, 2, 3):
         world.ask(b"c", record(Kind.STREAM_OPEN, stream), create(stream, key=bytes(1000)))
@@ -133,21 +134,18 @@ def test_reopened_stream_does_not_get_the_end_of_its_predecessor(world: World) -
     assert (closes(world, b"c"), len(world.responses(b"c"))) == ([], 1)
 
 
-@pytest.mark.parametrize("limit", ["UNSENT_MAX", "ALL_UNSENT_MAX"])
-def test_too_many_unsent_responses_end_only_their_stream(
-    world: World, monkeypatch: pytest.MonkeyPatch, limit: str
-) -> None:
+def test_too_many_requests_without_reading_end_only_their_stream(world: World) -> None:
     """All etcd clients of a node share the gateway's connection."""
-    monkeypatch.setattr(clients, limit, 10)
+    world.watchd.scheduler.bytes_max = 100_000
     world.watch(b"gateway", key=b"k")
-    world.stalled.add(b"gateway")
+    world.stall(b"gateway")
     world.ask(b"gateway", record(Kind.STREAM_OPEN, 2), record(Kind.STREAM_MESSAGE, 2, PROGRESS) * 1100)
     world.put(b"k", b"v")
     world.stalled.clear()
     world.settle(3)
     assert [event.kv.value for event in events(world, b"gateway")] == [b"v"]
-    assert closes(world, b"gateway") == [(2, errors.TooManyRequests.code)]
-    assert world.watchd._clients._unsent_responses == 0
+    assert closes(world, b"gateway") == [(99, errors.Code.NOT_FOUND), (2, errors.TooManyRequests.code)]
+    assert world.watchd.scheduler.root.held == 0
 
 
 def test_burst_of_watches_on_one_stream_survives_a_full_queue(world: World) -> None:
@@ -159,15 +157,20 @@ def test_burst_of_watches_on_one_stream_survives_a_full_queue(world: World) -> N
     assert sum(response.created for response in world.responses(b"c")) == 1501
 
 
-def test_unsent_ends_of_streams_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(clients, "CLOSES_MAX", 10)
-    world.stalled |= {b"deaf", b"slow"}
-    world.ask(b"slow", create(1, key=b"k"))
+def test_client_that_does_not_read_its_errors_is_not_read_from(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(intake, "CLOSES_MAX", 10)
+    monkeypatch.setattr(intake, "STEP_RECORDS", 5)
+    monkeypatch.setattr(intake, "INPUT_BYTES", 1000)
+    world.addresses[b"deaf"] = "10.0.0.1"
+    world.stalled.add(b"deaf")
     world.ask(b"deaf", *[create(stream, key=b"k") for stream in range(100)])
-    world.stalled.clear()
     world.settle(2)
-    assert len(closes(world, b"deaf")) <= 10
-    assert closes(world, b"slow") == [(1, errors.Code.NOT_FOUND)]
+    assert len(world.watchd._clients.connections[b"deaf"].closes) < 15
+    assert world.not_read == {b"deaf"}
+    world.stalled.clear()
+    world.settle(12)
+    assert closes(world, b"deaf") == [(stream, errors.Code.NOT_FOUND) for stream in range(100)]
+    assert not world.not_read
 
 
 # ---- broadcasts
@@ -237,6 +240,7 @@ def test_revision_beyond_the_limit_ends_only_the_watches_that_need_it_all(
 
 
 def test_unsent_fragments_share_their_events(filled: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "FRAME_BYTES", 100)
     filled.response_bytes_max = 300
     filled.restart_watch()
     names = (b"one", b"two")
@@ -246,7 +250,7 @@ def test_unsent_fragments_share_their_events(filled: World, monkeypatch: pytest.
     monkeypatch.setattr(filled, "send", lambda name, frame: not events(filled, name) and send(name, frame))
     filled.delete(b"a", b"c")
     filled.settle(10)
-    one, two = (stream.unsent[-1][-1] for stream in filled.watchd._clients.streams.values())
+    one, two = (stream.unsent[-1][-1] for stream in filled.watchd._clients.streams)
     assert isinstance(one, bytes)
     assert one is two
     monkeypatch.setattr(filled, "send", send)
@@ -278,5 +282,5 @@ def test_revision_with_large_values_reaches_a_watch_without_deletions(
     world.commit((Method.TXN, pb.TxnRequest(success=puts).SerializeToString()))
     world.watch(b"c", key=b"a", range_end=b"z", start_revision=2, filters=[pb.WatchCreateRequest.NODELETE])
     world.settle(10)
-    assert world.watchd._delivery.large.tombstones
+    assert world.watchd._session._revision_id == 1
     assert [[event.kv.key for event in one.events] for one in world.responses(b"c")[1:]] == [[b"a", b"b", b"c"]]

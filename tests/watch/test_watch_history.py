@@ -92,7 +92,7 @@ def test_no_watcher_sees_old_revisions_again_when_the_store_comes_back_older(wor
     world.watch(b"c", key=b"k", start_revision=1)
     for number in range(6):
         world.put(b"k", b"%d" % number)
-        world.settle(1)
+        world.settle(2)
     assert revisions(world, b"c") == [2, 3, 4, 5, 6, 7]
     older = OlderStore(world, flushed=2)
     world.settle(3)
@@ -136,7 +136,7 @@ def test_a_watcher_far_behind_gets_everything_that_is_not_compacted(world: World
     world.watch(b"c", key=b"k")
     world.put(b"k", b"1")
     world.settle(2)
-    world.stalled.add(b"c")
+    world.stall(b"c")
     for number in range(2, 6):
         world.put(b"k", b"%d" % number)
         world.settle(2)
@@ -153,19 +153,20 @@ def test_a_watcher_far_behind_gets_everything_that_is_not_compacted(world: World
 def test_a_watcher_overtaken_by_a_compaction_is_cancelled_and_gets_nothing_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """W3, W9, #17529: there is no gap without notice. (What the ring still holds would be sent.)"""
+    """W3, W9, #17529: there is no gap without notice. (What the ring or the store still holds is sent.)"""
     monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 0)
     world = World()
     world.settle(2)
     world.watch(b"c", key=b"k")
     world.put(b"k", b"1")
     world.settle(2)
-    world.stalled.add(b"c")
+    world.stall(b"c")
     for number in range(2, 6):
         world.put(b"k", b"%d" % number)
         world.settle(2)
     world.settle(PATIENCE_TICKS)
     world.compact(5)
+    world.settle(1)  # the watch process reports that the sweep need not wait
     sweep(world)
     world.put(b"k", b"6")
     world.settle(5)
@@ -184,7 +185,7 @@ def test_a_watcher_that_is_behind_gets_a_deletion_at_the_compacted_revision(worl
     world.watch(b"c", key=b"k")
     world.put(b"k", b"1")
     world.settle(2)
-    world.stalled.add(b"c")
+    world.stall(b"c")
     world.delete(b"k")
     world.settle(2)
     world.put(b"other", b"v")
@@ -217,7 +218,7 @@ def test_periodic_progress_never_passes_events(world: World) -> None:
     world.watch(b"c", key=b"k", progress_notify=True)
     world.put(b"k", b"1")
     world.settle(2)
-    world.stalled.add(b"c")
+    world.stall(b"c")
     world.put(b"k", b"2")
     world.settle(40)
     world.stalled.clear()

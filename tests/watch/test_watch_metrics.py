@@ -24,6 +24,7 @@ def test_only_requests_and_deliveries_with_events_are_timed(world: World) -> Non
 
 
 def test_events_are_pending_while_their_fragments_wait(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.watch.outbox.FRAME_BYTES", 100)
     world.response_bytes_max = 300
     world.restart_watch()
     for number in range(3):
@@ -37,7 +38,7 @@ def test_events_are_pending_while_their_fragments_wait(world: World, monkeypatch
     monkeypatch.setattr(world, "send", lambda name, frame: not received() and send(name, frame))
     world.delete(b"a", b"b")
     world.settle(3)
-    assert (len(received()), world.watchd.metrics.pending_events.value) == (1, 2)
+    assert (len(received()), world.watchd.metrics.pending_events.value) == (1, 1), "the second is in a frame"
     monkeypatch.setattr(world, "send", send)
     world.settle(3)
     assert (len(received()), world.watchd.metrics.pending_events.value) == (3, 0)

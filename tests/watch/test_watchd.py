@@ -8,7 +8,6 @@ import pytest
 
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Changes, Tick, WatchAck
-from cluster.watch.requests import WAITING_REQUESTS_MAX
 from cluster.watch.session import ACKNOWLEDGE_BYTES
 from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD
 from kvorum import etcd_pb2 as pb
@@ -65,7 +64,7 @@ def test_a_response_over_the_limit_is_fragmented_only_if_asked(world: World) -> 
 def test_recent_changes_come_from_the_ring(world: World) -> None:
     """Apply is not asked for changes that this process has got a moment ago."""
     world.watch(b"c", key=b"k")
-    world.stalled.add(b"c")
+    world.stall(b"c")
     for i in range(20):
         world.put(b"k", b"%d" % i)
         world.settle(1)
@@ -80,7 +79,7 @@ def test_recent_changes_come_from_the_ring(world: World) -> None:
 def test_changes_that_the_ring_has_dropped_come_from_apply(world: World) -> None:
     world.watchd._delivery.ring._bytes_max = 100
     world.watch(b"c", key=b"k")
-    world.stalled.add(b"c")
+    world.stall(b"c")
     for i in range(20):
         world.put(b"k", b"%d" % i)
         world.settle(1)
@@ -179,10 +178,8 @@ def test_a_paused_stream_gets_nothing_and_continues_where_it_was(world: World) -
     assert heard() == {1: [2, 3, 4, 5], 2: [2, 3, 4, 5]}
 
 
-def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("cluster.watch.clients.UNSENT_MAX", 1000)
+def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(world: World) -> None:
+    world.watchd.scheduler.bytes_max = 100_000
     world.watch(b"c", key=b"k")
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 2, b""))
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_PAUSE, 0, 2, b""))
@@ -280,7 +277,7 @@ def test_a_watcher_without_matching_changes_continues_after_them_in_a_new_sessio
     for _ in range(5):
         world.put(b"other", b"v")
     world.settle()
-    (watcher,) = next(iter(world.watchd._clients.streams.values())).watchers.values()
+    (watcher,) = next(iter(world.watchd._clients.streams)).watchers.values()
     assert watcher.next == 2
     world.watchd._session.restart()
     world.put(b"k", b"while nobody heard")
@@ -347,11 +344,12 @@ def test_a_start_before_the_compaction_is_created_then_canceled_with_its_revisio
 def test_progress_is_reported_only_when_nothing_is_outstanding(world: World) -> None:
     """docs/guarantees.md, W6; etcd's issue 15220: progress was reported before the events."""
     world.put(b"k", b"v")
-    world.stalled.add(b"c")
+    world.prompt = False  # the history takes a while
+    world.watch(b"other", key=b"other")
+    world.settle(2)
     world.watch(b"c", key=b"k", start_revision=1)
     progress = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, progress))
-    world.stalled.clear()
     world.settle()
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, progress))
     kinds = [(r.created, len(r.events), r.watch_id) for r in world.responses(b"c")]
@@ -365,13 +363,13 @@ def test_a_client_that_is_gone_is_removed_completely(world: World) -> None:
     world.settle()
     clients = world.watchd._clients
     assert not clients.streams
-    assert not clients.behind
-    assert not clients._streams_of
-    assert not clients.ranges.containing(b"k")
+    assert not clients.behind_count
+    assert not clients.connections
+    assert not world.watchd._delivery.synced.ranges.containing(b"k")
 
 
-def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.watch.clients.UNSENT_MAX", 1000)
+def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World) -> None:
+    world.watchd.scheduler.bytes_max = 100_000
     world.watch(b"c", key=b"k")
     world.stalled.add(b"c")
     cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)).SerializeToString()
@@ -446,12 +444,13 @@ def test_a_turn_looks_only_at_watchers_that_can_be_sent_something(world: World) 
     for _ in range(2):
         world.put(b"k", b"v")
         world.settle()
-    assert len(clients.behind) == 1
-    world.watchd.turn()
-    assert not clients.catching_up
+    assert clients.behind_count == 1
+    work = clients.work
+    world.settle(5)
+    assert clients.work == work
     world.stalled.clear()
     world.settle(2)
-    assert not clients.behind
+    assert not clients.behind_count
     assert [event.kv.mod_revision for response in world.responses(b"c") for event in response.events] == [2, 3]
 
 
@@ -517,10 +516,10 @@ def test_a_burst_of_requests_that_wait_for_a_change_is_not_refused(world: World)
     world.put(b"a", b"known")
     late = world.to_watch.pop()
     create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()
-    world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, create) * (WAITING_REQUESTS_MAX + 1))
+    world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, create) * 10_001)
     world.to_watch.append(late)
     world.watchd.turn()
-    assert sum(response.created for response in world.responses(b"c")) == WAITING_REQUESTS_MAX + 2
+    assert sum(response.created for response in world.responses(b"c")) == 10_002
 
 
 def test_a_request_that_has_waited_for_a_change_knows_of_the_compaction_behind_it(world: World) -> None:

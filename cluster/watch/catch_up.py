@@ -1,0 +1,193 @@
+"""Watchers that are behind catch up together, in *passes* over the ring and over apply's history.
+
+    a pass:   ──slice──slice──slice──────────slice──slice──▶ head: its bundles move to the scan of new changes
+                ▲        ▲     (skipped: no    ▲
+                watchers join at their `next`   watcher)
+
+A pass reads each change once, and an index finds the watchers of it. So it costs the changes plus the matches, however
+many watchers it has. It waits for no client: a watcher that cannot keep up leaves, and joins again later.
+
+A pass works like an elevator that only goes up. A watcher whose revision it has already passed waits for the next pass,
+together with all others that were late. So late watchers neither delay the early ones nor wait for more than one pass.
+There is a *lane* of passes for each order of magnitude of the distance from `head`, so a watcher that is slightly
+behind does not wait for a long pass. The passes are jobs of one account of the scheduler, and take turns at apply.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from heapq import heappop, heappush
+from itertools import islice
+from typing import NamedTuple
+
+from cluster.ipc.message_types import History
+from cluster.scheduler import Share
+from cluster.watch.broadcast import ParsedChange
+from cluster.watch.delivery import Delivery
+from cluster.watch.encoding import parse_changes
+from cluster.watch.streams import Scan, Watcher, WatcherState
+from storage.mvcc.range_tombstones import RangeTombstone
+
+SLICE_BYTES = 64 << 10
+"""The size of a slice of the ring."""
+STEP_WATCHERS = 64
+NEAR_REVISIONS = 64
+"""The first lane is for distances below twice this. Each further lane reaches four times as far."""
+
+Waiting = list[tuple[int, int, Watcher]]
+"""A heap by `next`, then by arrival."""
+
+
+class Slice(NamedTuple):
+    """All changes after a scan's position up to `covered`. With `compacted`, the first of them no longer exists."""
+
+    changes: Sequence[ParsedChange]
+    tombstones: Sequence[RangeTombstone]
+    covered: int
+    compacted: int
+
+
+class Pass:
+    def __init__(self, lane: int, scan: Scan, waiting: Waiting, job: Share) -> None:
+        self.lane, self.scan, self.job = lane, scan, job
+        self.waiting = waiting  # to join the scan
+        self.late: Waiting = []  # for the next pass
+        self.reached = scan.position  # a watcher can join if its `next` is greater
+        self.slice: Slice | None = None  # taken, and not yet matched
+
+
+class CatchUp:
+    """Places watchers into scans."""
+
+    def __init__(self, delivery: Delivery) -> None:
+        self._delivery, self._clients = delivery, delivery.clients
+        self._share = Share(self._clients.scheduler.root)
+        self._lanes: dict[int, Pass] = {}
+        self._passes: dict[Pass, None] = {}  # also those that have left their lane
+        self._fetching: deque[Pass] = deque()  # those that need history; it is requested for the first
+        self._sequence = 0
+        delivery.fall_behind = self._add
+
+    def _add(self, watcher: Watcher) -> None:
+        lane = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
+        running = self._lanes.get(lane) or self._begin_in(lane, [])
+        self._sequence += 1
+        heap = running.waiting if watcher.next > running.reached else running.late
+        heappush(heap, (watcher.next, self._sequence, watcher))
+
+    def _begin_in(self, lane: int, waiting: Waiting) -> Pass:
+        scan = Scan(0)
+        scan.is_synced = False
+        begun = self._lanes[lane] = self._begin(lane, scan, waiting)
+        return begun
+
+    def _begin(self, lane: int, scan: Scan, waiting: Waiting) -> Pass:
+        begun = Pass(lane, scan, waiting, Share(self._share))
+        begun.job.step = lambda: self._step(begun)
+        self._passes[begun] = None
+        self._clients.scheduler.wake(begun.job)
+        return begun
+
+    def adopt(self, scan: Scan) -> None:
+        """Continue the scan of an earlier session with apply, in a pass without a lane."""
+        self._begin(-1, scan, [])
+
+    def oldest_needed(self) -> int:
+        """The first revision that a watcher whose client keeps up has not been sent."""
+        adopted = [one.scan.position + 1 for one in self._passes if one.scan.is_synced]
+        return min([self._delivery.oldest_needed(), *adopted])
+
+    # ---- history
+
+    @property
+    def wanted(self) -> int:
+        """The first revision that must be fetched from apply; 0 if there is none. It stays until `on_history`."""
+        return self._fetching[0].scan.position + 1 if self._fetching else 0
+
+    def on_history(self, item: History) -> None:
+        delivery, fetching = self._delivery, self._fetching.popleft()
+        assert item.first == fetching.scan.position + 1
+        if item.first < item.compacted:
+            delivery.compacted = item.compacted
+        if item.covered < item.first:
+            self._take(fetching, Slice([], [], max(item.first, item.compacted - 1), max(item.compacted, 1)))
+        else:
+            tombstones: list[RangeTombstone] = []
+            self._take(fetching, Slice(parse_changes(item.changes, tombstones), tombstones, item.covered, 0))
+        self._clients.scheduler.wake(fetching.job)
+
+    # ---- the steps of a pass
+
+    def _step(self, current: Pass) -> bool:
+        delivery, scan = self._delivery, current.scan
+        if current.slice is None:
+            if not scan.bundles:
+                if not current.waiting:
+                    self._leave_lane(current)
+                    del self._passes[current]
+                    current.job.step = None
+                    return False
+                watcher = current.waiting[0][2]
+                if watcher.state is WatcherState.CLOSED or watcher.next > delivery.head:
+                    heappop(current.waiting)
+                    if watcher.state is not WatcherState.CLOSED:
+                        delivery.place(watcher)
+                    return True
+                scan.position = watcher.next - 1
+                current.reached = max(current.reached, scan.position)
+            first = scan.position + 1
+            if first > delivery.head:
+                self._take(current, Slice([], [], scan.position, 0))
+            elif first > delivery.ring.floor:
+                changes, covered = delivery.ring.since(first, SLICE_BYTES)
+                self._take(current, Slice(changes, delivery.ring.tombstones(first, covered), covered, 0))
+            else:
+                self._fetching.append(current)
+                return False
+        taken = current.slice
+        assert taken is not None
+        if not self._admit(current, taken.covered):
+            return True
+        if taken.compacted:
+            return self._abandon(current, taken.compacted)
+        current.slice = None
+        delivery.match(scan, taken.changes, taken.tombstones, taken.covered)
+        if scan.position >= delivery.head:
+            for bundle in list(islice(scan.bundles.values(), STEP_WATCHERS)):
+                delivery.move_to_head(bundle)
+        return True
+
+    def _take(self, current: Pass, taken: Slice) -> None:
+        current.slice, current.reached = taken, max(current.reached, taken.covered)
+        if taken.covered >= self._delivery.head:
+            self._leave_lane(current)
+
+    def _leave_lane(self, current: Pass) -> None:
+        """The pass takes no more watchers. Begin the next one."""
+        if self._lanes.get(current.lane) is current:
+            del self._lanes[current.lane]
+            if current.late:
+                self._begin_in(current.lane, current.late)
+                current.late = []
+
+    def _admit(self, current: Pass, covered: int) -> bool:
+        """Add some of the waiting watchers whose `next` is at most `covered`. Returns whether none is left."""
+        waiting = current.waiting
+        for _ in range(STEP_WATCHERS):
+            if not waiting or waiting[0][0] > covered:
+                return True
+            watcher = heappop(waiting)[2]
+            self._clients.work += 1
+            if watcher.state is not WatcherState.CLOSED:
+                bundle = current.scan.bundle(watcher.stream.client, watcher.spec)
+                self._clients.set_state(watcher, WatcherState.CATCHING_UP, bundle)
+        return False
+
+    def _abandon(self, current: Pass, compacted: int) -> bool:
+        """The sweep has taken the next revision of the scan: empty the scan."""
+        for bundle in list(islice(current.scan.bundles.values(), STEP_WATCHERS)):
+            self._delivery.leave_swept(bundle, compacted)
+        if not current.scan.bundles:
+            current.slice = None
+        return True

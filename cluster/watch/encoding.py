@@ -1,0 +1,98 @@
+"""Parses changes, and encodes what is sent on watch streams.
+
+    changes in a watcher's range ──▶ split between revisions ──▶ WatchResponse, or fragments of one
+
+If a client has several watchers of the same keys that are at the same revision, they can get one *shared* record: it
+lists the watchers, and holds a WatchResponse without watch_id once. The gateway asks for this, because hundreds of etcd
+clients with the same watch can be connected to it. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.watch.broadcast import ParsedChange, event_field
+from cluster.watch.streams import SHARED_HEAD, Response, Watcher
+from kvorum import wire
+from kvorum.wire import Kind, Method
+from storage import protobuf, tags
+from storage.keyspace import Change
+from storage.mvcc.range_tombstones import RangeTombstone, tombstone_of
+from storage.protobuf import int_field
+
+IS_FRAGMENT: Final = tags.WATCH_RESPONSE_FRAGMENT + tags.TRUE
+
+
+def parse_changes(changes: Sequence[Change], tombstones: list[RangeTombstone] | None = None) -> list[ParsedChange]:
+    """Parse the changes. Range tombstones are not returned, but added to `tombstones`. A newly created key has no
+    previous state, even if the same txn deleted it first (etcd's IsCreateEvent).
+    """
+    parsed = []
+    for change in changes:
+        revision, event, prev = change.revision, change.event, change.prev
+        if protobuf.is_range_tombstone(event):
+            assert tombstones is not None
+            tombstones.append(tombstone_of(event, 0))
+            continue
+        deleted = protobuf.is_deletion(event)
+        if prev and not deleted and protobuf.creates_key(event):
+            prev = b""
+        kind = protobuf.DELETE if deleted else protobuf.PUT
+        parsed.append(ParsedChange(revision, kind, protobuf.event_key(event), event, prev))
+    return parsed
+
+
+def encode_responses(
+    watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes, bytes_max: int
+) -> Iterator[tuple[list[Response], int]]:
+    """Split into messages of bounded size, between revisions. Yields (messages to send together, last revision)."""
+    events: list[bytes] = []
+    size = i = last = 0
+    while i < len(changes):
+        revision, of_revision = changes[i].revision, []
+        while i < len(changes) and changes[i].revision == revision:
+            of_revision.append(event_field(changes[i], watcher.prev_kv))
+            i += 1
+        weight = sum(map(len, of_revision))
+        if events and size + weight > bytes_max:
+            yield [encode_response(header, watcher.id, events)], last
+            events, size = [], 0
+        if weight > bytes_max and watcher.fragment:
+            yield _fragments(watcher, of_revision, header, bytes_max), revision
+        else:
+            events += of_revision
+            size += weight
+        last = revision
+    yield ([encode_response(header, watcher.id, events)] if events else []), covered
+
+
+def _fragments(watcher: Watcher, events: list[bytes], header: bytes, bytes_max: int) -> list[Response]:
+    """One revision in several messages, all but the last marked as fragments. Send all of them or none."""
+    cut: list[list[bytes]] = [[]]
+    size = 0
+    for event in events:
+        if cut[-1] and size + len(event) > bytes_max:
+            cut.append([])
+            size = 0
+        cut[-1].append(event)
+        size += len(event)
+    marked = [encode_response(header, watcher.id, part, IS_FRAGMENT) for part in cut[:-1]]
+    return [*marked, encode_response(header, watcher.id, cut[-1])]
+
+
+def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra: bytes = b"") -> Response:
+    return [header, int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id), extra, *events]  # the id can be negative
+
+
+def count_events(response: Response) -> int:
+    """The number of events. It is too low for a large revision, where one part holds several events."""
+    return max(len(response) - 3, 0)
+
+
+def shared_record(watchers: Sequence[Watcher], header: bytes, events: Sequence[bytes]) -> bytes:
+    """One record that delivers `events` to all of `watchers`."""
+    ids = struct.pack(f"<{'Qq' * len(watchers)}", *(n for one in watchers for n in (one.stream.id, one.id)))
+    payload = b"".join([SHARED_HEAD.pack(len(watchers)), ids, header, *events])
+    return wire.encode(Method.WATCH, Kind.STREAM_SHARE, 0, 0, payload)
