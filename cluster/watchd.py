@@ -45,7 +45,8 @@ They hold across
                        the client that requested it
 
 Whatever is done for each watcher or request is a step of a job, and cluster/scheduler.py shares the time of a turn and
-MEMORY_BYTES among the clients. Outside of jobs, a turn only matches and publishes the new changes.
+MEMORY_BYTES among the clients. Outside of jobs, a turn only matches and publishes the new changes, and sends a bounded
+number of them directly.
 
 While changes are frequent, this process pauses between turns and delivers them in batches (cluster/entry/watch.py). A
 client's request ends the pause. Without watch streams and subscribers there is no session with apply.
@@ -188,7 +189,8 @@ class Watchd:
         """Returns how many changes were delivered."""
         session, clients = self._session, self._clients
         self._visible_revision, clients.now = self.link.visible_revision(), self._clock()
-        delivered = 0
+        clients.oldest_task = self._requests.oldest_request = inf
+        delivered = self._delivery.direct_work = 0
         for item in self.link.receive(self._groups.topics):
             if isinstance(item, Changes):
                 if item.session == session.id:
@@ -205,10 +207,9 @@ class Watchd:
             self._held_turns = 0
         if delivered and self._requests.awaits_changes:
             self._requests.retry_waiting()
-        if self.scheduler.busy:
-            self._run_jobs()
-        else:
-            clients.outbox.flush()
+        self.scheduler.turn()
+        clients.outbox.flush()
+        self._measure_turn()
         if session.id and self._guard.ready:
             session.fetch()
         return delivered
@@ -218,11 +219,8 @@ class Watchd:
         time would be left to send the events."""
         return min(self._delivery.fan_out // BUNDLES_PER_TURN, HELD_TURNS_MAX)
 
-    def _run_jobs(self) -> None:
+    def _measure_turn(self) -> None:
         clients, requests, metrics = self._clients, self._requests, self.metrics
-        clients.oldest_task = requests.oldest_request = inf
-        self.scheduler.turn()
-        clients.outbox.flush()
         now, events = self._clock(), self._delivery.events
         if events:
             self._delivery.events = 0
@@ -286,7 +284,7 @@ class Watchd:
                 if not item.guarded:
                     self._clients.unblock_all()  # no rules will come
                 requests.retry_waiting()
-                self._run_jobs()  # so that the first watches begin before the changes that follow this message
+                self.scheduler.turn()  # so that the first watches begin before the changes that follow this message
             case Rules():
                 if item.session == session.id and session.advance(item.sequence):
                     self._on_rules(item.rules)

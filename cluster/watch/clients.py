@@ -396,7 +396,7 @@ class WatchClients:
         stream = watcher.stream
         if not stream.accepts_shared:
             return self.send(stream, [encode_response(parcel.header, watcher.id, [parcel.events])])
-        if not self.is_ready(stream, len(parcel.events)):
+        if not self.is_ready(stream, parcel.size):
             return False
         stream.client.waiting_since = NEVER
         self.work += self.outbox.put_shared(watcher, parcel) // WORK_BYTES

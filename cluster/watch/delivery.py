@@ -12,6 +12,9 @@ proportional to its matches. All bundles of the same WatchSpec share one parcel,
 falls behind the position of its scan. Every task of its bundle therefore first advances `next` to the revision after
 the position that the scan had when the task was queued: the earlier tasks have sent all that precedes it.
 
+A task costs several times as much as sending one response. So while no task is queued there is nothing to share, and a
+bundle of one watcher is sent its new changes directly, up to DIRECT_WORK in a turn.
+
 Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
 their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the
 time can serve, costs the others nothing.
@@ -26,7 +29,7 @@ from cluster.config.identity import Node
 from cluster.ipc.message_types import RevisionPart
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.broadcast import Groups, ParsedChange, WatchSpec
-from cluster.watch.clients import WatchClients
+from cluster.watch.clients import WORK_BYTES, WatchClients
 from cluster.watch.encoding import encode_response, encode_responses, parse_changes
 from cluster.watch.large_revisions import LargeRevisions, affects
 from cluster.watch.range_index import Interval
@@ -40,6 +43,8 @@ from storage.mvcc.range_tombstones import RangeTombstone
 RING_BYTES = 8 << 20
 BUNDLE_BYTES = 1 << 20
 """A bundle with more queued bytes has no room."""
+DIRECT_WORK = 1024
+"""A response counts 1 if it can be shared and otherwise 4, and 1 more for each WORK_BYTES."""
 JOINED_BYTES = 64 << 10
 """Parcels that wait for the same bundle are joined up to this size. So a busy process sends fewer, larger responses."""
 
@@ -68,6 +73,7 @@ class Delivery:
         self.synced = Scan(0)  # its position is `head`
         self.ring = Ring(RING_BYTES)
         self.large = LargeRevisions()
+        self.direct_work = 0  # in this turn
         self.fan_out = 0  # by how much the last delivery matched more bundles than changes
         self.events = 0  # sent since the last reset
         self.fall_behind: Callable[[Watcher], None] = clients.remove
@@ -187,6 +193,7 @@ class Delivery:
             for interval in scan.ranges.containing(change.key):
                 found.setdefault(interval, []).append(change)
         header, matched = self.node.header(self.head, self.term) if found else b"", 0
+        is_idle = scan is self.synced and not self.clients.with_tasks
         for interval, matching in found.items():
             parcels: dict[WatchSpec, Parcel] = {}
             joined: dict[Parcel, Parcel] = {}
@@ -198,11 +205,20 @@ class Delivery:
                     parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
                     if tombstones:
                         parcel.large = [one.main for one in tombstones if affects(one, spec)]
-                if parcel.changes or parcel.large:
+                if (parcel.changes or parcel.large) and not (is_idle and self._send_directly(bundle, parcel)):
                     self._queue(bundle, parcel, len(bundles), scan.is_synced, joined)
             matched += len(bundles)
         scan.position = covered
         return matched
+
+    def _send_directly(self, bundle: Bundle, parcel: Parcel) -> bool:
+        """Returns False if the parcel must be queued. The bundle has no task."""
+        if len(bundle.watchers) != 1 or self.direct_work >= DIRECT_WORK:
+            return False
+        (watcher,) = bundle.watchers
+        stream = watcher.stream
+        self.direct_work += (1 if stream.accepts_shared else 4) + parcel.size // WORK_BYTES
+        return not stream.closed and self._is_whole(watcher, parcel) and self._send_whole(watcher, parcel)
 
     def _queue(
         self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
@@ -245,13 +261,20 @@ class Delivery:
         if watcher.next > parcel.covered:
             return True
         watcher.next = max(watcher.next, parcel.first)
-        changes, clients = parcel.changes, self.clients
-        is_whole = not parcel.large and watcher.next <= changes[0].revision and parcel.size <= self.response_bytes_max
-        if not is_whole or len(parcel.events) > self.response_bytes_max:
+        if not self._is_whole(watcher, parcel):
             return self._send_in_parts(watcher, parcel)
-        if not clients.send_parcel(watcher, parcel):
-            return self._on_refused(watcher)
-        self._count(watcher, len(changes))
+        return self._send_whole(watcher, parcel) or self._on_refused(watcher)
+
+    def _is_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
+        """Whether the watcher gets the whole parcel in one response."""
+        if parcel.large or watcher.next > parcel.changes[0].revision or parcel.size > self.response_bytes_max:
+            return False
+        return len(parcel.events) <= self.response_bytes_max
+
+    def _send_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
+        if not self.clients.send_parcel(watcher, parcel):
+            return False
+        self._count(watcher, len(parcel.changes))
         watcher.next = parcel.covered + 1
         return True
 

@@ -31,8 +31,12 @@ SMALL_BYTES = 16 << 10
 RETRIES = 32
 """The number of backlogs that a turn or a step retries, and of jobs that a turn wakes for each connection."""
 RECENT_TICKS: Final = 2
-STALLED_TICKS = 20
-"""A client has stopped reading if its backlog has not shrunk for this long."""
+STALLED_TICKS, CROWDED_TICKS = 20, 4
+"""A client has stopped reading if its backlog has not shrunk for this long. The second applies while many backlogs have
+taken all memory, because clients that read then wait too."""
+COPIES_PER_BYTE: Final = 8
+"""A gateway copies a shared record for each of its watchers. So many copied bytes count as one byte of a frame, which
+keeps the work that is queued for the gateway short."""
 _TARGET_BYTES: Final = 16
 _WATCH: Final = int(Method.WATCH)
 _MESSAGE: Final = int(Kind.STREAM_MESSAGE)
@@ -73,6 +77,7 @@ class Outbox:
         self._overdue: list[Connection] = []  # those that have not been retried since the last tick
         self._waking: dict[Connection, None] = {}  # not full, and jobs still wait for them
         self._job = Share(scheduler.root, self._retry_overdue)
+        self._exhausted = 0  # what the backlogs held at that tick, if they left no room
         self._number = self._ticks = 0
 
     @property
@@ -100,9 +105,9 @@ class Outbox:
         self._added(stream.connection, len(record))
 
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
-        """Send a whole parcel on a stream that accepts shared records. Returns the number of bytes that were added."""
+        """Send a whole parcel on a stream that accepts shared records. Returns its weight in bytes."""
         stream = watcher.stream
-        connection, size = stream.connection, _TARGET_BYTES
+        connection, size = stream.connection, _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
         record = connection.shared.get(parcel)
         if record is None or record.number < stream.last_record:  # it must not overtake another record of the stream
             self._number += 1
@@ -186,7 +191,7 @@ class Outbox:
     def _frame_records(self, connection: Connection) -> None:
         records = [one if isinstance(one, bytes) else _encoded(one) for one in connection.records]
         connection.records, connection.shared, connection.new_bytes = [], {}, 0
-        large = records.pop() if len(records[-1]) > FRAME_BYTES else b""  # any earlier one has ended a frame
+        large = records.pop() if len(records[-1]) > FRAME_BYTES else b""  # not copied again; no other is as large
         for frame in (b"".join(records), large):
             if frame:
                 connection.frames.append(frame)
@@ -249,6 +254,7 @@ class Outbox:
         self._ticks += 1
         if self._backlogs and not self._overdue:
             self._overdue = list(self._backlogs)
+            self._exhausted = self.memory.held if 2 * self.memory.held >= self._scheduler.bytes_max else 0
             self._scheduler.wake(self._job)
 
     def _retry_overdue(self) -> bool:
@@ -258,7 +264,9 @@ class Outbox:
             idle = self._ticks - connection.shrunk_at
             if idle > RECENT_TICKS and connection.address:
                 self._recent.pop(connection, None)
-            if idle > STALLED_TICKS and connection.memory.held and not self._has_room(connection):
+            held = connection.memory.held
+            is_crowded = idle > CROWDED_TICKS and 2 * held < self._exhausted
+            if held and (is_crowded or (idle > STALLED_TICKS and not self._has_room(connection))):
                 self._sockets.disconnect(connection.identity)
                 self.disconnected += 1
                 self._remove(connection)

@@ -182,6 +182,7 @@ class Knobs:
             (kvorum.core.watch, "BACKLOG_BYTES_MAX", self.backlog_bytes),
             (cluster.watch.session, "HISTORY_BYTES", self.history_bytes),
             (cluster.watch.catch_up, "SLICE_BYTES", self.history_bytes),
+            (cluster.watch.delivery, "DIRECT_WORK", self.delivery_bytes // 1024),
             (cluster.watch.delivery, "BUNDLE_BYTES", self.delivery_bytes),
             (cluster.watch.delivery, "RING_BYTES", self.ring_bytes),
             (cluster.watch.session, "DELIVERY_BYTES", self.delivery_bytes),

@@ -64,9 +64,8 @@ class TellsOfProgressTooEarly(WithMutantPart):
 
 
 class _CutsWithinARevision(Delivery):
-    def send(self, watcher: Watcher, parcel: Parcel) -> bool:
-        watcher.next = max(watcher.next, parcel.first)
-        return self._send_in_parts(watcher, parcel)
+    def _is_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
+        return False
 
     def encode(
         self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes

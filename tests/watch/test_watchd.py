@@ -263,8 +263,8 @@ def test_a_change_is_sent_only_to_watchers_of_its_key(world: World) -> None:
     world.watch(b"c", key=b"k", range_end=b"l")
     sent_to = []
     delivery = world.watchd._delivery
-    send = delivery.send
-    delivery.send = lambda watcher, *rest: (sent_to.append(watcher), send(watcher, *rest))[1]  # type: ignore[method-assign,func-returns-value,assignment]
+    send = delivery._send_whole
+    delivery._send_whole = lambda watcher, *rest: (sent_to.append(watcher), send(watcher, *rest))[1]  # type: ignore[method-assign,func-returns-value,assignment]
     world.put(b"k", b"v")
     world.settle()
     assert [watcher.spec.key for watcher in sent_to] == [b"k"]

@@ -1,0 +1,131 @@
+"""Every watcher of a crowd gets each of its changes once, with all limits scaled down, and nothing is left behind."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+
+import pytest
+
+from cluster.ipc.message_types import Changes
+from cluster.watch.catch_up import CatchUp
+from cluster.watch.clients import WatchClients
+from cluster.watch.delivery import Delivery
+from cluster.watch.streams import Parcel
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Kind
+from tests.watch.crowd import Crowd, Place
+
+LIMITS = {
+    "cluster.apply.feed.HISTORY_CHANGES": (1, 5, 400),
+    "cluster.apply.feed.READ_BYTES": (1, 100),
+    "cluster.watch.catch_up.NEAR_REVISIONS": (1, 64),
+    "cluster.watch.catch_up.SLICE_BYTES": (1, 1000),
+    "cluster.watch.catch_up.STEP_WATCHERS": (1, 64),
+    "cluster.watch.clients.STEP_WORK": (1, 32),
+    "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
+    "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
+    "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
+    "cluster.watch.delivery.RING_BYTES": (0, 500, 1 << 20),
+    "cluster.watch.intake.STEP_RECORDS": (3, 128),
+    "cluster.watch.outbox.FRAME_BYTES": (50, 1 << 20),
+    "cluster.watch.outbox.RETRIES": (1, 32),
+    "cluster.watchd.BUNDLES_PER_TURN": (1, 200),
+    "storage.mvcc.range_tombstones.KEYS_MAX": (1, 5000),
+}
+COUNTED = (
+    (Parcel, "joined"),
+    (Delivery, "move_to_head"),
+    (Delivery, "leave_swept"),
+    (Delivery, "_send_large"),
+    (Delivery, "_send_directly"),
+    (CatchUp, "adopt"),
+    (CatchUp, "on_history"),
+    (WatchClients, "_count_stall"),
+)
+KEYS = [b"a", b"b", b"c", b"d"]
+
+
+def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
+    what, revision, place = rng.random(), world.keyspace.revision, rng.choice(places)
+    if what < 0.25:
+        world.put_all(rng.sample(KEYS, rng.randint(1, 3)), bytes(rng.choice([1, 60])))
+    elif what < 0.29:
+        world.delete(b"a", rng.choice([b"", b"z"]))
+    elif what < 0.30 and revision > world.keyspace.compacted + 20:
+        world.compact(revision - rng.randint(1, 15))
+    elif what < 0.42:
+        key, end = rng.choice([(b"a", b""), (b"b", b""), (b"a", b"c"), (b"a", b"z")])
+        start = rng.choice([0, 0, rng.randint(max(1, world.keyspace.compacted - 1), revision + 3)])
+        flags = {name: rng.random() < 0.2 for name in ("prev_kv", "fragment", "progress_notify")}
+        filters = rng.choice([[], [], [], [0], [1]])
+        world.create(place, key=key, range_end=end, start_revision=start, filters=filters, **flags)
+    elif what < 0.44:
+        world.request(place, cancel_request=pb.WatchCancelRequest(watch_id=rng.randint(1, 5)))
+    elif what < 0.48:
+        world.request(place, progress_request=pb.WatchProgressRequest())
+    elif what < 0.54:
+        world.tell(place, rng.choice([Kind.STREAM_PAUSE, Kind.STREAM_RESUME, Kind.STREAM_RESUME]))
+    elif what < 0.60:
+        world.room[place[0]] = rng.choice([0, 1, 3, 1000, 1000])
+    elif what < 0.61:
+        for lost in [item for item in world.to_watch if isinstance(item, Changes)][:1]:
+            world.to_watch.remove(lost)
+    elif what < 0.62 and len(places) > 3:
+        world.tell(place, Kind.STREAM_CLOSE)
+        places.remove(place)
+    elif what < 0.70:
+        world.tick()
+        while not world.keyspace.sweep_held and world.keyspace.sweep():
+            pass
+    else:
+        for _ in range(rng.choice([1, 1, 10])):
+            world.turn()
+        world.check_state()
+
+
+def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    rng = random.Random(seed)
+    for name, values in LIMITS.items():
+        monkeypatch.setattr(name, rng.choice(values))
+    world = Crowd(rng.choice([20, 150, 1 << 20]))
+    world.watchd._progress_ticks = 1
+    places = [
+        world.open(client, number, native=client > 3) for client in range(1, 6) for number in (1, 2)[: client % 3 + 1]
+    ]
+    for _ in range(400):
+        act(world, rng, places)
+    world.room.clear()
+    for place in places:
+        world.tell(place, Kind.STREAM_RESUME)
+    for _ in range(3):
+        world.tick()
+        world.run()
+    assert not world.closed
+    for watch in [one for place in places for one in world.watches[place].values()]:
+        assert watch.is_canceled or (watch.next and not world.missing(watch)), (seed, watch)
+    watchd = world.watchd
+    assert not watchd._clients.behind_count
+    for place in places:
+        world.tell(place, Kind.STREAM_CLOSE)
+    world.run()
+    clients = watchd._clients
+    assert not any([watchd.scheduler.root.held, watchd._delivery.synced.bundles, watchd._catch_up._passes])
+    assert not any([clients.with_tasks, clients.current, clients.unsent_events])
+    world.seen["dropped batches"] = int(watchd.metrics.dropped_batches.value)
+    return world.seen
+
+
+@pytest.mark.parametrize("first", [0, *[pytest.param(n, marks=pytest.mark.soak) for n in range(100, 600, 100)]])
+def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen = Counter[str]()
+
+    def counting(name: str, method):
+        return lambda *arguments: (seen.update([name]), method(*arguments))[1]
+
+    for owner, name in COUNTED:
+        monkeypatch.setattr(owner, name, counting(name, getattr(owner, name)))
+    for seed in range(first, first + (100 if first else 10)):
+        seen += run(seed, monkeypatch)
+    rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
+    assert [name for name in [*rare, *[name for _, name in COUNTED]] if seen[name] < 3] == []
