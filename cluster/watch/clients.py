@@ -227,7 +227,7 @@ class WatchClients:
                 self.remove(stream.watchers.popitem()[1])
             elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
                 return False
-            elif not self.outbox.accepts(stream.connection, _size(stream.unsent[0]) if stream.unsent else 0):
+            elif not self.outbox.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
                 self.outbox.wait(stream.connection, job)
                 return False
             elif stream.unsent:
@@ -376,7 +376,7 @@ class WatchClients:
 
     def is_ready(self, stream: Stream, size: int = 0) -> bool:
         """Whether the stream can take a response of this size."""
-        return not stream.paused and not stream.unsent and self.outbox.accepts(stream.connection, size)
+        return not stream.paused and not stream.unsent and self.outbox.accepts(stream.client, size)
 
     def send(self, stream: Stream, responses: list[Response]) -> bool:
         """Send `responses` in order. Returns False if the stream is not ready.

@@ -12,8 +12,9 @@ proportional to its matches. All bundles of the same WatchSpec share one parcel,
 falls behind the position of its scan. Every task of its bundle therefore first advances `next` to the revision after
 the position that the scan had when the task was queued: the earlier tasks have sent all that precedes it.
 
-A task costs several times as much as sending one response. So while no task is queued there is nothing to share, and a
-bundle of one watcher is sent its new changes directly, up to DIRECT_WORK in a turn.
+A task costs several times as much as sending one response. So a bundle of one watcher whose client has no task is sent
+its new changes directly, up to DIRECT_WORK in a turn. Large parcels get half of that, and only while no client has a
+task. A small event therefore does not wait for a step of each busy client.
 
 Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
 their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the
@@ -193,7 +194,7 @@ class Delivery:
             for interval in scan.ranges.containing(change.key):
                 found.setdefault(interval, []).append(change)
         header, matched = self.node.header(self.head, self.term) if found else b"", 0
-        is_idle = scan is self.synced and not self.clients.with_tasks
+        is_new, is_idle = scan is self.synced, not self.clients.with_tasks
         for interval, matching in found.items():
             parcels: dict[WatchSpec, Parcel] = {}
             joined: dict[Parcel, Parcel] = {}
@@ -205,15 +206,16 @@ class Delivery:
                     parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
                     if tombstones:
                         parcel.large = [one.main for one in tombstones if affects(one, spec)]
-                if (parcel.changes or parcel.large) and not (is_idle and self._send_directly(bundle, parcel)):
+                if (parcel.changes or parcel.large) and not (is_new and self._send_directly(bundle, parcel, is_idle)):
                     self._queue(bundle, parcel, len(bundles), scan.is_synced, joined)
             matched += len(bundles)
         scan.position = covered
         return matched
 
-    def _send_directly(self, bundle: Bundle, parcel: Parcel) -> bool:
-        """Returns False if the parcel must be queued. The bundle has no task."""
-        if len(bundle.watchers) != 1 or self.direct_work >= DIRECT_WORK:
+    def _send_directly(self, bundle: Bundle, parcel: Parcel, is_idle: bool) -> bool:
+        """Returns False if the parcel must be queued."""
+        limit = DIRECT_WORK if parcel.size < WORK_BYTES else DIRECT_WORK // 2 if is_idle else 0
+        if self.direct_work >= limit or len(bundle.watchers) != 1 or bundle.client.tasks:
             return False
         (watcher,) = bundle.watchers
         stream = watcher.stream

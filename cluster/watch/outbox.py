@@ -6,7 +6,8 @@
 
 A record that was put is never dropped while its connection lives, and records stay in order. Jobs produce nothing for a
 full connection, so it holds about one frame here. They are woken when it has free space again: the socket then wakes
-the process, and every turn retries the connections that were read recently.
+the process, and every turn retries the connections that were read recently. Those clients of a full gateway that have
+little to send may add one more frame together, so they do not wait for a round of the others' large responses.
 
 The *backlog* of a connection is what waits here and in its queue. Those of native clients share half of the memory
 budget by dynamic thresholds (cluster/scheduler.py): a connection without room is full. If it has also stopped reading,
@@ -21,7 +22,7 @@ from typing import Final, Protocol
 
 from cluster.scheduler import Scheduler, Share
 from cluster.watch.encoding import encode_response, shared_record
-from cluster.watch.streams import Connection, Parcel, Response, SharedRecord, Stream, Watcher
+from cluster.watch.streams import Client, Connection, Parcel, Response, SharedRecord, Stream, Watcher
 from kvorum import wire
 from kvorum.wire import Kind, Method
 
@@ -38,6 +39,7 @@ COPIES_PER_BYTE: Final = 8
 """A gateway copies a shared record for each of its watchers. So many copied bytes count as one byte of a frame, which
 keeps the work that is queued for the gateway short."""
 _TARGET_BYTES: Final = 16
+_RECORD_BYTES: Final = 64
 _WATCH: Final = int(Method.WATCH)
 _MESSAGE: Final = int(Kind.STREAM_MESSAGE)
 
@@ -86,8 +88,12 @@ class Outbox:
 
     # ---- producing
 
-    def accepts(self, connection: Connection, size: int) -> bool:
-        """Whether a response of this size may be put now. If not, the connection is full."""
+    def accepts(self, client: Client, size: int) -> bool:
+        """Whether a response of this size may be put now. If not, the client's connection is full."""
+        connection = client.connection
+        if connection.full and client.number and client.share.held + size <= SMALL_BYTES:
+            connection.overdraft += size + _RECORD_BYTES
+            return connection.overdraft <= FRAME_BYTES
         if size > SMALL_BYTES and not connection.full and not self._has_room(connection):
             connection.full = True
             self._note_backlog(connection)
@@ -208,6 +214,8 @@ class Outbox:
             connection.memory.hold(size - connection.memory.held)
         lacks_room = (size > 0 or connection.full) and not self._has_room(connection)
         connection.full = connection.unsent_bytes > 0 or lacks_room
+        if not connection.full:
+            connection.overdraft = 0
         if size or connection.full:
             self._note_backlog(connection)
         else:

@@ -263,4 +263,5 @@ class Connection:
         self.memory = memory  # holds its backlog
         self.shrunk_at = 0  # the tick at which its backlog began or last shrank
         self.full = False
+        self.overdraft = 0  # the bytes that light clients have added since it became full
         self.waiting: dict[Share, dict[Share, None]] = {}  # jobs that wait for free space, by their parents

@@ -93,6 +93,36 @@ def test_burst_shares_frames_and_continues_without_a_tick(crowd: Crowd, monkeypa
     assert not crowd.watchd.metrics.dropped_batches.value
 
 
+def test_small_event_does_not_wait_for_a_round_of_large_ones(crowd: Crowd, polite: Watch) -> None:
+    """The gateway is the bottleneck: it takes one frame in a turn."""
+    watches = [crowd.create(crowd.open(client + 1), key=b"hot") for client in range(100)]
+    crowd.run()
+    crowd.room[GATEWAY] = 0
+    for _ in range(100):
+        crowd.put(b"hot", bytes(2000))
+    crowd.put(b"hot", bytes(100_000))
+    crowd.run()
+    crowd.put(b"polite", b"v")
+    crowd.run()
+    for _ in range(4):
+        crowd.room[GATEWAY] = 1
+        crowd.run()
+    assert not crowd.missing(polite)
+    assert sum(watch.next == 2 for watch in watches) > 80
+
+
+def test_small_event_does_not_wait_for_a_step_of_each_busy_client(crowd: Crowd, polite: Watch) -> None:
+    for client in range(200):
+        crowd.create(crowd.open(client + 1), key=b"hot")
+    crowd.run()
+    for _ in range(3):
+        crowd.put(b"hot", bytes(50_000))
+        crowd.put(b"polite", b"v")
+        crowd.turn()
+        assert crowd.watchd.busy
+        assert not crowd.missing(polite)
+
+
 def test_changes_that_wait_for_a_busy_process_share_a_response(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.watch.delivery.DIRECT_WORK", 10)
     watches = [crowd.create(crowd.open(client + 1), key=b"hot") for client in range(100)]
