@@ -6,9 +6,12 @@ from google.protobuf.message import Message
 
 from cluster.ipc.message_types import AuditLines
 from cluster.ipc.origins import JSON_CALL, Origin
+from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Kind, Method
+from storage.mvcc import range_tombstones
+from tests.apply.harness import proposals
 from tests.apply.test_logins import Member, get
 
 DENIED = errors.PermissionDenied.text
@@ -89,3 +92,16 @@ def test_lines_of_the_watch_process_are_passed_on() -> None:
     member, notes = audited()
     member.turn(AuditLines(1, b"a line\n"))
     assert notes.lines == "a line\n"
+
+
+def test_write_is_noted_although_its_long_response_is_cancelled(monkeypatch) -> None:
+    monkeypatch.setattr(range_tombstones, "KEYS_MAX", 0)
+    member, notes = audited()
+    member.login("root")
+    notes.take()
+    deletion = pb.DeleteRangeRequest(key=b"a", range_end=b"z", prev_kv=True)
+    member.send(wire.encode(Method.DELETE_RANGE, Kind.CALL, 1, 99, deletion.SerializeToString()))
+    member.incoming.append(ClientFrame(b"c", wire.encode(Method.DELETE_RANGE, Kind.STREAM_CLOSE, 0, 99, b"")))
+    member.commit(*proposals(member))
+    assert 99 not in member.answers(b"c")
+    assert [(user, method) for _, user, method, _ in notes.take()] == [("root", Method.DELETE_RANGE)]

@@ -106,6 +106,8 @@ class LongReads:
             return 0
         dropped = [read for read in group.reads if ids is None or read.caller.id in ids]
         for read in dropped:
+            if read.is_write and read.pieces is None:  # it was applied, and belongs into the audit log
+                self._replies.record_success(read.caller)
             self._end(read)
         if dropped and group.parked:
             group.parked = deque([read for read in group.parked if read in group.reads])
