@@ -31,7 +31,7 @@ from tests.simulation.pubsub import Publisher, Subscriber
 from tests.simulation.safety import Safety
 from tests.simulation.world import MILLISECOND, SECOND, World
 
-QUEUE = 6
+QUEUE = 2
 """The number of frames that a stream's connection holds while its client does not read."""
 
 
