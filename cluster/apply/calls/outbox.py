@@ -24,8 +24,9 @@ from cluster.scheduler import Scheduler, Share
 from kvorum import errors, wire
 from kvorum.wire import Kind, Method
 
-SPACE_BYTES = 1 << 20
-"""How much is produced for one connection before a flush shows whether it is read."""
+SPACE_BYTES = 256 << 10
+"""How much is produced for one connection before a flush shows whether it is read. A short response to a gateway's
+client waits behind a few times this much."""
 UNSENT_BYTES_MAX = 2 * wire.BATCH_BYTES_MAX
 """The limit for a client's unsent responses, not counting the largest one. Reads produce less, so only responses to
 writes are ever dropped."""
