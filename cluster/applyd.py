@@ -227,6 +227,8 @@ class Applyd:
                 committed.append(item)
             else:
                 self._handle(item)
+        if self._admission.queue.gives_way:
+            self._admission.queue.check_way(has_requests=bool(frames or self._reads.pending.waiting))
         applies = bool(committed or self._backlog)
         if applies:
             changes = self._apply(committed)
@@ -270,6 +272,8 @@ class Applyd:
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
         serves = self._auth.logins.exhausted or self._calls.scheduler.busy
+        if self._admission.queue.gives_way and not (len(self.raft.proposals) or self._reads.pending.waiting):
+            return False  # the next turn shows whether there is anything to give way to
         works = self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
         return not (serves or works or self._backlog or self.space.reclaimer.busy)
 

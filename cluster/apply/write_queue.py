@@ -9,6 +9,9 @@ flight, and the others wait here. There are two lanes with a window each. A tran
 as they have keys, and one that exceeds its window goes alone. Other writes cost what their requests bring with them,
 and never wait for the first kind here. Costs only order the proposals, so they need not be the same on every member.
 
+All clients wait while such a transaction is applied. So the requests that arrived meanwhile go before the next one, for
+up to two ticks. Otherwise each step of a request (its read index, its entry) would wait for another transaction.
+
 A waiting write has not been proposed, so any error is definite. Requests in flight have no order (docs/protocol.md).
 """
 
@@ -85,6 +88,9 @@ class WriteQueue:
         self._scheduler, self._clients, self._replies = calls.scheduler, calls.clients, calls.replies
         self._plain, self._ranged = _Lane(session.clock), _Lane(session.clock)
         self.waiting = 0
+        self.gives_way = False
+        """The ranged lane waits for other requests, after a write that filled its window."""
+        self._in_flight_at = 0  # the last tick in which that write was in flight
         calls.clients.on_forget.append(self._forget)
 
     def passes(self, count: int, size: int) -> bool:
@@ -114,12 +120,20 @@ class WriteQueue:
         self.waiting += 1
         lane.order.wake(queue)
 
+    def check_way(self, *, has_requests: bool) -> None:
+        """Call at the start of each turn while `gives_way`. `has_requests`: some are new, or await a read index."""
+        raft = self._raft
+        if raft.proposals.range_cost:
+            self._in_flight_at = raft.ticks
+        elif not (has_requests or len(raft.proposals)) or raft.ticks >= self._in_flight_at + 2:
+            self.gives_way = False
+
     def release(self) -> list[Write]:
         """Remove and return the writes that fit into the windows. The caller proposes them, and all that passed."""
         released: list[Write] = []
         if self.waiting:
             self._release(self._plain, WINDOW - self._plain_load(), released)
-            if self._ranged.order.busy:
+            if self._ranged.order.busy and not self.gives_way:
                 self._release(self._ranged, WINDOW - self._raft.proposals.range_cost, released)
         if released:
             self._metrics.write_queue_seconds.observe(self._clock() - min([one.caller.arrived for one in released]))
@@ -136,6 +150,7 @@ class WriteQueue:
                 released.append(write)
                 if write.ranges:
                     write.caller.range_cost = self._range_cost(write.ranges)
+                    self.gives_way |= write.caller.range_cost >= WINDOW
                 cost = 1 + len(write.payload) // COST_BYTES + write.caller.range_cost
             lane.order.charge(queue, cost, bool(queue.writes))
             room -= cost

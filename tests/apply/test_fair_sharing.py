@@ -213,6 +213,26 @@ def test_write_that_waits_too_long_fails_definitely():
     assert not any(b"waits" in proposal.data for proposal in proposals(member))
 
 
+@pytest.mark.parametrize("others_end", [True, False])
+def test_other_requests_go_between_two_heavy_transactions_for_up_to_two_ticks(others_end):
+    member = Member()
+    for id in (1, 2):
+        member.call(pb.TxnRequest(success=[put_op(b"heavy%d" % id), range_op(b"a", b"z")]), b"noisy", id)
+    member.commit(*proposals(member))
+    assert not member.apply.idle
+    member.call(pb.PutRequest(key=b"short"))
+    member.turn()
+    (short,) = proposals(member)
+    assert b"heavy" not in short.data
+    assert member.apply.idle
+    if others_end:
+        member.commit(short)
+    else:
+        member.tick(2)
+    member.turn()
+    assert any(b"heavy2" in proposal.data for proposal in proposals(member))
+
+
 def test_write_that_waits_while_auth_is_enabled_does_not_run_as_another_user(monkeypatch):
     member = Member()
     fill_the_window(member)
