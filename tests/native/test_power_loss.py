@@ -119,7 +119,8 @@ def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int
             opened = len(disk.ops)
             work(journal, disk, dice, expected, 16)
         ops = disk.ops[: dice.randint(opened, len(disk.ops))]
-        durable, handed = max(begin, noted(ops, "durable")), max(begin, noted(ops, "handed"))
+        own = ops[len(earlier) :]  # an earlier process may have handed over records that no longer exist
+        durable, handed = max(begin, noted(own, "durable")), max(begin, noted(own, "handed"))
         power_loss = dice.random() < 0.6
         left = crash(ops, before, dice if power_loss else None, dice.choice((0.0, 0.3, 0.7, 1.0)))
         left.put(tmp_path / "left")
