@@ -235,7 +235,7 @@ class Gateway:
                 end = at + length
                 address, user = ip_address(data[at:end]), data[end : end + extra]
                 self._outgoing.open_client(id, address)
-                self._jobs.open(id, (b"user " + user if user else address).decode())
+                self._jobs.open(id, (b"user " + user if user else address).decode("latin-1"))
                 if status == edge.HTTP1:
                     if method != edge.PLAIN:
                         self.json.event(id, kind, b"")
