@@ -15,6 +15,12 @@ STORE_SHARED: Final = 5
 (storage/engine/references.py) and blob files. Release 89e0005 refuses such a store, and a snapshot of it: it cannot
 read those, and would apply resent writes twice."""
 
+STORE_DESCRIBED: Final = 6
+"""The format from the first entry of feature level 4 on. A reference also has its key's metadata."""
+
+STORES: Final = (STORE, STORE_SHARED, STORE_DESCRIBED)
+"""The formats that need no migration before the store is opened."""
+
 WAL: Final = 2
 """The segments of the WAL: WAL_VERSION in native/src/wal/wal.h."""
 

@@ -35,7 +35,9 @@ from storage.mvcc import compaction, dense_sweep
 from storage.mvcc.history import Change, HistoricalState, events, revision_changes
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
-from storage.mvcc.reads import LatestState, Meter, Page, PageCounts, Steps, page_steps
+from storage.mvcc.reads import Meter, Page, PageCounts, Steps, page_steps
+from storage.mvcc.recent import RecentKeys
+from storage.mvcc.states import LatestState
 from storage.state import auth, cleaning, hashes, journal, membership, methods, requests
 from storage.state.alarms import Alarms
 from storage.state.change_feed import ChangeFeed
@@ -126,6 +128,7 @@ class Keyspace:
         """Increases whenever a sweep may have processed the range tombstone of a lease."""
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
+        self._recent = RecentKeys(self.state.revision)
         self._cleaning = b""  # the cursor of storage.state.cleaning
         self.alarms = Alarms(engine)
         self.auth = auth.stored(engine)
@@ -217,6 +220,7 @@ class Keyspace:
             self.leases,
             self.alarms,
             self.tombstones,
+            self.key_counts,
             self.auth,
             self.sessions,
             self.journal,
@@ -234,8 +238,8 @@ class Keyspace:
                 members = membership.after(members, index, data)
                 txn.batch.put(membership.ROW, membership.pack(members))
             self.engine.write(txn.batch)
-            if state.is_upgraded and not before.is_upgraded:
-                self.engine.share_values()
+            if state.format != before.format:
+                self.engine.share_values(state.format)
             self.state, self.membership = state, members
             self._update_memory(txn)
         self._committed = True
@@ -247,11 +251,14 @@ class Keyspace:
         self.leases.update(txn.leases)
         self.alarms.update(txn.alarms)
         self.auth, self.journal = txn.auth, txn.journal.state
+        recent = txn.overlay.recent
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
             self.key_counts.reset()
-        elif txn.created or txn.deleted:
-            self.key_counts.update(txn.created, txn.deleted)
+            self._recent = RecentKeys(self.revision)
+        elif recent.created.keys or recent.deleted.keys:
+            self.key_counts.update(recent.created.keys, recent.deleted.keys)
+            self._recent.extend(recent)
         if txn.members or txn.memberships:
             self._published.update(txn.members)
             self.members = self._present_members()
@@ -311,7 +318,7 @@ class Keyspace:
         return [key for key in keys if self._lease_of(key) == id] if self.tombstones.unclean else keys
 
     def _lease_of(self, key: bytes) -> int:
-        kv = LatestState(self.engine, self.tombstones.ending).get(key)
+        kv = LatestState(self.engine, self.tombstones.ending).find(key)
         return 0 if kv is None else protobuf.lease_of(kv)
 
     def finish(self, result: Result) -> Scan:
@@ -321,7 +328,7 @@ class Keyspace:
         return Scan(self, view, result.steps, reads=False)
 
     def _view(self) -> ReadView:
-        return ReadView(self.engine, self.state, self.tombstones, self.key_counts)
+        return ReadView(self.engine, self.state, self.tombstones, self.key_counts, self._recent)
 
     def _start_scan(self, view: ReadView, steps: Steps[bytes]) -> Result | Scan:
         scan = Scan(self, view, steps)

@@ -3,7 +3,7 @@
     origin member u64 | origin epoch u64 | number u64 | batch (kvorum.wire)         little-endian
 
 From feature level 3 on, the batch begins with limits.MARK and a TIME record, whose ID is the proposer's wall-clock time
-in Unix milliseconds. Pure.
+in Unix milliseconds. From level 4 on, its status is the level, which selects the rules for the entry. Pure.
 """
 
 from __future__ import annotations
@@ -19,7 +19,12 @@ _PROPOSAL: Final = struct.Struct("<QQQ")
 PROPOSAL_HEAD: Final = _PROPOSAL.size
 TIME_BYTES: Final = wire.HEADER.size
 _TIME_ID: Final = struct.Struct("<Q")
-_TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[: -_TIME_ID.size]
+_TIME_ID_AT: Final = TIME_BYTES - _TIME_ID.size
+_LEVEL_AT: Final = _TIME_ID_AT - 2
+_TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[:_LEVEL_AT]
+RESULT_COSTS: Final = 4
+"""The level from which a range costs what its result needs (storage.state.costs), and the store has format
+formats.STORE_DESCRIBED."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -39,8 +44,13 @@ def pack_proposal(origin: int, epoch: int, number: int, *batches: bytes) -> byte
     return b"".join((_PROPOSAL.pack(origin, epoch, number), *batches))
 
 
-def time_record(time_ms: int) -> bytes:
-    return _TIME_START + _TIME_ID.pack(time_ms)
+def time_record(time_ms: int, level: int = 0) -> bytes:
+    return wire.encode(Method.TIME, Kind.CALL, level if level >= RESULT_COSTS else 0, time_ms, b"")
+
+
+def level_in(data: bytes, at: int) -> int:
+    """The feature level of the TIME record at this offset, or 0 if it is below 4."""
+    return data[at + _LEVEL_AT]
 
 
 def time_in(data: bytes, at: int) -> int:
@@ -48,7 +58,7 @@ def time_in(data: bytes, at: int) -> int:
     record = data[at : at + TIME_BYTES]
     if len(record) < TIME_BYTES or not record.startswith(_TIME_START) or record[-1] > 127:
         return 0
-    time_ms: int = _TIME_ID.unpack_from(record, len(_TIME_START))[0]
+    time_ms: int = _TIME_ID.unpack_from(record, _TIME_ID_AT)[0]
     return time_ms
 
 

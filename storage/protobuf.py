@@ -152,30 +152,3 @@ def lease_of(kv: bytes) -> int:
         return 0
     lease: int = pb.KeyValue.FromString(kv).lease
     return lease
-
-
-def mod_revision_of(kv: bytes) -> int:
-    """The mod_revision of an encoded KeyValue. It is the third field, and no field before it is missing."""
-    at, size, shift = 1, 0, 0
-    while True:  # the size of the key
-        byte = kv[at]
-        size |= (byte & 127) << shift
-        at, shift = at + 1, shift + 7
-        if byte < 128:
-            break
-    at += size + 1
-    while kv[at] > 127:  # create_revision
-        at += 1
-    at, revision, shift = at + 2, 0, 0
-    while True:
-        byte = kv[at]
-        revision |= (byte & 127) << shift
-        at, shift = at + 1, shift + 7
-        if byte < 128:
-            return revision
-
-
-def without_value(kv: bytes) -> bytes:
-    message = pb.KeyValue.FromString(kv)
-    message.ClearField("value")
-    return message.SerializeToString()

@@ -20,7 +20,7 @@ class State:
 
     `compacted` is -1 until the first compaction, as in etcd. `size` is the sum over all stored changes of the
     KeyValue's size plus CHANGE_BYTES. As in etcd, a value therefore counts once for each revision that is still
-    readable. `is_upgraded`: the store has format formats.STORE_SHARED, which it keeps.
+    readable. `format` is one of formats.STORES, and never decreases.
     """
 
     applied: int
@@ -28,7 +28,7 @@ class State:
     revision: int
     compacted: int
     size: int
-    is_upgraded: bool
+    format: int
 
     def __init__(
         self,
@@ -37,10 +37,10 @@ class State:
         revision: int = 1,
         compacted: int = -1,
         size: int = 0,
-        is_upgraded: bool = False,
+        format: int = FORMAT,
     ) -> None:
         self.applied, self.term, self.revision, self.compacted = applied, term, revision, compacted
-        self.size, self.is_upgraded = size, is_upgraded
+        self.size, self.format = size, format
 
 
 _STATE: Final = struct.Struct("<BQQQqQ")
@@ -51,18 +51,17 @@ class UnknownFormat(Exception):
 
 
 def pack_state(state: State) -> bytes:
-    format = formats.STORE_SHARED if state.is_upgraded else FORMAT
-    return _STATE.pack(format, state.applied, state.term, state.revision, state.compacted, state.size)
+    return _STATE.pack(state.format, state.applied, state.term, state.revision, state.compacted, state.size)
 
 
 def unpack_state(data: bytes) -> State:
     found = data[0] if data else 0
-    if found not in (FORMAT, formats.STORE_SHARED):
-        raise UnknownFormat(formats.mismatch("the store", found, FORMAT))
+    if found not in formats.STORES:
+        raise UnknownFormat(formats.mismatch("the store", found, formats.STORE_DESCRIBED))
     if len(data) != _STATE.size:
         raise UnknownFormat("the store's state is damaged")
     _, applied, term, revision, compacted, size = _STATE.unpack(data)
-    return State(applied, term, revision, compacted, size, found == formats.STORE_SHARED)
+    return State(applied, term, revision, compacted, size, found)
 
 
 class Sweep(NamedTuple):

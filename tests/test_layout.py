@@ -43,6 +43,7 @@ LAYERS = (
         "storage.tags",
         "storage.failpoint",
         "storage.protobuf",
+        "storage.key_values",
         "storage.row_keys",
     ),
     *("storage.store_state", "storage.proposal_format", "storage.log", "storage.engine"),

@@ -6,7 +6,7 @@
 Every member applies an entry at once and in the log's order, so a write waits for all that were proposed before it.
 Fairness is therefore only possible before the proposal: a *window* bounds the estimated cost of this member's writes in
 flight, and the others wait here. There are two lanes with a window each. A transaction that reads ranges costs as much
-as they have keys, and one that exceeds its window goes alone. Other writes cost what their requests bring with them,
+as it reads keys, and one that exceeds its window goes alone. Other writes cost what their requests bring with them,
 and never wait for the first kind here. Costs only order the proposals, so they need not be the same on every member.
 
 All clients wait while such a transaction is applied. So the requests that arrived meanwhile go before the next one, for
@@ -30,7 +30,9 @@ from cluster.apply.session.callers import Caller
 from cluster.scheduler import Scheduler, Share
 from kvorum import errors, wire
 from storage.engine.rocks_errors import StoreDamaged
+from storage.proposal_format import RESULT_COSTS
 from storage.row_keys import exclusive_end
+from storage.state.costs import returns_first_keys
 from storage.state.ops import Get, Op, Txn
 
 WINDOW = 4096
@@ -38,8 +40,11 @@ WINDOW = 4096
 COST_BYTES: Final = 2048
 RANGE_COST: Final = 32
 
-Ranges = list[tuple[bytes, bytes, int]]
-"""The key, the range end and the revision of each."""
+COUNT_COST: Final = 256
+"""The most that counting a range costs. It scans only the keys at its ends."""
+
+Ranges = list[tuple[bytes, bytes, int, int]]
+"""The key, the range end and the revision of each, and how many of its keys are read at most."""
 
 
 def ranges_read(op: Op, found: Ranges) -> Ranges:
@@ -47,13 +52,14 @@ def ranges_read(op: Op, found: Ranges) -> Ranges:
     if isinstance(op, Txn):
         for compare in op.compare:
             if compare.range_end:
-                found.append((compare.key, compare.range_end, 0))
+                found.append((compare.key, compare.range_end, 0, WINDOW))
         for each in op.success:
             ranges_read(each, found)
         for each in op.failure:
             ranges_read(each, found)
     elif isinstance(op, Get) and op.range_end:
-        found.append((op.key, op.range_end, op.revision))
+        keys_max = 0 if op.count_only else op.limit if returns_first_keys(op) else WINDOW
+        found.append((op.key, op.range_end, op.revision, keys_max))
     return found
 
 
@@ -157,12 +163,14 @@ class WriteQueue:
 
     def _range_cost(self, ranges: Ranges) -> int:
         """It is not worth counting beyond WINDOW. The size of a range in the past is unknown."""
-        cost = 0
-        for key, end, revision in ranges:
+        cost, by_result = 0, self._raft.features.level() >= RESULT_COSTS
+        for key, end, revision, keys_max in ranges:
             try:
                 count = None if revision > 0 else self._keyspace.key_counts.count(key, exclusive_end(key, end))
             except StoreDamaged:  # applying the write reports it
                 count = None
+            if count is not None and by_result:
+                count = min(count, keys_max + COUNT_COST)
             cost += RANGE_COST + (WINDOW if count is None else count)
             if cost >= WINDOW:
                 break

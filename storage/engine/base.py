@@ -95,15 +95,37 @@ class Values(Protocol):
         ...
 
 
+class Rows(Protocol):
+    """An iterator over the pairs of a range, which can skip some without visiting them."""
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]: ...
+
+    def __next__(self) -> tuple[bytes, bytes]: ...
+
+    def seek(self, key: bytes) -> None:
+        """Continue at the first pair from `key` on, which must be above all but the last that was returned."""
+        ...
+
+
 class Engine(Protocol):
     """An ordered map of bytes to bytes, keys compared bytewise."""
 
     def get(self, key: bytes) -> bytes | None: ...
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]: ...
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
+        """With `brief`, the keys are `k` rows, and a large KeyValue can be returned as a brief (storage.key_values)."""
+        ...
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The pairs in [start, end) as of this call. Later writes don't change them."""
+        ...
+
+    def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
+        """Like `scan`. For `brief`, see `get_many`."""
+        ...
+
+    def targets(self) -> Callable[[bytes], bytes | None] | None:
+        """Looks up the KeyValue of a brief by its place, as of this call. None if there can be no briefs."""
         ...
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
@@ -122,9 +144,9 @@ class Engine(Protocol):
         """Write all of `batch` or nothing. It is visible at once, and durable when a later flush covers it."""
         ...
 
-    def share_values(self) -> None:
-        """Allow the layout that stores a large value once, which changes no visible row. The caller has written a state
-        of format formats.STORE_SHARED, or fills a store that is unusable until it does."""
+    def share_values(self, format: int) -> None:
+        """Allow this format's layout for storing a large value once, which changes no visible row. The caller has
+        written a state of that format, or fills a store that is unusable until it does."""
         ...
 
     def convert_values(self) -> bool:
@@ -154,7 +176,8 @@ class Engine(Protocol):
 
     def collect_garbage(self, data_bytes: int) -> bool:
         """Call this regularly with the size of the data. It starts to reclaim the space of dead large values if there
-        are too many, and returns at once whether that is in progress. Raises OSError."""
+        are too many, and to remove deleted rows that slow down scans. Returns at once whether either is in progress.
+        Raises OSError."""
         ...
 
     def begin_defragment(self) -> None:

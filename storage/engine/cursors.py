@@ -1,19 +1,20 @@
 """Iterators over the rows of a store. They are compiled (native/compile.py), since each row costs several calls.
 
-A cursor that hits a damaged block only looks exhausted, so every iteration ends with `check`. rocksdict's value
-iterator is slightly faster, but it cannot report a disk error and would end a scan silently.
+A cursor that hits a damaged block or many deletion markers only looks exhausted, so every iteration ends with `resume`.
+rocksdict's value iterator is slightly faster, but it cannot report a disk error and would end a scan silently.
 
-An iterator advances only when the next row is requested, because very many tombstones can follow the last row that is
+An iterator advances only when the next row is requested, because very many markers can follow the last row that is
 needed. `targets` looks up the target of a reference (storage.engine.references), as of the cursor's creation. Without
-it, values are returned as they are stored. `handle` is only kept alive (storage/engine/rocks_handles.py). Pure.
+it, values are returned as they are stored. `handle` owns the cursor (storage/engine/rocks_handles.py). Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Protocol
 
-from storage.engine.references import SIZE, Lookup, resolved
+from storage import key_values
+from storage.engine.references import Lookup, briefly, is_reference, resolved
 from storage.engine.rocks_errors import translated
 
 
@@ -36,12 +37,21 @@ class Cursor:
         self.step: Callable[[], None] = raw.next
         self._options = options
 
-    def check(self) -> None:
-        """Raises OSError if an error has ended the cursor."""
+    def has_stopped(self) -> bool:
+        """Whether the cursor has no row because of too many deletion markers. Raises OSError if an error has ended
+        it."""
         try:
             self.raw.status()
         except Exception as error:
+            if "Too many internal keys skipped" in str(error):
+                return True
             raise translated(error) from error
+        return False
+
+    def check(self) -> None:
+        """For a cursor that never stops at markers: raises OSError if an error has ended it."""
+        stopped = self.has_stopped()
+        assert not stopped
 
     def release(self) -> None:
         """Destroy the iterator. `key`, `value` and `step` raise OSError from now on."""
@@ -51,76 +61,101 @@ class Cursor:
         self.step = closed
 
 
-class Pairs:
-    """The rows from the cursor's position on."""
+class Handle(Protocol):
+    def seek(self, key: bytes) -> None: ...
 
-    def __init__(self, cursor: Cursor, handle: object, targets: Lookup | None) -> None:
-        self._cursor, self._handle, self._targets = cursor, handle, targets
-        self._consumed = False  # whether the row at the cursor was returned already
+    def resume(self, last: bytes | None) -> bool:
+        """Call this when the cursor has no row. `last` is the last key that it had since its seek. Returns whether it
+        is at the next row now. Raises OSError if an error has ended it."""
+        ...
+
+
+class Pairs:
+    """storage.engine.base.Rows from the cursor's position on."""
+
+    def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None, brief: bool = False) -> None:
+        self._cursor, self._handle, self._targets, self._brief = cursor, handle, targets, brief
+        self._last: bytes | None = None  # the key at the cursor, if it was returned already
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
         return self
 
+    def seek(self, key: bytes) -> None:
+        self._handle.seek(key)
+        self._last = None
+
     def __next__(self) -> tuple[bytes, bytes]:
-        cursor = self._cursor
-        if self._consumed:
+        cursor, last = self._cursor, self._last
+        if last is not None:
             cursor.step()
-        self._consumed = True
-        value = cursor.value()
-        if value is None:
-            self._consumed = False
-            cursor.check()
-            raise StopIteration
         key = cursor.key()
+        if key is None:
+            self._last = None
+            if not self._handle.resume(last):
+                raise StopIteration
+            key = cursor.key()
+        value, targets = cursor.value(), self._targets
         assert key is not None
-        return key, value if self._targets is None else resolved(key, value, self._targets)
+        assert value is not None
+        self._last = key
+        if targets is None or not is_reference(value):
+            return key, value
+        return key, briefly(key, value, targets) if self._brief else resolved(key, value, targets)
 
 
 class Keys:
     """The keys from the cursor's position on."""
 
-    def __init__(self, cursor: Cursor, handle: object) -> None:
+    def __init__(self, cursor: Cursor, handle: Handle) -> None:
         self._cursor, self._handle = cursor, handle
-        self._consumed = False  # whether the row at the cursor was returned already
+        self._last: bytes | None = None
 
     def __iter__(self) -> Iterator[bytes]:
         return self
 
     def __next__(self) -> bytes:
-        cursor = self._cursor
-        if self._consumed:
+        cursor, last = self._cursor, self._last
+        if last is not None:
             cursor.step()
-        self._consumed = True
         key = cursor.key()
         if key is None:
-            self._consumed = False
-            cursor.check()
-            raise StopIteration
+            self._last = None
+            if not self._handle.resume(last):
+                raise StopIteration
+            key = cursor.key()
+            assert key is not None
+        self._last = key
         return key
 
 
 class RowValues:
-    """storage.engine.base.Values of the rows from the cursor's position on."""
+    """storage.engine.base.Values of the rows from the cursor's position on. Fetching the keys too would take a third
+    longer. So only a cursor over `k` rows, whose values contain their keys, may stop at deletion markers."""
 
-    def __init__(self, cursor: Cursor, handle: object, targets: Lookup | None) -> None:
+    def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None) -> None:
         self._cursor, self._handle, self._targets = cursor, handle, targets
-        self._consumed = False
+        self._last: bytes | None = None  # the value at the cursor, if it was returned already
 
     def next_batch(self, count_max: int, bytes_max: int) -> list[bytes]:
         cursor = self._cursor
         found: list[bytes] = []
         size = 0
         while len(found) < count_max and size < bytes_max:
-            if self._consumed:
+            last = self._last
+            if last is not None:
                 cursor.step()
-            self._consumed = True
             value = cursor.value()
             if value is None:
-                self._consumed = False
-                cursor.check()
-                break
-            if len(value) == SIZE and self._targets is not None:
+                self._last = None
+                if not cursor.has_stopped():
+                    break
+                if not self._handle.resume(None if last is None else b"k" + key_values.key_of(last)):
+                    break
+                value = cursor.value()
+                assert value is not None
+            if self._targets is not None and is_reference(value):
                 value = resolved(cursor.key(), value, self._targets)
+            self._last = value
             found.append(value)
             size += len(value)
         return found

@@ -1,10 +1,13 @@
 """Stores a large value once: its `k` row holds the key of its `r` row, a *reference*, instead of a second copy.
 
-    written    k key -> KeyValue       r position -> head, KeyValue
-    stored     k key -> r position     r position -> head, KeyValue
+    written    k key -> KeyValue                  r position -> head, KeyValue
+    stored     k key -> r position, description   r position -> head, KeyValue
 
-The engine on disk resolves a reference on every read. So the keyspace, the hashes and the backups see the same rows
-either way, and members need not agree on which rows are references. A KeyValue never begins with the byte `r`.
+The description (storage.key_values) gives the key's metadata without a read of its value. Format 5 has none.
+
+The engine on disk resolves a reference on every read that does not ask for briefs. So the keyspace, the hashes and the
+backups see the same rows either way, and members need not agree on which rows are references. A KeyValue never begins
+with the byte `r`.
 
 A reference never dangles. It is written in the same batch as its target or after it, and only if the target ends with
 exactly the bytes that it replaces. An `r` row never changes, and the sweep deletes it only after the `k` row has been
@@ -15,18 +18,19 @@ scan resolves references in a snapshot that is as old as its cursor. Pure.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
-from storage import protobuf, row_keys
+from storage import key_values, protobuf, row_keys
 from storage.engine.base import Batch
 from storage.engine.rocks_errors import StoreDamaged
 
 SIZE: Final = 13
-"""The length of a reference."""
+"""The length of a reference without its description."""
 STEP_ROWS, STEP_BYTES = 2000, 1 << 20
 """The limits of one step of `convert`."""
 CONVERTED: Final = b""
-"""The value of row_keys.SHARING once all rows are converted."""
+"""The value of the conversion's cursor once all rows are converted."""
 
 _LATEST: Final = ord("k")
 _REVISION: Final = ord("r")
@@ -36,7 +40,7 @@ Lookup = Callable[[bytes], bytes | None]
 
 def is_reference(stored: bytes) -> bool:
     """Whether the value of a `k` row is a reference."""
-    return len(stored) == SIZE and stored[0] == _REVISION
+    return len(stored) >= SIZE and stored[0] == _REVISION
 
 
 def target(get: Lookup, reference: bytes) -> bytes | None:
@@ -49,21 +53,37 @@ def resolved(row: bytes | None, stored: bytes, targets: Lookup) -> bytes:
     """The value of a row. Raises StoreDamaged if it is a reference for which `targets` has no KeyValue."""
     if not is_reference(stored) or not row or row[0] != _LATEST:
         return stored
-    kv = targets(stored)
+    return required(stored[:SIZE], targets)
+
+
+def required(reference: bytes, targets: Lookup) -> bytes:
+    """The KeyValue with this `r` key. Raises StoreDamaged if there is none."""
+    kv = targets(reference)
     if kv is None:
-        main, sub = row_keys.revision_position(stored)
+        main, sub = row_keys.revision_position(reference)
         raise StoreDamaged(f"the value of a key is missing: revision {main}, sub-revision {sub}")
     return kv
 
 
-def resolve_all(rows: Sequence[bytes], values: list[bytes | None], targets: Lookup) -> None:
-    """Like `resolved`, in place."""
+def briefly(row: bytes, stored: bytes, targets: Lookup) -> bytes:
+    """Like `resolved`, for a `k` row, but a reference with a description becomes a brief."""
+    if not is_reference(stored):
+        return stored
+    return key_values.brief(row[1:], stored[SIZE:]) if len(stored) > SIZE else required(stored, targets)
+
+
+def resolve_all(rows: Sequence[bytes], values: list[bytes | None], targets: Lookup, brief: bool) -> None:
+    """Like `resolved` or `briefly`, in place."""
     for at, stored in enumerate(values):
-        if stored is not None and len(stored) == SIZE:
-            values[at] = resolved(rows[at], stored, targets)
+        if stored is not None and is_reference(stored):
+            values[at] = briefly(rows[at], stored, targets) if brief else resolved(rows[at], stored, targets)
 
 
-def shared(batch: Batch) -> Batch:
+def _reference(row: bytes, kv: bytes, described: bool) -> bytes:
+    return row + key_values.description(kv, row) if described else row
+
+
+def shared(batch: Batch, described: bool) -> Batch:
     """The batch with a reference in each `k` row that repeats one of its large `r` rows. `batch` is not modified."""
     rows, large = batch.rows, row_keys.LARGE_BYTES
     found: dict[bytes, bytes | None] = {}
@@ -72,7 +92,7 @@ def shared(batch: Batch) -> Batch:
             latest = row_keys.LATEST + protobuf.event_key(event)
             kv = rows.get(latest)
             if kv is not None and kv == protobuf.event_kv(event):
-                found[latest] = row
+                found[latest] = _reference(row, kv, described)
     if not found:
         return batch
     result = Batch()
@@ -80,23 +100,37 @@ def shared(batch: Batch) -> Batch:
     return result
 
 
+def cursor_row(described: bool) -> bytes:
+    """Each format has its own conversion."""
+    return row_keys.DESCRIBING if described else row_keys.SHARING
+
+
 def convert(
-    stored: Iterator[tuple[bytes, bytes]], first: Callable[[bytes, bytes], tuple[bytes, bytes] | None], get: Lookup
+    stored: Iterator[tuple[bytes, bytes]],
+    first: Callable[[bytes, bytes], tuple[bytes, bytes] | None],
+    get: Lookup,
+    described: bool,
 ) -> Batch:
-    """One step of replacing the large `k` rows that were written before references were allowed. `stored` are the
-    unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible row."""
+    """One step of replacing the large `k` rows, and the references, that were written in an earlier format. `stored`
+    are the unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible
+    row."""
     batch, size = Batch(), 0
     for count, (row, kv) in enumerate(stored):
         if count >= STEP_ROWS or size >= STEP_BYTES:
-            batch.put(row_keys.SHARING, row)
+            batch.put(cursor_row(described), row)
             return batch
         size += len(row) + len(kv)
-        if len(kv) > SIZE and len(protobuf.put_event(kv)) >= row_keys.LARGE_BYTES:
+        if is_reference(kv):
+            if described and len(kv) == SIZE:
+                whole = required(kv, partial(target, get))
+                size += len(whole)
+                batch.put(row, _reference(kv, whole, described))
+        elif len(kv) > SIZE and len(protobuf.put_event(kv)) >= row_keys.LARGE_BYTES:
             key = row[1:]
             newest = first(row_keys.history_start(key), row_keys.history_end(key))
             if newest is not None:
                 reference = row_keys.revision_key_of(newest[0])
                 if get(reference) == protobuf.put_event(kv):
-                    batch.put(row, reference)
-    batch.put(row_keys.SHARING, CONVERTED)
+                    batch.put(row, _reference(reference, kv, described))
+    batch.put(cursor_row(described), CONVERTED)
     return batch

@@ -50,14 +50,14 @@ from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, Write
 
 from storage import formats, row_keys
 from storage.engine import blob_files, references
-from storage.engine.base import Batch
+from storage.engine.base import Batch, Rows
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import PinnedCopy, data_files
 from storage.engine.cursors import Keys, Pairs, RowValues
 from storage.engine.references import Lookup
 from storage.engine.rocks_compactions import Compactions
 from storage.engine.rocks_errors import StoreDamaged, translated
-from storage.engine.rocks_handles import Handles
+from storage.engine.rocks_handles import CursorHandle, Handles
 from storage.engine.rocks_options import (
     BLOCK_CACHE_BYTES,
     import_options,
@@ -167,15 +167,17 @@ class RocksEngine:
         """Called with the duration of each flush, in the flush thread."""
         self._flusher = _Flusher(self._db, lambda seconds: self.on_flush(seconds))
         self._compactions = Compactions(self._db, self._set_options, self._raise_if_stopped)
+        self._handles.on_waste = self._compactions.waste.add
         self._pinned: PinnedCopy | None = None
         self._closed = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
-        self._shares = self._is_import = False
+        self._shares = self._describes = self._is_import = False
         self._values = ValueCache(value_cache_bytes if access is None else 0)  # a view is read from end to end
         try:
-            if (self._stored(row_keys.STATE) or b"")[:1] == bytes([formats.STORE_SHARED]):
-                self._shares = True
+            format = (self._stored(row_keys.STATE) or b"\0")[0]
+            if format in (formats.STORE_SHARED, formats.STORE_DESCRIBED):
+                self._shares, self._describes = True, format == formats.STORE_DESCRIBED
                 if access is None:
                     self._set_options(BLOB_OPTIONS)
         except OSError:
@@ -196,41 +198,50 @@ class RocksEngine:
 
     def get(self, key: bytes) -> bytes | None:
         value = self._stored(key)
-        if value is not None and len(value) == references.SIZE and self._shares:
+        if value is not None and self._shares:
             return references.resolved(key, value, self._target)
         return value
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         try:
             values = cast(list[bytes | None], self._db.get(list(keys)))
         except Exception as error:
             raise translated(error) from error
         if self._shares:
-            references.resolve_all(keys, values, self._target)
+            references.resolve_all(keys, values, self._target, brief)
         return values
 
     def _targets(self, start: bytes, end: bytes) -> Lookup | None:
-        """Looks up the targets of the references in [start, end) as of this call. None if there cannot be any."""
-        if not self._shares or end <= row_keys.LATEST or start >= row_keys.LATEST_END:
+        """Like `targets`, for the references in [start, end)."""
+        return None if end <= row_keys.LATEST or start >= row_keys.LATEST_END else self.targets()
+
+    def targets(self) -> Lookup | None:
+        if not self._shares:
             return None
         if self._is_import:  # every get would sort the memtable, but a cursor does so only once
             first, last = row_keys.REVISIONS, row_keys.REVISIONS_END
             return partial(references.target, self._handles.cursor(first, last).get)
         return partial(self._values.get, partial(references.target, self._handles.snapshot().get))
 
+    def _cursor(self, start: bytes, end: bytes, options: ReadOptions | None = None) -> CursorHandle:
+        return self._handles.cursor(start, max(start, end), options, may_stop=not self._is_import)
+
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
-        handle, targets = self._handles.cursor(None if reverse else start, end), self._targets(start, end)
         if not reverse:
-            return Pairs(handle.cursor, handle, targets)
-        rows = handle.backwards(start)
+            return self.rows(start, end)
+        rows, targets = self._handles.cursor(None, end).backwards(start), self._targets(start, end)
         return rows if targets is None else ((key, references.resolved(key, value, targets)) for key, value in rows)
+
+    def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
+        handle = self._cursor(start, end)
+        return Pairs(handle.cursor, handle, self._targets(start, end), brief)
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         if start >= end:
             return iter(())
-        handle = self._handles.cursor(start, end)
+        handle = self._cursor(start, end)
         return Keys(handle.cursor, handle)
 
     def values(self, start: bytes, end: bytes, *, once: bool = False) -> RowValues:
@@ -238,7 +249,8 @@ class RocksEngine:
         if once:
             options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
             options.set_readahead_size(READAHEAD_BYTES)
-        handle = self._handles.cursor(start, max(start, end), options)
+        may_stop = start >= row_keys.LATEST and end <= row_keys.LATEST_END and not self._is_import
+        handle = self._handles.cursor(start, max(start, end), options, may_stop=may_stop)
         return RowValues(handle.cursor, handle, self._targets(start, end))
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
@@ -246,23 +258,24 @@ class RocksEngine:
 
     def write(self, batch: Batch) -> None:
         began = time.perf_counter()
-        self._write(references.shared(batch) if self._shares else batch)
+        self._write(references.shared(batch, self._describes) if self._shares else batch)
         self.on_write(len(batch.rows), time.perf_counter() - began)
 
-    def share_values(self) -> None:
+    def share_values(self, format: int) -> None:
         """Begin to write references and blob files. The flush comes first, so that after any crash a store that has
-        either also has the format that says so. Raises OSError."""
+        either also has the format that says so. Descriptions need no flush: they are in later batches than their
+        format. Raises OSError."""
         if not self._shares:
             self.flush()
             self._set_options(BLOB_OPTIONS)
-            self._shares = True
+        self._shares, self._describes = True, format == formats.STORE_DESCRIBED
 
     def convert_values(self) -> bool:
-        start = self._stored(row_keys.SHARING) if self._shares else references.CONVERTED
+        start = self._stored(references.cursor_row(self._describes)) if self._shares else references.CONVERTED
         if start == references.CONVERTED:
             return False
         handle = self._handles.cursor(start or row_keys.LATEST, row_keys.LATEST_END)
-        self._write(references.convert(Pairs(handle.cursor, handle, None), self.first, self._stored))
+        self._write(references.convert(Pairs(handle.cursor, handle, None), self.first, self._stored, self._describes))
         return True
 
     def _set_options(self, options: dict[str, str]) -> None:
@@ -276,17 +289,19 @@ class RocksEngine:
         """Wait out a write stop here and not inside RocksDB. If the flush that a writer waits for there runs out of
         space, RocksDB never wakes the writer. Each new attempt raises the flush's error instead."""
         options = self._unlogged_now
+        self._handles.before_write()
         while True:
             rows = WriteBatch(raw_mode=True)  # rocksdict consumes it
             batch.replay(rows.put, rows.delete, rows.delete_range)
             try:
                 self._db.write(rows, options)
-                return
+                break
             except Exception as error:
                 if "Write stall" not in str(error):
                     raise translated(error) from error
             # Without a stop, writes are only rate-limited. RocksDB's wait for that ends by itself.
             options = self._unlogged_now if self._wait_while_stopped() else self._unlogged
+        self._handles.after_write(batch)
 
     def _wait_while_stopped(self) -> bool:
         """Wait for the end of a write stop, at most STOP_RETRY_SECONDS. Returns False if there was none."""

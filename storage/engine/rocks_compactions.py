@@ -1,4 +1,5 @@
-"""Controls the compactions of a RocksDB store: it suspends them, defragments, and collects the garbage in blob files.
+"""Controls the compactions of a RocksDB store: it suspends them, defragments, and collects garbage: dead values in blob
+files, and the deletion markers that scans meet (storage/engine/marker_waste.py).
 
 One thread runs the manual compactions. RocksDB releases the GIL for them, and automatic compactions continue, so writes
 do not stall. A compaction changes no row and is installed atomically, so a crash at any point is harmless.
@@ -31,6 +32,7 @@ from storage.disk_space import COMPACTION_BYTES, FLUSHES_BYTES
 from storage.engine import blob_files, blob_garbage
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import data_files
+from storage.engine.marker_waste import MarkerWaste
 from storage.engine.rocks_errors import translated
 from storage.failpoint import hit
 
@@ -62,6 +64,7 @@ class Compactions:
         self._closing = False
         self._suspended = False
         self._errors_checked = 0
+        self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
 
     def _property(self, name: str) -> int:
@@ -125,9 +128,17 @@ class Compactions:
             if not self._collection.done():
                 return True
             self._end_collection(self._collection)
-        blobs = self.blob_bytes()
-        if not blobs.total or self._suspended or self._busy or time.monotonic() < self._collect_after:
+        if self._suspended or self._busy or time.monotonic() < self._collect_after:
             return False
+        self._begin_collection(data_bytes)
+        if self._collection is None:
+            self._begin_purge()
+        return self._collection is not None
+
+    def _begin_collection(self, data_bytes: int) -> None:
+        blobs = self.blob_bytes()
+        if not blobs.total:
+            return
         self._overhead = min(self._overhead, max(0, blobs.live - data_bytes))
         uncounted = blobs.live - data_bytes - self._overhead
         waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
@@ -138,7 +149,22 @@ class Compactions:
             self._collection = self._thread.submit(self._count_garbage, data_bytes)
         elif waste > allowance:
             self._collection = self._thread.submit(self._collect, allowance // 2)
-        return self._collection is not None
+
+    def _begin_purge(self) -> None:
+        candidates = self.waste.candidates()
+        tables = self._db.live_files() if candidates else []
+        for one in candidates:
+            # The tables of level 0 span all keys, so all of them are merged with the whole next level.
+            upper = sorted({0, *[table["level"] for table in tables]})[:2]
+            size = self._property("cur-size-all-mem-tables") + sum(
+                table["size"]
+                for table in tables
+                if table["level"] in upper or (table["start_key"] <= one.end and one.start <= table["end_key"])
+            )
+            if size <= min(one.bytes_max, _files.free_bytes(self._db.path()) - FLUSHES_BYTES):
+                self.waste.forget(one.start, one.end)
+                self._collection = self._thread.submit(self._compact, one.start, one.end, _to_last_level())
+                return
 
     def _end_collection(self, collection: Future[None]) -> None:
         self._collection = None
@@ -181,11 +207,9 @@ class Compactions:
 
     def _compact_table(self, name: str) -> None:
         """Rewrite a table, unless an automatic compaction has just done so."""
-        options = CompactOptions()
-        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         for table in self._db.live_files():
             if table["name"] == f"/{name}":
-                self._compact(table["start_key"], table["end_key"], options)
+                self._compact(table["start_key"], table["end_key"], _to_last_level())
 
     def _compact_all(self) -> None:
         try:
@@ -213,6 +237,13 @@ class Compactions:
             self._db.cancel_all_background(False)
         self._thread.shutdown()
         return cancelled
+
+
+def _to_last_level() -> CompactOptions:
+    """Otherwise a table can be moved to the last level as it is."""
+    options = CompactOptions()
+    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    return options
 
 
 def _no_space() -> OSError:

@@ -6,26 +6,64 @@ moved there meanwhile, these are the files of that store.
 
 So a rocksdict iterator or snapshot is referenced only by a handle. A reader keeps its handle alive, and `Handles` knows
 all that are alive. A reader whose handle was released gets an OSError.
+
+A forward scan *stops* after MARKERS_MAX deletion markers in a row. Its handle then finds the next row with other
+iterators, which avoid the known gaps (storage/engine/gaps.py). They must see the same state, and rocksdict cannot open
+an iterator on a snapshot. So before a write, each open scan gets a *twin* that never stops, and uses only that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from weakref import WeakSet
 
 from rocksdict import Rdict, ReadOptions, Snapshot
 
+from storage.engine.base import Batch
 from storage.engine.cursors import Cursor, closed
+from storage.engine.gaps import Gaps
 from storage.engine.rocks_errors import translated
+
+MARKERS_MAX = 32
+"""A stop costs as much as about 64 markers. RocksDB also counts up to 9 old versions of a row."""
+FREE_SECONDS = 0.0001
+"""The time that a scan may spend in stops before it counts as wasted. Joining the gaps of a queue takes less."""
 
 
 class CursorHandle:
     """A compiled class such as Cursor cannot have weak references."""
 
-    __slots__ = ("__weakref__", "cursor")
+    __slots__ = ("__weakref__", "_free", "_handles", "_position", "cursor", "end", "may_stop", "twin")
 
-    def __init__(self, cursor: Cursor) -> None:
-        self.cursor = cursor
+    def __init__(self, handles: Handles, cursor: Cursor, end: bytes, may_stop: bool) -> None:
+        self._handles, self.cursor, self.end, self.may_stop = handles, cursor, end, may_stop
+        self.twin: Cursor | None = None
+        self._position = b""  # of the last seek
+        self._free = FREE_SECONDS
+
+    def seek(self, key: bytes) -> None:
+        if self.cursor.raw is None:
+            closed()
+        self._position = self._handles.gaps.skip(key) if self.may_stop and self.twin is None else key
+        self.cursor.raw.seek(self._position)
+
+    def resume(self, last: bytes | None) -> bool:
+        """See storage.engine.cursors.Handle."""
+        if not self.cursor.has_stopped():
+            return False
+        start, began = self._position if last is None else last + b"\0", time.thread_time()
+        found = self._handles.first_key(start, self.end) if self.twin is None else _first_key(self.twin, start)
+        self._position = self.end if found is None else found
+        self.cursor.raw.seek(self._position)
+        self.cursor.check()
+        seconds = time.thread_time() - began
+        if self.twin is None:
+            self._handles.gaps.add(start, self._position, seconds)
+        if seconds > self._free:
+            self._handles.on_waste(start, self._position, self.end, seconds - self._free)
+        self._free = max(0.0, self._free - seconds)
+        return found is not None
 
     def get(self, key: bytes) -> bytes | None:
         """Look up a row as of the cursor's creation."""
@@ -47,6 +85,14 @@ class CursorHandle:
 
     def release(self) -> None:
         self.cursor.release()
+        if self.twin is not None:
+            self.twin.release()
+
+
+def _first_key(cursor: Cursor, start: bytes) -> bytes | None:
+    cursor.raw.seek(start)
+    cursor.check()
+    return cursor.key()
 
 
 class SnapshotHandle:
@@ -76,22 +122,53 @@ class Handles:
     def __init__(self, db: Rdict) -> None:
         self._db = db
         self._alive: WeakSet[CursorHandle | SnapshotHandle] = WeakSet()
+        self._needs_twins = False
+        self.gaps = Gaps()
+        self.on_waste: Callable[[bytes, bytes, bytes, float], None] = lambda start, end, bound, seconds: None
+        """Called with a range in which markers have cost a scan that time. `bound` is the end of the scan's range."""
 
-    def cursor(self, start: bytes | None, end: bytes, options: ReadOptions | None = None) -> CursorHandle:
-        """A cursor over the rows below `end`. It is at the first row from `start` on, or at the last row for None.
-
-        The bound keeps it from scanning tombstones beyond its end. rocksdict's lower bound sets the upper one, too, so
-        it is not used.
-        """
+    def cursor(
+        self, start: bytes | None, end: bytes, options: ReadOptions | None = None, *, may_stop: bool = False
+    ) -> CursorHandle:
+        """A cursor over the rows below `end`. It is at the first row from `start` on, or at the last row for None."""
         options = options or ReadOptions()
-        options.set_iterate_upper_bound(end)
-        handle = CursorHandle(Cursor(self._db.iter(options), options))
+        if may_stop:
+            options.set_max_skippable_internal_keys(MARKERS_MAX)
+            self._needs_twins = True
+        handle = CursorHandle(self, self._opened(end, options), end, may_stop)
         self._alive.add(handle)
         if start is None:
             handle.cursor.raw.seek_to_last()
         else:
-            handle.cursor.raw.seek(start)
+            handle.seek(start)
         return handle
+
+    def _opened(self, end: bytes, options: ReadOptions) -> Cursor:
+        """The bound keeps a cursor from scanning markers beyond its end. rocksdict's lower bound sets the upper one,
+        too, so it is not used."""
+        options.set_iterate_upper_bound(end)
+        return Cursor(self._db.iter(options), options)
+
+    def first_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The first key in [start, end) now. Only the parts between the gaps are read."""
+        while (start := self.gaps.skip(start)) < end:
+            stop = self.gaps.next_start(start, end)
+            handle = self.cursor(start, stop)
+            handle.cursor.check()
+            if (key := handle.cursor.key()) is not None:
+                return key
+            start = stop
+        return None
+
+    def before_write(self) -> None:
+        if self._needs_twins:
+            for handle in self._alive:
+                if isinstance(handle, CursorHandle) and handle.may_stop and handle.twin is None:
+                    handle.twin = self._opened(handle.end, ReadOptions())
+            self._needs_twins = False
+
+    def after_write(self, batch: Batch) -> None:
+        self.gaps.written(batch)
 
     def snapshot(self) -> SnapshotHandle:
         handle = SnapshotHandle(self._db.snapshot())

@@ -13,10 +13,10 @@ write fails, they stay pending: no read misses them, and no flush begins without
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from storage.engine.base import Batch, Engine, Values
+from storage.engine.base import Batch, Engine, Rows, Values
 from storage.engine.blob_garbage import BlobBytes
 
 ROWS_MAX: Final = 1024
@@ -51,8 +51,8 @@ class WriteBuffer:
         rows = self._pending.rows
         return rows[key] if key in rows else self._engine.get(key)
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        rows, found = self._pending.rows, self._engine.get_many(keys)
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
+        rows, found = self._pending.rows, self._engine.get_many(keys, brief=brief)
         for at, key in enumerate(keys):
             if key in rows:
                 found[at] = rows[key]
@@ -60,6 +60,12 @@ class WriteBuffer:
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._drained().scan(start, end, reverse=reverse)
+
+    def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
+        return self._drained().rows(start, end, brief=brief)
+
+    def targets(self) -> Callable[[bytes], bytes | None] | None:
+        return self._drained().targets()
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         return self._drained().scan_keys(start, end)
@@ -70,8 +76,8 @@ class WriteBuffer:
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return self._drained().first(start, end)
 
-    def share_values(self) -> None:
-        self._drained().share_values()
+    def share_values(self, format: int) -> None:
+        self._drained().share_values(format)
 
     def convert_values(self) -> bool:
         return self._engine.convert_values()

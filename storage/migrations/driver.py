@@ -146,10 +146,10 @@ def _inspect(member: Member) -> Outdated:
         if wal is not None:
             raise
         return Outdated(None, None)  # the apply process gets the same error, and replaces a damaged store
-    if store in (None, formats.STORE, formats.STORE_SHARED):
+    if store is None or store in formats.STORES:
         return Outdated(wal, None)
     if store not in [step.source for step in steps.STORE_STEPS]:
-        raise _unreadable(f"the store in {member.store}", store, formats.STORE)
+        raise _unreadable(f"the store in {member.store}", store, formats.STORE_DESCRIBED)
     if not detection.segments(member.wal_dir):
         raise _no_wal(member)
     return Outdated(wal, store)

@@ -25,7 +25,9 @@ class EndedRows:
         self._starts: list[bytes] = []
         self._ends: list[bytes] = []
 
-    def live_rows(self, ending: dict[int, int], start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def live_rows(
+        self, ending: dict[int, int], start: bytes, end: bytes, brief: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows in [start, end) that no lease in `ending` has deleted. Valid only until the commit."""
         while start < end:
             at = bisect_right(self._starts, start)
@@ -34,7 +36,7 @@ class EndedRows:
                 continue
             stop = min(end, self._starts[at]) if at < len(self._starts) else end
             size = 0
-            for row, kv in self._engine.scan(start, stop):
+            for row, kv in self._engine.rows(start, stop, brief=brief):
                 if is_ended(ending, kv):
                     size += KEY_BYTES + len(kv)
                     continue

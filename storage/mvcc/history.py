@@ -12,11 +12,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from storage import protobuf, row_keys
-from storage.engine.base import Engine, is_step_full
+from storage.engine.base import Engine, Rows, is_step_full
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered, tombstone_of
-from storage.mvcc.reads import Entries
+from storage.mvcc.states import Entries
+
+SKIPS_MAX: Final = 2
+"""After this many unwanted versions of a key, a scan seeks past the others. A seek costs as much as three rows."""
+_REVISIONS: Final = ord("r")
 
 STEP_ROWS, STEP_VALUES = 500, 100
 """The maximum number of rows that a step of `revision_changes` reads, and of previous values that it loads."""
@@ -48,7 +53,7 @@ class Change:
 
 
 class HistoricalState:
-    """The keys after change (revision, sub), by default at the end of `revision`. Implements storage.mvcc.reads.State.
+    """The keys after change (revision, sub), by default at the end of `revision`. Implements storage.mvcc.states.State.
 
     A handle is the `r` key of the value, and `load` fetches it. A compaction can delete that row, so a caller that
     loads in a later slice must first check the compaction revision.
@@ -63,11 +68,10 @@ class HistoricalState:
         self._bound = row_keys.history_bound(revision, sub)
 
     def get(self, key: bytes) -> bytes | None:
-        row = self.find(key)
-        return None if row is None else self.load([row])[0]
+        handle = self.find(key)
+        return None if handle is None else self.load_one(handle, False)
 
     def find(self, key: bytes) -> bytes | None:
-        """The handle of the key."""
         found = self._row(key)
         return None if found is None else _event_key(found[0])
 
@@ -89,40 +93,59 @@ class HistoricalState:
     def keys(self, start: bytes, end: bytes | None) -> None:
         return None
 
-    def entries(self, start: bytes, end: bytes | None) -> Entries:
+    def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
+        return self._newest(self._history(start, end))
+
+    def _history(self, start: bytes, end: bytes | None) -> Rows:
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
-        return self._newest(self._engine.scan(row_keys.history_start(start), upper))
+        return self._engine.rows(row_keys.history_start(start), upper)
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
         return None
 
     def covered(self, tombstone: RangeTombstone) -> Entries:
         """The keys of this state that the range tombstone deletes."""
-        return self._newest(self._engine.scan(tombstone.low, tombstone.high), tombstone.lease)
+        return self._newest(self._engine.rows(tombstone.low, tombstone.high), tombstone.lease)
 
     def _ended(self, change: bytes, head: bytes) -> bool:
         return is_uncovered(self._uncovered, change) or any(
             tombstone.ended(change, head) for tombstone in self._tombstones
         )
 
-    def _newest(self, entries: Iterator[tuple[bytes, bytes]], lease: int = 0) -> Entries:
+    def _newest(self, entries: Rows, lease: int = 0) -> Entries:
         """Select each key's visible change from `h` rows. If `lease` is set, select only the keys of that lease."""
-        bound, done = self._bound, b""
+        bound, done, skips = self._bound, b"", 0
         for entry, head in entries:
             owner = entry[:-12]
             if owner == done or entry[-12:] < bound:
-                yield None  # superseded, or later than the revision
+                skips += 1  # superseded, or later than the revision
+                if skips == SKIPS_MAX:
+                    entries.seek(row_keys.older_end(entry) if owner == done else owner + bound)
+                    skips = 0
+                yield None
                 continue
-            done = owner
+            done, skips = owner, 0
             if not head or (lease and row_keys.lease_in_history(head) != lease):
                 yield None
             else:
                 yield None if self._hides and self._ended(entry, head) else (entry, _event_key(entry))
 
-    def load(self, handles: list[bytes]) -> list[bytes]:
-        events = self._engine.get_many(handles)
-        assert None not in events, "a readable revision has lost its value"
-        return [protobuf.event_kv(event) for event in events if event is not None]
+    def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
+        rows = [handle for handle in handles if handle[0] == _REVISIONS]
+        events = iter(self._engine.get_many(rows) if rows else [])
+        return [_kv(next(events)) if one[0] == _REVISIONS else self._load_latest(one, brief) for one in handles]
+
+    def load_one(self, handle: bytes, brief: bool) -> bytes:
+        return _kv(self._engine.get(handle)) if handle[0] == _REVISIONS else self._load_latest(handle, brief)
+
+    def _load_latest(self, handle: bytes, brief: bool) -> bytes:
+        """Load a handle that is not an `r` key. Here, that is a KeyValue which was loaded before."""
+        return handle
+
+
+def _kv(event: bytes | None) -> bytes:
+    assert event is not None, "a readable revision has lost its value"
+    return protobuf.event_kv(event)
 
 
 def _event_key(entry: bytes) -> bytes:

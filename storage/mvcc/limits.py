@@ -43,6 +43,8 @@ DELETION_BYTES = 16 << 20
 
 KEY_BYTES: Final = fast_path.KEY_BYTES
 """The fixed cost of examining a key, added to its size. It also applies to a missing key."""
+COUNTED_BYTES: Final = 128
+"""The cost of a key that is only counted."""
 SCAN_BYTES = 64 << 10
 """The cost of opening a range scan or a past revision."""
 WRITE_FACTOR: Final = 4

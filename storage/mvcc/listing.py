@@ -13,7 +13,7 @@ from storage.engine.base import Engine
 from storage.mvcc import pages
 from storage.mvcc.pages import KeyRange
 from storage.mvcc.range_tombstones import is_ended
-from storage.mvcc.reads import LatestState
+from storage.mvcc.states import LatestState
 
 
 def page(
@@ -30,7 +30,7 @@ def page(
                 response.cursor = cursor
                 return response
             cost += pages.SEEK_COST
-            for entry in rows.entries(cursor, end):
+            for entry in rows.entries(cursor, end, brief=True):
                 assert entry is not None
                 key, kv = entry[0][1:], entry[1]
                 cost += pages.ROW_COST + len(kv)

@@ -7,11 +7,13 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from storage import row_keys
+from storage import key_values, row_keys
 from storage.engine.base import Engine
 from storage.mvcc.ended_rows import EndedRows
+from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import is_ended
-from storage.mvcc.reads import Entries, LatestState
+from storage.mvcc.recent import RecentKeys
+from storage.mvcc.states import Entries, LatestState
 
 CACHE_BYTES = 16 << 20
 FETCH_KEYS: Final = 16
@@ -19,42 +21,51 @@ FETCH_KEYS: Final = 16
 
 
 class Overlay:
-    """Implements storage.mvcc.reads.State. A change is an encoded KeyValue, or None for a deleted key.
+    """Implements storage.mvcc.states.State. A change is an encoded KeyValue, or None for a deleted key.
 
-    The overlay also caches lookups, up to about CACHE_BYTES. That is safe because the engine does not change during a
-    transaction.
+    The overlay also caches lookups, which can be briefs, up to about CACHE_BYTES. That is safe because the engine does
+    not change during a transaction.
 
     Args:
-      ending: as for LatestState.
+      ending, key_counts: as for LatestState.
     """
 
-    def __init__(self, engine: Engine, ending: dict[int, int]) -> None:
+    def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
         self._engine, self._ending = engine, ending
-        self._below = LatestState(engine, ending)
+        self._below = LatestState(engine, ending, key_counts)
+        self.recent = RecentKeys()
+        """The keys that the changes create and delete, other than by range tombstones. The writer adds them."""
         self.kvs: dict[bytes, bytes | None] = {}
         self._ended_rows: EndedRows | None = None
         self._bytes_left = CACHE_BYTES  # for caching lookups
         self._order: list[bytes] | None = None  # the keys of `kvs`, kept sorted from the first range on
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of stored `k` rows that are deleted
 
-    def fetch(self, keys: list[bytes]) -> None:
+    def fetch(self, keys: list[bytes], *, brief: bool) -> None:
         """Load many keys into `kvs`, until the cache is full."""
         kvs = self.kvs
         missing = list({key: None for key in keys if key not in kvs})
-        if len(missing) == 1 and self._bytes_left > 0:
-            self.get(missing[0])
-            return
         for at in range(0, len(missing), FETCH_KEYS):
             if self._bytes_left <= 0:
                 return
             some = missing[at : at + FETCH_KEYS]
-            for key, kv in zip(some, self._below.get_many(some), strict=True):
+            for key, kv in zip(some, self._below.get_many(some, brief=brief), strict=True):
                 self._keep(key, None if self._cleared and self._is_cleared(key) else kv)
 
     def get(self, key: bytes) -> bytes | None:
         if key in self.kvs:
-            return self.kvs[key]
-        kv = None if self._cleared and self._is_cleared(key) else self._below.get(key)
+            kv = self.kvs[key]
+            if kv is None or not key_values.place_of(kv):
+                return kv
+        return self._looked_up(key, False)
+
+    def find(self, key: bytes) -> bytes | None:
+        return self.kvs[key] if key in self.kvs else self._looked_up(key, True)
+
+    def _looked_up(self, key: bytes, brief: bool) -> bytes | None:
+        kv = None
+        if not (self._cleared and self._is_cleared(key)):
+            kv = self._below.find(key) if brief else self._below.get(key)
         if self._bytes_left > 0:
             self._keep(key, kv)
         return kv
@@ -106,32 +117,39 @@ class Overlay:
     def keys(self, start: bytes, end: bytes | None) -> None:
         return None
 
-    def entries(self, start: bytes, end: bytes | None) -> Entries:
+    def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
         """See State. The iterator is valid only until the commit. Each pair's first item is one byte plus the user
         key."""
         if not self._ending:
-            return self.lasting_entries(start, end)
+            return self.lasting_entries(start, end, brief)
         ended = self._ended_rows = self._ended_rows or EndedRows(self._engine)
         below = chain.from_iterable(
-            [ended.live_rows(self._ending, first, last) for first, last in self._uncleared(start, end)]
+            [ended.live_rows(self._ending, first, last, brief) for first, last in self._uncleared(start, end)]
         )
-        return _merged(below, self.changed(start, end))
+        return _merged(below, self._over(start, end, brief))
 
-    def lasting_entries(self, start: bytes, end: bytes | None) -> Entries:
+    def lasting_entries(self, start: bytes, end: bytes | None, brief: bool) -> Entries:
         """Like `entries`, but the iterator stays valid after the commit."""
-        over = self.changed(start, end)
-        below = self._below.entries(start, end)
+        over = self._over(start, end, brief)
         if self._cleared:
-            below = chain.from_iterable([self._below.rows(first, last) for first, last in self._uncleared(start, end)])
+            parts = [self._below.rows(first, last, brief) for first, last in self._uncleared(start, end)]
+            return _merged(chain.from_iterable(parts), over)
+        below = self._below.entries(start, end, brief=brief)
         return _merged(below, over) if over else below
 
+    def _over(self, start: bytes, end: bytes | None, brief: bool) -> list[tuple[bytes, bytes | None]]:
+        """Like `changed`. A cached brief is left out unless briefs are wanted, so that the stored row shows."""
+        over = self.changed(start, end)
+        return over if brief else [pair for pair in over if pair[1] is None or not key_values.place_of(pair[1])]
+
     def count(self, start: bytes, end: bytes | None) -> int | None:
-        return None
+        stored = None if self._cleared or self._ending else self._below.count(start, end)
+        return None if stored is None else stored + self.recent.growth(0, start, end)
 
     def items(self, start: bytes, end: bytes | None) -> Iterator[object]:
         """Like `lasting_entries`, but cheaper, for callers that only count."""
         if self._ending or self.changed(start, end):
-            return self.lasting_entries(start, end)
+            return self.lasting_entries(start, end, True)
         return chain.from_iterable([self._engine.scan_keys(first, last) for first, last in self._uncleared(start, end)])
 
     def _uncleared(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes]]:
@@ -147,8 +165,11 @@ class Overlay:
             parts = [part for part in left if part[0] < part[1]]
         return parts
 
-    def load(self, handles: list[bytes]) -> list[bytes]:
-        return handles
+    def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
+        return self._below.load(handles, brief)
+
+    def load_one(self, handle: bytes, brief: bool) -> bytes:
+        return self._below.load_one(handle, brief)
 
 
 def _rows(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
@@ -161,6 +182,9 @@ def _merged(below: Entries, over: list[tuple[bytes, bytes | None]]) -> Entries:
     for entry in below:
         if entry is None:
             yield None
+            continue
+        if at == len(over):
+            yield entry
             continue
         key = entry[0][1:]
         while at < len(over) and over[at][0] < key:

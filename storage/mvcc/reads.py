@@ -10,25 +10,27 @@ Clients' reads run one slice at a time, so that other requests are served in bet
 applied runs all slices at once. All parts of one request share a Meter, so that many small reads are sliced like one
 large read.
 
-`count` is the number of selected keys before filters and limit. storage.mvcc.key_counts provides it without a scan for
-the latest state, but not for a historical one. A client that pages through a large range at a fixed revision would scan
-the whole range for every page. PageCounts avoids that by remembering how many keys remain after each page.
+A value is loaded only if it is returned or sorted by. All other steps work on briefs (storage.key_values).
+
+`count` is the number of selected keys before filters and limit. It needs no scan in the latest state and in recent ones
+(storage.mvcc.recent). A client that pages through a large range at an older revision would scan the whole range for
+every page. PageCounts avoids that by remembering how many keys remain after each page.
 
 The bodies built here are RangeResponse without its header. Pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from collections.abc import Generator, Iterator
+from typing import Final, TypeVar
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage import protobuf, row_keys, tags
-from storage.engine.base import Engine, Values
-from storage.mvcc.key_counts import KeyCounts
-from storage.mvcc.range_tombstones import is_ended
+from storage import key_values, protobuf, tags
+from storage.engine.base import Values
+from storage.mvcc.selection import Bounds, Order, bounds_of, order_of
 from storage.mvcc.sorted_runs import SortedRuns
+from storage.mvcc.states import Entries, State, View
 from storage.protobuf import varint
 from storage.row_keys import exclusive_end
 
@@ -36,9 +38,6 @@ T = TypeVar("T")
 Steps = Generator[None, None, T]
 ResponseBody = bytes | Steps[bytes]
 """A response without its header, or the steps that build it."""
-Entries = Iterator[tuple[bytes, bytes] | None]
-"""Yields for each key, in order, an opaque engine key and a handle for `State.load`. It yields None for a skipped row,
-so that the caller can account for the work."""
 
 SLICE_BYTES = 1 << 20
 KEY_COST: Final = SLICE_BYTES // 2000
@@ -51,114 +50,11 @@ PIECE_BYTES: Final = 256 << 10
 _BATCH_KEYS: Final = 64
 """How many values are fetched at once if their sizes are known."""
 _LOAD_KEYS: Final = 16
-"""How many handles are loaded at once. A handle of a historical state does not reveal the size of its value."""
+"""How many handles are loaded at once. A handle can stand for a large value."""
 _PAGE_LOAD_KEYS = 8
 """The same for `page_steps`, which can exceed its size limit by this many values."""
-NO_LIMIT = 1 << 63
+NO_LIMIT: Final = 1 << 60
 _MORE: Final = tags.RANGE_RESPONSE_MORE + tags.TRUE
-
-
-class State(Protocol):
-    """A keyspace at one moment."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """The encoded KeyValue."""
-        ...
-
-    def entries(self, start: bytes, end: bytes | None) -> Entries:
-        """The keys in [start, end), in order, as of this call. An `end` of None means unbounded."""
-        ...
-
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> Values | None:
-        """A cursor over the range's encoded KeyValues, or None if the engine cannot supply them directly. `limited`
-        means that the caller might need only the first few."""
-        ...
-
-    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
-        """The range's engine keys, to count them without reading large values. None exactly if `values` is."""
-        ...
-
-    def count(self, start: bytes, end: bytes | None) -> int | None:
-        """The number of keys in [start, end) as of this call, or None if counting them requires a scan."""
-        ...
-
-    def load(self, handles: list[bytes]) -> list[bytes]:
-        """The encoded KeyValues."""
-        ...
-
-
-class View(Protocol):
-    """The states that a request can read: the latest, and historical ones from the compaction revision on."""
-
-    @property
-    def head(self) -> int:
-        """The revision of `latest`. Within a writing transaction, this is the revision being created."""
-        ...
-
-    @property
-    def revision(self) -> int:
-        """The newest revision that a request can specify."""
-        ...
-
-    @property
-    def compacted(self) -> int: ...
-
-    @property
-    def latest(self) -> State: ...
-
-    def past(self, revision: int) -> State: ...
-
-
-class LatestState:
-    """The latest committed state. A handle is the KeyValue itself.
-
-    Args:
-      ending: the keys of these leases are deleted, although their rows still exist (RangeTombstones.ending).
-      key_counts: the counts for this state, if available.
-    """
-
-    def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
-        self._engine, self._ending, self._key_counts = engine, ending, key_counts
-
-    def get(self, key: bytes) -> bytes | None:
-        kv = self._engine.get(b"k" + key)
-        return None if kv is None or (self._ending and is_ended(self._ending, kv)) else kv
-
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        kvs = self._engine.get_many([b"k" + key for key in keys])
-        if self._ending:
-            return [None if kv is None or is_ended(self._ending, kv) else kv for kv in kvs]
-        return kvs
-
-    def entries(self, start: bytes, end: bytes | None) -> Entries:
-        return self.rows(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
-
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> Values | None:
-        if self._ending:
-            return None
-        once = not limited and self._key_counts is not None and self._key_counts.is_large(start, end)
-        return self._engine.values(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end, once=once)
-
-    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
-        if self._ending:
-            return None
-        return self._engine.scan_keys(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
-
-    def rows(self, start: bytes, end: bytes) -> Entries:
-        """Like `entries`, for a range of engine keys."""
-        entries = self._engine.scan(start, end)
-        return _without(self._ending, entries) if self._ending else entries
-
-    def count(self, start: bytes, end: bytes | None) -> int | None:
-        return None if self._key_counts is None or self._ending else self._key_counts.count(start, end)
-
-    def load(self, handles: list[bytes]) -> list[bytes]:
-        return handles
-
-
-def _without(ending: dict[int, int], entries: Iterator[tuple[bytes, bytes]]) -> Entries:
-    for entry in entries:
-        yield None if is_ended(ending, entry[1]) else entry
 
 
 class Meter:
@@ -236,23 +132,26 @@ def range_steps(
     b""."""
     state = _state(view, request)
     if not request.range_end:
-        return _completed(_one(state.get(request.key), request))
-    end = exclusive_end(request.key, request.range_end)
+        return _completed(_one(state, request))
+    start, end = request.key, exclusive_end(request.key, request.range_end)
     if request.count_only:
-        known = state.count(request.key, end)
+        known = state.count(start, end)
         if known is not None:
             return _completed(_count(known))
-        keys = state.keys(request.key, end)
-        return _counted(state.entries(request.key, end) if keys is None else keys, meter)
-    passes, rank = revision_filter(request), _rank(request)
-    if passes is not None or rank is not None:
-        return _selected(state.entries(request.key, end), state, request, meter, passes, rank, parts)
-    limited = request.limit > 0
-    known = state.count(request.key, end) if limited else None
-    keys = state.keys(request.key, end) if limited and known is None else None
-    values = state.values(request.key, end, limited=limited)
-    entries = state.entries(request.key, end) if values is None else iter(())
-    return _page(values, keys, entries, state, request, meter, counts or PageCounts(), view.head, known, parts)
+        keys = state.keys(start, end)
+        return _counted(state.entries(start, end, brief=True) if keys is None else keys, meter)
+    bounds, order, limited = bounds_of(request), order_of(request), request.limit > 0
+    counts, revision = counts or PageCounts(), request.revision if request.revision > 0 else view.head
+    known = None
+    if limited and order is None:
+        known = counts.get(start, request.range_end, revision)
+        known = state.count(start, end) if known is None else known
+    if bounds is not None or order is not None:
+        return _filtered(state.entries(start, end, brief=True), state, request, meter, bounds, order, known, parts)
+    values = None if request.keys_only else state.values(start, end, limited=limited)
+    keys = state.keys(start, end) if limited and known is None and values is not None else None
+    entries = state.entries(start, end, brief=True) if values is None else iter(())
+    return _page(values, keys, entries, state, request, meter, counts, revision, known, parts)
 
 
 def page_steps(
@@ -263,15 +162,14 @@ def page_steps(
     like `range_steps`."""
     state = _state(view, request)
     end = exclusive_end(request.key, request.range_end) if request.range_end else request.key + b"\0"
-    values = state.values(request.key, end, limited=False)
+    values = None if request.keys_only else state.values(request.key, end, limited=False)
     if values is not None:
-        return _page_of_values(values, request.keys_only, meter, page, keys_max, bytes_max)
-    return _page_of_entries(state.entries(request.key, end), state, request.keys_only, meter, page, keys_max, bytes_max)
+        return _page_of_values(values, meter, page, keys_max, bytes_max)
+    entries = state.entries(request.key, end, brief=True)
+    return _page_of_entries(entries, state, request.keys_only, meter, page, keys_max, bytes_max)
 
 
-def _page_of_values(
-    values: Values, keys_only: bool, meter: Meter, page: Page, keys_max: int, bytes_max: int
-) -> Steps[bytes]:
+def _page_of_values(values: Values, meter: Meter, page: Page, keys_max: int, bytes_max: int) -> Steps[bytes]:
     page.count, page.last, page.more = 0, b"", False
     parts: list[bytes] = []
     size, last = 0, b""
@@ -281,7 +179,7 @@ def _page_of_values(
             break
         page.count += len(kvs)
         last = kvs[-1]
-        parts.append(_fields(kvs, keys_only))
+        parts.append(_fields(kvs, False))
         size += len(parts[-1])
         meter.kept += len(parts[-1])
         if meter.charge(KEY_COST * len(kvs) + sum(map(len, kvs))):
@@ -289,7 +187,7 @@ def _page_of_values(
     else:
         page.more = bool(values.next_batch(1, 1))
     if last:
-        page.last = pb.KeyValue.FromString(last).key
+        page.last = key_values.key_of(last)
     return b"".join(parts)
 
 
@@ -303,9 +201,9 @@ def _page_of_entries(
 
     def load() -> None:
         nonlocal size, last
-        for kv in state.load(handles):
+        for kv in state.load(handles, keys_only):
             last = kv
-            returned = protobuf.without_value(kv) if keys_only else kv
+            returned = key_values.without_value(kv) if keys_only else kv
             parts.append(protobuf.field(tags.RANGE_RESPONSE_KVS, returned))
             size += len(returned)
             meter.kept += len(returned)
@@ -327,14 +225,14 @@ def _page_of_entries(
             yield
     load()
     if last:
-        page.last = pb.KeyValue.FromString(last).key
+        page.last = key_values.key_of(last)
     return b"".join(parts)
 
 
 def range_response(view: View, request: pb.RangeRequest) -> bytes:
     """Like `range_steps`, all steps at once."""
     if not request.range_end:
-        return _one(_state(view, request).get(request.key), request)
+        return _one(_state(view, request), request)
     return run_steps(range_steps(view, request, Meter()))
 
 
@@ -351,14 +249,18 @@ def _completed(body: bytes) -> Steps[bytes]:
     yield
 
 
-def _one(kv: bytes | None, request: pb.RangeRequest) -> bytes:
+def _one(state: State, request: pb.RangeRequest) -> bytes:
     """The RangeResponse for a single key. Sorting and limit don't matter."""
-    if kv is None:
+    handle = state.find(request.key)
+    if handle is None:
         return b""
-    passes = revision_filter(request)
-    if request.count_only or (passes is not None and not passes(pb.KeyValue.FromString(kv))):
+    if request.count_only:
         return _count(1)
-    return protobuf.single_kv_response(protobuf.without_value(kv) if request.keys_only else kv)
+    bounds = bounds_of(request)
+    kv = state.load_one(handle, True)
+    if bounds is not None and not bounds.admit(kv):
+        return _count(1)
+    return protobuf.single_kv_response(key_values.without_value(kv) if request.keys_only else state.load_one(kv, False))
 
 
 def _counted(entries: Iterator[object], meter: Meter) -> Steps[bytes]:
@@ -388,16 +290,13 @@ def _page(
     request: pb.RangeRequest,
     meter: Meter,
     counts: PageCounts,
-    head: int,
+    revision: int,
     known: int | None,
     parts: list[bytes] | None,
 ) -> Steps[bytes]:
     """The first keys in key order, from `values` if given and otherwise from `entries`. `known` is the number of keys
     in the range, if known; otherwise `keys` are counted, if given. For `parts`, see `range_steps`."""
-    start, end, revision = request.key, request.range_end, request.revision if request.revision > 0 else head
     limit = request.limit if request.limit > 0 else NO_LIMIT
-    if known is None:
-        known = counts.get(start, end, revision)
     count, last, keys_only = 0, b"", request.keys_only
     body: list[bytes] = []
     handles: list[bytes] = []
@@ -422,7 +321,7 @@ def _page(
                 handles.append(entry[1])
                 size += len(entry[1])
                 if len(handles) == _LOAD_KEYS or size > PIECE_BYTES:
-                    kvs = state.load(handles)
+                    kvs = state.load(handles, keys_only)
                     body.append(_fields(kvs, keys_only))
                     meter.kept += len(body[-1])
                     cost += sum(map(len, kvs)) - size  # the bytes that the handles did not account for
@@ -432,7 +331,7 @@ def _page(
         if meter.charge(cost):
             yield
     if handles:
-        kvs = state.load(handles)
+        kvs = state.load(handles, keys_only)
         body.append(_fields(kvs, keys_only))
         last = kvs[-1]
     if known is not None:
@@ -440,7 +339,7 @@ def _page(
     elif keys is not None and count == limit:
         count = yield from _number(keys, meter)
     if count > limit:
-        counts.remember(pb.KeyValue.FromString(last).key + b"\0", end, revision, count - limit)
+        counts.remember(key_values.key_of(last) + b"\0", request.range_end, revision, count - limit)
         body.append(_MORE)
     body.append(_count(count))
     return _joined(body, parts)
@@ -458,89 +357,67 @@ def _fields(kvs: list[bytes], keys_only: bool) -> bytes:
     fresh memory from the OS."""
     parts: list[bytes] = []
     for kv in kvs:
-        returned = protobuf.without_value(kv) if keys_only else kv
+        returned = key_values.without_value(kv) if keys_only else kv
         parts.append(tags.RANGE_RESPONSE_KVS + varint(len(returned)))
         parts.append(returned)
     return b"".join(parts)
 
 
-def _selected(
+def _filtered(
     entries: Entries,
     state: State,
     request: pb.RangeRequest,
     meter: Meter,
-    passes: Callable[[pb.KeyValue], bool] | None,
-    rank: Callable[[pb.KeyValue], Any] | None,
+    bounds: Bounds | None,
+    order: Order | None,
+    known: int | None,
     parts: list[bytes] | None,
 ) -> Steps[bytes]:
-    """Build the response to a range that is filtered, sorted or both."""
+    """Build the response to a range that is filtered, sorted or both. Only the keys that it returns are loaded in full,
+    unless it is sorted by value. `known` is the number of keys in the range, if known."""
     limit = request.limit if request.limit > 0 else NO_LIMIT
     count, passed, strips = 0, 0, request.keys_only
-    best = SortedRuns(limit, request.sort_order == pb.RangeRequest.DESCEND)
+    brief = order is None or not order.needs_values
+    best = SortedRuns(limit, order is not None and order.backwards)
+    found: list[bytes] = []  # in key order, if there is no other
     for entry in entries:
-        loaded = b"" if entry is None else state.load([entry[1]])[0]
-        if meter.charge(_SKIP_COST if entry is None else KEY_COST + len(loaded)):
-            yield
         if entry is None:
+            if meter.charge(_SKIP_COST):
+                yield
             continue
         count += 1
-        kv = pb.KeyValue.FromString(loaded)
-        if passes is not None and not passes(kv):
+        kv = state.load_one(entry[1], brief)
+        if meter.charge(KEY_COST + len(kv)):
+            yield
+        if bounds is not None and not bounds.admit(kv):
             continue
         passed += 1
-        item = protobuf.without_value(loaded) if strips else entry[1]
-        meter.kept += best.add(rank(kv) if rank is not None else passed, item)
-        if best.is_worth_pruning:
-            for freed in best.prune():
-                meter.kept -= freed
-                if meter.charge(_SKIP_COST):
-                    yield
+        item = key_values.without_value(kv) if strips else kv
+        if order is not None:
+            meter.kept += best.add(order.rank(kv), item)
+            if best.is_worth_pruning:
+                for freed in best.prune():
+                    meter.kept -= freed
+                    if meter.charge(_SKIP_COST):
+                        yield
+        elif passed <= limit:
+            found.append(item)
+            meter.kept += len(item)
+        elif known is not None:
+            count = known
+            break
     body: list[bytes] = []
     piece: list[bytes] = []
     size = 0
-    for item in best.items():
-        piece.append(item if strips else state.load([item])[0])
-        size += len(piece[-1])
-        cost = KEY_COST + len(piece[-1])
+    for item in iter(found) if order is None else best.items():
+        kv = item if strips else state.load_one(item, False)
+        piece.append(kv)
+        size += len(kv)
         if len(piece) == _BATCH_KEYS or size > PIECE_BYTES:
             body.append(_fields(piece, False))
             meter.kept += len(body[-1])
             piece, size = [], 0
-        if meter.charge(cost):
+        if meter.charge(KEY_COST + len(kv)):
             yield
     body += [_fields(piece, False), _MORE if passed > limit else b"", _count(count)]
     return _joined(body, parts)
-
-
-def revision_filter(request: pb.RangeRequest) -> Callable[[pb.KeyValue], bool] | None:
-    """The bounds are inclusive; 0 is unset."""
-    low_mod, high_mod = request.min_mod_revision, request.max_mod_revision
-    low_create, high_create = request.min_create_revision, request.max_create_revision
-    if not (low_mod or high_mod or low_create or high_create):
-        return None
-
-    def passes(kv: pb.KeyValue) -> bool:
-        return (
-            kv.mod_revision >= low_mod
-            and (not high_mod or kv.mod_revision <= high_mod)
-            and kv.create_revision >= low_create
-            and (not high_create or kv.create_revision <= high_create)
-        )
-
-    return passes
-
-
-_RANKS: dict[int, Callable[[pb.KeyValue], Any]] = {
-    pb.RangeRequest.KEY: lambda kv: kv.key,
-    pb.RangeRequest.VERSION: lambda kv: kv.version,
-    pb.RangeRequest.CREATE: lambda kv: kv.create_revision,
-    pb.RangeRequest.MOD: lambda kv: kv.mod_revision,
-    pb.RangeRequest.VALUE: lambda kv: kv.value,
-}
-
-
-def _rank(request: pb.RangeRequest) -> Callable[[pb.KeyValue], Any] | None:
-    """The sort key, or None for key order. A target other than the key implies ascending order."""
-    if request.sort_target == pb.RangeRequest.KEY and request.sort_order != pb.RangeRequest.DESCEND:
-        return None
-    return _RANKS[request.sort_target]

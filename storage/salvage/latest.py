@@ -60,7 +60,7 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     if state is None:
         losses.tables.add(METADATA)
         state = store_state.State(revision=keys.revision)
-    state.size, state.is_upgraded = keys.rows.size, keys.rows.is_upgraded
+    state.size, state.format = keys.rows.size, keys.rows.format
     batch.put(row_keys.STATE, store_state.pack_state(state))
     target.write(batch)
 
@@ -113,7 +113,7 @@ class _Keys:
     def _from_latest(self, key: bytes, stored: bytes) -> None:
         if not references.is_reference(stored):
             self._add(stored)
-        elif (kv := self._value(stored)) is not None:
+        elif (kv := self._value(stored[: references.SIZE])) is not None:
             self._add(kv)
         else:
             change, head = row_keys.history_key(key, *row_keys.revision_position(stored)), None

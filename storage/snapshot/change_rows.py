@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from storage import protobuf, row_keys
+from storage import formats, protobuf, row_keys
 from storage.engine.base import Batch, Engine
 from storage.mvcc.range_tombstones import RangeTombstone, is_ended
 from storage.state.leases import key_of_lease
@@ -29,8 +29,8 @@ class ChangeRows:
         self.count = 0
         self.size = 0
         """What the changes add to store_state.State.size."""
-        self.is_upgraded = False
-        """A value was large, so the store's state must have the format that allows references."""
+        self.format = formats.STORE
+        """The format that the store's state must have. It depends on whether a value was large."""
 
     @property
     def full(self) -> bool:
@@ -39,9 +39,9 @@ class ChangeRows:
 
     def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:
         event = protobuf.put_event(kv)
-        if len(event) >= row_keys.LARGE_BYTES and not self.is_upgraded:
-            self.is_upgraded = True
-            self._engine.share_values()
+        if len(event) >= row_keys.LARGE_BYTES and self.format < formats.STORE_DESCRIBED:
+            self.format = formats.STORE_DESCRIBED
+            self._engine.share_values(self.format)
         self._batch.put(b"k" + key, kv)
         self.size += len(kv)
         self._change(main, sub, key, row_keys.history_head(event[: len(event) - len(kv)], lease), event, version > 1)

@@ -45,7 +45,7 @@ class Replay:
         self._granted, self._remaining = keyspace.leases.granted, keyspace.leases.remaining
         self._rows = ChangeRows(engine, 0)
         self._rows.size = self._size_after_sweep = keyspace.state.size
-        self._rows.is_upgraded = keyspace.state.is_upgraded
+        self._rows.format = keyspace.state.format
         self._sub = 0
 
     def apply(self, change: pb.Change) -> None:
@@ -159,7 +159,7 @@ class Replay:
         self._rows.size = self._size_after_sweep = keyspace.state.size
 
     def _state(self) -> store_state.State:
-        return store_state.State(*RESTORED, self.revision, self.compacted, self._rows.size, self._rows.is_upgraded)
+        return store_state.State(*RESTORED, self.revision, self.compacted, self._rows.size, self._rows.format)
 
     def _write_state(self, state: store_state.State) -> None:
         batch = Batch()

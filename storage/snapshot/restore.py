@@ -88,7 +88,7 @@ def restore(
     except (DecodeError, UnicodeDecodeError, struct.error, OverflowError) as error:
         raise Damaged(f"it contains invalid data: {error}") from error
     revision = max(newest, compacted, 1)  # a compaction may have removed the newest change
-    state = bumped(store_state.State(*RESTORED, revision, compacted, rows.size, rows.is_upgraded), bump, mark_compacted)
+    state = bumped(store_state.State(*RESTORED, revision, compacted, rows.size, rows.format), bump, mark_compacted)
     batch = Batch()
     batch.put(row_keys.SWEEP, store_state.pack_sweep(store_state.Sweep(swept, swept)))
     batch.put(row_keys.STATE, store_state.pack_state(state))
@@ -102,7 +102,7 @@ def bumped(state: store_state.State, bump: int, mark_compacted: bool) -> store_s
     if revision > _REVISION_MAX:
         raise Damaged(f"revision {revision} exceeds the range of etcd's API")
     compacted = revision if mark_compacted else state.compacted
-    return store_state.State(*RESTORED, revision, compacted, state.size, state.is_upgraded)
+    return store_state.State(*RESTORED, revision, compacted, state.size, state.format)
 
 
 def _changes(

@@ -23,15 +23,17 @@ from kvorum import etcd_pb2 as pb
 from native import offsets
 from native.key_cache import KeyCache, KeyMeta
 from native.row_encoder import RowEncoder
-from storage import protobuf, row_keys, tags
+from storage import key_values, protobuf, row_keys, tags
 from storage.engine.base import Batch, Engine, step_keys
 from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc import limits, range_tombstones
 from storage.mvcc.history import Change, HistoricalState
+from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.limits import Cost
 from storage.mvcc.overlay import Overlay
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
-from storage.mvcc.reads import KEY_COST, Entries, Meter, ResponseBody, State, Steps
+from storage.mvcc.reads import KEY_COST, Meter, ResponseBody, Steps
+from storage.mvcc.states import Entries, State
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
 from storage.state.auth import NODE, Auth
@@ -52,11 +54,11 @@ ONE_DELETED: Final = tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(1)
 
 
 def meta_of(kv: bytes | None) -> KeyMeta:
-    """The metadata of an encoded KeyValue, or of a missing key."""
+    """The metadata of an encoded KeyValue or brief, or of a missing key."""
     if kv is None:
         return _ABSENT
-    message = pb.KeyValue.FromString(kv)
-    return KeyMeta(message.version, message.create_revision, message.mod_revision, message.lease, len(kv))
+    create, mod, version = key_values.numbers_of(kv)
+    return KeyMeta(version, create, mod, protobuf.lease_of(kv), key_values.size_of(kv))
 
 
 class _Deleted:
@@ -73,7 +75,7 @@ class _Deleted:
 
 
 class Changes:
-    """The state that the handlers in storage.state.writes modify. Implements storage.mvcc.reads.View.
+    """The state that the handlers in storage.state.writes modify. Implements storage.mvcc.states.View.
 
     Args:
       with_prev: each Change includes the key's previous KeyValue.
@@ -88,6 +90,7 @@ class Changes:
         leases: Leases,
         alarms: Alarms,
         stored: RangeTombstones,
+        key_counts: KeyCounts,
         auth: Auth,
         sessions: ClientSessions,
         journal: JournalState,
@@ -111,9 +114,6 @@ class Changes:
         self.changes: list[Change] = []
         self.visits: list[row_keys.Visit] = []
         """The current entry's changes that delete a key or replace its value."""
-        self.created: list[bytes] = []
-        self.deleted: list[bytes] = []
-        """Input for storage.mvcc.key_counts. Excludes the keys that range tombstones delete."""
         self.tombstones: list[RangeTombstone] = []
         self.auth, self.sessions = auth, sessions
         self.principal: pb.ActFor | None = None
@@ -133,7 +133,9 @@ class Changes:
         self._limited = False  # storage.mvcc.limits apply to the current entry
         self._one_by_one = False  # the current entry must not create range tombstones
         self.cost = Cost(False)
-        self.overlay = Overlay(engine, stored.ending)
+        self.level = 0
+        """The feature level of the current entry (storage.proposal_format)."""
+        self.overlay = Overlay(engine, stored.ending, key_counts)
         self._recent_key, self._recent_meta = b"", _ABSENT  # the last call of `meta`; any change resets the key
         self._sub = 0  # changes that the current record has made
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
@@ -196,7 +198,7 @@ class Changes:
         """Read a key's metadata from its KeyValue, and cache it. If that is damaged, the history gives the same result,
         unless the key's previous change is compacted: only a KeyValue has the version and the create revision."""
         try:
-            meta = meta_of(self.overlay.get(key))
+            meta = meta_of(self.overlay.find(key))
         except StoreDamaged as damage:
             meta, sub = self._indexed_meta(key)
             if meta.size:
@@ -242,6 +244,24 @@ class Changes:
                 key = protobuf.event_key(change.event)
                 if start <= key and (end is None or key < end):
                     yield len(key)
+
+    def changed_keys(self, start: bytes, end: bytes | None) -> Iterator[int]:
+        """Like `versions`, but once for each key."""
+        own = {
+            protobuf.event_key(change.event)
+            for change in self.changes
+            if change.revision > self.compacted and not protobuf.is_range_tombstone(change.event)
+        }
+        upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
+        rows = self._engine.rows(row_keys.history_start(start), upper)
+        for row, _ in rows:
+            key = row_keys.history_user_key(row)
+            if row_keys.history_position(row)[0] > self.compacted and key not in own:
+                yield len(key)
+            rows.seek(row_keys.older_end(row))
+        for key in own:
+            if start <= key and (end is None or key < end):
+                yield len(key)
 
     def past(self, revision: int) -> State:
         if revision <= self._base:
@@ -315,7 +335,7 @@ class Changes:
         if version > 1:
             self.visits.append((history, min(main - was.mod, row_keys.AGE_MAX)))
         else:
-            self.created.append(key)
+            self.overlay.recent.created.add(key, main)
         self.overlay.set(key, kv)
         self._sub += 1
         self.changes.append(Change(main, rows[history_end:], prev))
@@ -330,9 +350,10 @@ class Changes:
             return self._delete_key(request.key, listed)
         key, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
         found, keys_left = _Deleted(), max(range_tombstones.KEYS_MAX - self._sub, 0)
-        for row, kv in _existing(self.overlay.entries(key, end)):
-            self.cost.total += _removal_cost(row) + len(kv)
-            self._deleted_bytes += len(kv)
+        for row, kv in _existing(self.overlay.entries(key, end, brief=True)):
+            size = key_values.size_of(kv)
+            self.cost.total += _removal_cost(row) + size
+            self._deleted_bytes += size
             if self._needs_tombstone(len(found.keys) == keys_left, self._deleted_bytes):
                 return self._delete_range(key, end, listed)
             self._collect(found, row[1:], kv, listed)
@@ -363,10 +384,12 @@ class Changes:
 
     def _collect(self, found: _Deleted, key: bytes, kv: bytes, listed: bool) -> None:
         found.keys.append(key)
-        found.mods.append(protobuf.mod_revision_of(kv))
+        found.mods.append(key_values.numbers_of(kv)[1])
         lease = protobuf.lease_of(kv)
         if lease:
             found.leased.append((lease, key))
+        if self.with_prev or listed:
+            kv = self.overlay.load_one(kv, False)
         if self.with_prev:
             found.prevs.append(self.keep_prev(kv))
         if listed:
@@ -381,6 +404,7 @@ class Changes:
         for history, event in row_keys.deletions(keys, main, self._sub):
             batch.delete(b"k" + keys[at])
             batch.put(history, b"")
+            self.overlay.recent.deleted.add(keys[at], main)
             self.visits.append((history, 0 if mods is None else max(mods[at] - main, -row_keys.AGE_MAX)))
             changes.append(Change(main, event, b"" if prevs is None else prevs[at]))
             at += 1
@@ -391,7 +415,6 @@ class Changes:
             self.cache.drop(keys)
             self.overlay.delete(keys)
         self._recent_key = b""
-        self.deleted += keys
         self._sub += at
 
     def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> ResponseBody:
@@ -399,7 +422,9 @@ class Changes:
         response: ResponseBody = b""
         if self.responds:
             overlay = self.overlay
-            response = _listed(overlay.lasting_entries(key, end)) if prev_kv else _counted(overlay.items(key, end))
+            response = (
+                _listed(overlay.lasting_entries(key, end, False)) if prev_kv else _counted(overlay.items(key, end))
+            )
             if self._has_tombstone:
                 response = _start_steps(response)
         self.overlay.clear(key, end)
@@ -473,7 +498,7 @@ class Changes:
                 low = bisect_left(keys, tombstone.start)
                 high = len(keys) if tombstone.end is None else bisect_left(keys, tombstone.end)
                 if high - low > range_tombstones.KEYS_MAX:  # nearly all are deleted, so a scan is shorter
-                    there = _existing(self.overlay.entries(keys[low], keys[high - 1] + b"\0"))
+                    there = _existing(self.overlay.entries(keys[low], keys[high - 1] + b"\0", brief=True))
                     keys[low:high] = [entry[0][1:] for entry in there if protobuf.lease_of(entry[1]) == id]
                 else:
                     keys[low:high] = self._held(id, keys[low:high])
@@ -481,14 +506,14 @@ class Changes:
 
     def _held(self, id: int, keys: list[bytes]) -> list[bytes]:
         """Filter `keys` down to those that exist and belong to the lease."""
-        self.overlay.fetch(keys)
-        return [key for key in keys if protobuf.lease_of(self.overlay.get(key) or b"") == id]
+        self.overlay.fetch(keys, brief=True)
+        return [key for key in keys if protobuf.lease_of(self.overlay.find(key) or b"") == id]
 
     def _previous_values(self, keys: list[bytes]) -> list[bytes] | None:
         """The KeyValues of a lease's keys, or None if previous values are not kept."""
         if not self.with_prev:
             return None
-        self.overlay.fetch(keys)
+        self.overlay.fetch(keys, brief=False)
         found = []
         for key in keys:
             kv = self.overlay.get(key)

@@ -82,4 +82,4 @@ def _by_history(
 def _values(engine: Engine, rows: list[bytes]) -> Iterator[bytes | None]:
     """Load the rows a few at a time, because values can be large."""
     for at in range(0, len(rows), FETCH_KEYS):
-        yield from engine.get_many(rows[at : at + FETCH_KEYS])
+        yield from engine.get_many(rows[at : at + FETCH_KEYS], brief=True)

@@ -27,12 +27,12 @@ class Commit:
         """The previous values were too large to keep, so some changes lack them."""
         self.damage: StoreDamaged | None = txn.damage
         """Damage that the transaction has found, and that did not affect it."""
-        self.keys_changed = len(txn.created) > 0 or len(txn.deleted) > 0
+        self.keys_changed = bool(txn.overlay.recent.created.keys or txn.overlay.recent.deleted.keys)
         """Keys were created or deleted, other than by a range tombstone."""
         self.range_tombstones: list[RangeTombstone] = txn.tombstones
         self.compacted: bool = state.compacted != before.compacted
         """The compaction revision has advanced."""
-        self.upgraded: bool = state.is_upgraded != before.is_upgraded
+        self.upgraded: bool = state.format != before.format
         """The store has changed its format."""
         self.leases: LeaseChanges = txn.leases
         self.auth_changed: bool = txn.auth is not auth_before

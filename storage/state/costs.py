@@ -1,20 +1,27 @@
 """Measures what the operations of a write will cost (storage.mvcc.limits), before any of them is executed.
 
 Every operation is measured against the state before the request. Reads also count the request's earlier puts. The
-result is therefore an upper bound, and a rejected request has changed nothing. No value is retained. Pure.
+result is therefore an upper bound, and a rejected request has changed nothing. No large value is read.
+
+A response has the number of all keys in its range. Before feature level 4, a range therefore examined all of them. Now
+a key that is only *counted* costs little, whatever its value: all keys of a count, and those after the limit of a range
+in key order. The number comes from the key counts if this member has them, and otherwise from a scan. Pure.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import islice
 from operator import itemgetter
 
-from kvorum import etcd_pb2 as pb
-from storage import protobuf, row_keys
+from storage import key_values, row_keys
 from storage.engine.base import Engine
 from storage.mvcc import limits
-from storage.mvcc.reads import State, revision_filter
+from storage.mvcc.reads import NO_LIMIT
+from storage.mvcc.selection import bounds_of, is_key_order
+from storage.mvcc.states import State
+from storage.proposal_format import RESULT_COSTS
 from storage.state.changes import Changes
 from storage.state.ops import Delete, Get, Put
 
@@ -22,12 +29,13 @@ from storage.state.ops import Delete, Get, Put
 class Estimate:
     """Adds operations to the cost of the current request, in their order. Raises like Cost."""
 
-    __slots__ = ("_cost", "_deleted", "_store", "_written")
+    __slots__ = ("_cost", "_deleted", "_has_deleted", "_store", "_written")
 
     def __init__(self, store: Changes) -> None:
         self._store, self._cost = store, store.cost
         self._written: dict[bytes, int] = {}  # size of key and value, for the puts so far
         self._deleted: list[tuple[bytes, bytes | None]] = []  # the ranges deleted so far: disjoint, and in order
+        self._has_deleted = False
 
     def put(self, request: Put) -> None:
         key = request.key
@@ -41,6 +49,7 @@ class Estimate:
     def delete(self, request: Delete) -> None:
         """Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
         request has already deleted count: they are still stored, and each further deletion visits them again."""
+        self._has_deleted = True
         if not request.range_end:
             self._examine(self._store.meta_to_delete(request.key).size, request.prev_kv)
         elif request.prev_kv:
@@ -86,17 +95,32 @@ class Estimate:
             self._cost.examine(0, limits.SCAN_BYTES)
             state = store.past(request.revision)
         if not request.range_end:
-            kv = state.get(key)
-            stored, written = 0 if kv is None else len(kv), self._written.get(key, 0)
+            handle = state.find(key)
+            kv = None if handle is None else state.load_one(handle, True)
+            stored, written = 0 if kv is None else key_values.size_of(kv), self._written.get(key, 0)
             self._cost.examine(stored, limits.KEY_BYTES + written)
             if not request.count_only:
                 self._cost.respond(written + (0 if kv is None else _response_size(kv, request)))
             return
-        if request.revision > 0:  # a scan of the past visits every version of a key
-            for size in store.versions(key, row_keys.exclusive_end(key, request.range_end)):
+        end, by_result = row_keys.exclusive_end(key, request.range_end), store.level >= RESULT_COSTS
+        if request.revision > 0:  # a scan of the past also visits deleted keys, and formerly every version
+            for size in store.changed_keys(key, end) if by_result else store.versions(key, end):
                 if not self._cost.examine(0, limits.KEY_BYTES + size):
                     break
-        self._scan(state, request)
+        # After a deletion, other keys can be the first.
+        if by_result and (request.count_only or (returns_first_keys(request) and not self._has_deleted)):
+            self._count(state, key, end)
+            self._scan(state, request, 0 if request.count_only else request.limit)
+        else:
+            self._scan(state, request)
+
+    def _count(self, state: State, start: bytes, end: bytes | None) -> None:
+        """A scan ends where the limit is exceeded, so the cost must be the same as if it had."""
+        count, count_max = state.count(start, end), limits.EXAMINED_BYTES_MAX // limits.COUNTED_BYTES + 1
+        if count is None:
+            existing = (entry for entry in state.entries(start, end, brief=True) if entry is not None)
+            count = sum(1 for _ in islice(existing, count_max))
+        self._cost.examine(0, limits.COUNTED_BYTES * min(count, count_max))
 
     def _examine(self, size: int, returned: bool) -> int:
         """Count a key's latest KeyValue, and return its size."""
@@ -105,13 +129,13 @@ class Estimate:
             self._cost.respond(size)
         return size
 
-    def _scan(self, state: State, request: Get) -> None:
-        """Count a scan. It always covers the whole range, because the response has a count. With a limit, each returned
-        key is assumed to be as large as the largest."""
+    def _scan(self, state: State, request: Get, keys_max: int = NO_LIMIT) -> None:
+        """Count a scan of the range, or of its first keys. With a limit, each returned key is assumed to be as large as
+        the largest."""
         cost, limit = self._cost, request.limit
         total = largest = counted = 0
         within = cost.examine(0, limits.SCAN_BYTES)
-        for size, returned in self._sizes(state, request):
+        for size, returned in self._sizes(state, request, keys_max):
             within = cost.examine(size)
             total, largest = total + returned, max(largest, returned)
             bound = min(total, limit * largest) if limit > 0 else total
@@ -122,18 +146,27 @@ class Estimate:
         if not within:
             cost.response_lost = True
 
-    def _sizes(self, state: State, request: Get) -> Iterator[tuple[int, int]]:
+    def _sizes(self, state: State, request: Get, keys_max: int) -> Iterator[tuple[int, int]]:
         """Yield each key's stored size and its size in the response."""
         start, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
         for key, size in self._written.items():
             if start <= key and (end is None or key < end):
                 yield size, 0 if request.count_only else len(key) if request.keys_only else size
-        passes = revision_filter(request.message()) if request.filtered else None
-        for entry in state.entries(start, end):
+        if not keys_max:
+            return
+        bounds = bounds_of(request.message()) if request.filtered else None
+        for entry in state.entries(start, end, brief=True):
             if entry is not None:
-                kv = state.load([entry[1]])[0]
-                hidden = request.count_only or (passes is not None and not passes(pb.KeyValue.FromString(kv)))
-                yield len(kv), 0 if hidden else _response_size(kv, request)
+                kv = state.load_one(entry[1], True)
+                hidden = request.count_only or (bounds is not None and not bounds.admit(kv))
+                yield key_values.size_of(kv), 0 if hidden else _response_size(kv, request)
+                keys_max -= 1
+                if not keys_max:
+                    return
+
+
+def returns_first_keys(request: Get) -> bool:
+    return request.limit > 0 and not request.filtered and is_key_order(request.sort_target, request.sort_order)
 
 
 def newest_size(engine: Engine, key: bytes) -> int:
@@ -147,4 +180,4 @@ def _is_before(key: bytes, end: bytes | None) -> bool:
 
 
 def _response_size(kv: bytes, request: Get) -> int:
-    return len(protobuf.without_value(kv) if request.keys_only else kv)
+    return len(key_values.without_value(kv)) if request.keys_only else key_values.size_of(kv)

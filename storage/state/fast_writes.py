@@ -24,7 +24,7 @@ def prefetch(txn: Changes, keys: list[bytes]) -> None:
     """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
     overlay, cache = txn.overlay, txn.cache
     with suppress(StoreDamaged):  # the request that needs the key finds the damage again
-        overlay.fetch(keys)
+        overlay.fetch(keys, brief=not txn.with_prev)
     for key in keys:
         if key in overlay.kvs and key not in cache:
             txn.load_meta(key)
@@ -71,7 +71,7 @@ def _merge(txn: Changes, done: FastPathResult) -> None:
         if age:
             txn.visits.append((history_key, age))
         else:
-            txn.created.append(key)
+            overlay.recent.created.add(key, main + number)
         changes.append(Change(main + number, rows[history_end:event_end], prev))
         begin = event_end
     txn.size += size

@@ -26,12 +26,13 @@ from zlib import crc32
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage import protobuf, row_keys
+from storage import key_values, protobuf, row_keys
 from storage.engine.base import Engine
 from storage.mvcc.history import HistoricalState
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
-from storage.mvcc.reads import KEY_COST, Entries, LatestState, Meter, Steps
+from storage.mvcc.reads import KEY_COST, Meter, Steps
+from storage.mvcc.states import Entries, LatestState
 from storage.state.leases import INDEX, INDEX_END, RECORDS, RECORDS_END
 
 ATTEMPTS = 10
@@ -158,7 +159,7 @@ def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: M
 def _mod_revision(kv: bytes) -> int:
     """The KeyValue's mod revision, or 0 (never a valid revision) if it is too damaged to decode."""
     try:
-        return protobuf.mod_revision_of(kv)
+        return key_values.numbers_of(kv)[1]
     except IndexError:
         return 0
 

@@ -16,7 +16,9 @@ from storage.engine.base import Engine
 from storage.mvcc.history import HistoricalState
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
-from storage.mvcc.reads import LatestState, Meter, PageCounts, State, Steps, range_steps
+from storage.mvcc.reads import Meter, PageCounts, Steps, range_steps
+from storage.mvcc.recent import RecentKeys, RecentState
+from storage.mvcc.states import LatestState, State
 from storage.state import hashes, requests, txn
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth, Query
@@ -41,12 +43,17 @@ class Store(Protocol):
 
 
 class ReadView:
-    """The keys as one read sees them: the last commit and earlier revisions. Implements storage.mvcc.reads.View."""
+    """The keys as one read sees them: the last commit and earlier revisions. Implements storage.mvcc.states.View."""
 
     def __init__(
-        self, engine: Engine, state: store_state.State, tombstones: RangeTombstones, key_counts: KeyCounts | None = None
+        self,
+        engine: Engine,
+        state: store_state.State,
+        tombstones: RangeTombstones,
+        key_counts: KeyCounts | None = None,
+        recent: RecentKeys | None = None,
     ) -> None:
-        self._engine, self._tombstones = engine, tombstones
+        self._engine, self._tombstones, self._key_counts, self._recent = engine, tombstones, key_counts, recent
         self.revision = self.head = state.revision
         self.compacted = state.compacted
         self.latest: State = LatestState(engine, tombstones.ending, key_counts)
@@ -58,6 +65,8 @@ class ReadView:
 
     def past(self, revision: int) -> State:
         self.oldest = min(self.oldest, revision)
+        if self._recent is not None and self._key_counts is not None and self._recent.covers(revision):
+            return RecentState(self._engine, self._tombstones, revision, self._recent, self._key_counts)
         return HistoricalState(self._engine, self._tombstones, revision)
 
 

@@ -19,19 +19,10 @@ from typing import Final
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from native.key_cache import KeyMeta
-from storage import protobuf, row_keys, tags
+from storage import key_values, protobuf, row_keys, tags
 from storage.mvcc import limits
-from storage.mvcc.reads import (
-    KEY_COST,
-    Entries,
-    Meter,
-    ResponseBody,
-    Steps,
-    View,
-    check_revision,
-    range_response,
-    range_steps,
-)
+from storage.mvcc.reads import KEY_COST, Meter, ResponseBody, Steps, check_revision, range_response, range_steps
+from storage.mvcc.states import Entries, View
 from storage.state.changes import Changes, meta_of
 from storage.state.costs import Estimate
 from storage.state.operations import Operations
@@ -64,11 +55,11 @@ def check_put(writer: Changes, request: Put) -> None:
 
 def compared(view: View, compare: Compare, meter: Meter) -> Steps[bool]:
     """Evaluate a comparison; for a range, it must hold for every key. Later writes do not affect the result."""
-    latest, end = view.latest, compare.range_end
+    latest, end, brief = view.latest, compare.range_end, compare.target != VALUE
     if not end:
-        kv = latest.get(compare.key)
+        kv = latest.find(compare.key) if brief else latest.get(compare.key)
         return _compared(compare, iter(() if kv is None else ((b"", kv),)), meter)
-    return _compared(compare, latest.entries(compare.key, None if end == b"\0" else end), meter)
+    return _compared(compare, latest.entries(compare.key, None if end == b"\0" else end, brief=brief), meter)
 
 
 def _compared(compare: Compare, entries: Entries, meter: Meter) -> Steps[bool]:
@@ -104,10 +95,11 @@ def _all_hold(writer: Changes, compares: list[Compare]) -> bool:
 def _range_holds(writer: Changes, compare: Compare) -> bool:
     cost, empty = writer.cost, True
     cost.examine(0, limits.SCAN_BYTES)
-    for entry in writer.latest.entries(compare.key, row_keys.exclusive_end(compare.key, compare.range_end)):
+    end = row_keys.exclusive_end(compare.key, compare.range_end)
+    for entry in writer.latest.entries(compare.key, end, brief=compare.target != VALUE):
         if entry is not None:
             empty = False
-            cost.examine(len(entry[1]))
+            cost.examine(key_values.size_of(entry[1]))
             if not _holds(compare, entry[1]):
                 return False
     return not empty or _holds(compare, None)

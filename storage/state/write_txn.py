@@ -40,9 +40,10 @@ from native import fast_path, offsets, scanner
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
-from storage import proposal_format, row_keys, store_state
+from storage import formats, proposal_format, row_keys, store_state
 from storage.engine.base import Engine
 from storage.mvcc import limits
+from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.limits import Cost
 from storage.mvcc.range_tombstones import ONE_BY_ONE, RangeTombstones
 from storage.mvcc.reads import ResponseBody
@@ -82,6 +83,7 @@ class WriteTxn(Changes):
         leases: Leases,
         alarms: Alarms,
         tombstones: RangeTombstones,
+        key_counts: KeyCounts,
         auth: Auth,
         sessions: ClientSessions,
         journal: JournalState,
@@ -89,7 +91,7 @@ class WriteTxn(Changes):
         with_prev: bool,
     ) -> None:
         super().__init__(
-            engine, applied, cache, encoder, leases, alarms, tombstones, auth, sessions, journal, with_prev
+            engine, applied, cache, encoder, leases, alarms, tombstones, key_counts, auth, sessions, journal, with_prev
         )
         self._fast, self._permissions = fast, permissions
         self.memberships: list[tuple[int, bytes]] = []
@@ -98,7 +100,7 @@ class WriteTxn(Changes):
         self._session_writes = SessionWrites()
         self._is_own = True  # callers on this member wait for the current entry's results
         self._permitted_end = 0  # the end of the last run of plain puts whose permissions were checked
-        self._is_upgraded = applied.is_upgraded
+        self._format = applied.format
         self._needs_padding = False  # an entry was large, so there can be large values
         self._entry_end = 0  # the value of `spent` at which the current entry ends
 
@@ -136,6 +138,7 @@ class WriteTxn(Changes):
         self._limited = batch.startswith(limits.MARK)
         self._one_by_one = batch.startswith(ONE_BY_ONE)
         time_ms = proposal_format.time_in(batch, len(limits.MARK)) if self._limited else 0
+        self.level = proposal_format.level_in(batch, len(limits.MARK)) if time_ms else 0
         self.journal.begin_entry(index, self.revision, time_ms, data)
         if self._one_by_one:
             batch = batch[len(ONE_BY_ONE) :]
@@ -149,8 +152,11 @@ class WriteTxn(Changes):
             self._session_writes.enter(self, None)
         if self.visits:
             self._write_visits()
-        if time_ms and not self._is_upgraded:  # an entry has a time only once all members can read the new format
-            self._is_upgraded = self._has_large_change(first_change)
+        # An entry has a time or a level only once all members can read the format that goes with it.
+        if self.level >= proposal_format.RESULT_COSTS:
+            self._format = formats.STORE_DESCRIBED
+        elif time_ms and self._format == formats.STORE and self._has_large_change(first_change):
+            self._format = formats.STORE_SHARED
         self.journal.end_entry(self.revision)
         return outcome
 
@@ -176,8 +182,8 @@ class WriteTxn(Changes):
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
         self.journal.finish()
-        is_upgraded = self._is_upgraded or self.sessions.period > 0
-        state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size, is_upgraded)
+        format = max(self._format, formats.STORE_SHARED if self.sessions.period > 0 else 0)
+        state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size, format)
         self.batch.put(row_keys.STATE, store_state.pack_state(state))
         return state
 

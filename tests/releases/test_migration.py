@@ -220,7 +220,7 @@ def test_damaged_table_is_refused(member: driver.Member) -> None:
     assert archives.files(member.data_dir) == old
 
 
-@pytest.mark.parametrize(("found", "text"), [(formats.STORE_SHARED + 1, "a newer version"), (3, "which no release")])
+@pytest.mark.parametrize(("found", "text"), [(formats.STORE_DESCRIBED + 1, "a newer version"), (3, "which no release")])
 def test_store_of_an_unknown_format_is_refused(member: driver.Member, found: int, text: str) -> None:
     with closing(RocksEngine(member.store)) as store:
         batch = Batch()

@@ -18,6 +18,7 @@ from cluster.apply.session.high_water import open_high_water
 from cluster.cli import export, main, salvage
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
+from storage import formats
 from storage.engine import manifest, rocks_options
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
@@ -46,7 +47,7 @@ class Member:
         self.path, self.model = path, Store()
         path.mkdir()
         self.engine = RocksEngine(path / "store")
-        self.engine.share_values()
+        self.engine.share_values(formats.STORE_DESCRIBED)
         self._keyspace = Keyspace(self.engine)
 
     def write(self, *requests) -> None:

@@ -139,7 +139,7 @@ class Store(LossyEngine):
         self._check(key, key + b"\0")
         return super().get(key)
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 
     def _keys(self, start: bytes, end: bytes, reverse: bool = False) -> Iterator[bytes]:

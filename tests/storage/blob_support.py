@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from storage import row_keys, store_state
+from storage import formats, row_keys, store_state
 from storage.engine import blob_garbage
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
@@ -33,9 +33,9 @@ def upgraded(path: Path) -> RocksEngine:
     engine = RocksEngine(path)
     if engine.get(row_keys.STATE) is None:
         batch = Batch()
-        batch.put(row_keys.STATE, store_state.pack_state(store_state.State(is_upgraded=True)))
+        batch.put(row_keys.STATE, store_state.pack_state(store_state.State(format=formats.STORE_DESCRIBED)))
         engine.write(batch)
-        engine.share_values()
+        engine.share_values(formats.STORE_DESCRIBED)
     return engine
 
 

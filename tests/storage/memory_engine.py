@@ -33,6 +33,28 @@ class MemoryValues:
         return found
 
 
+class MemoryRows:
+    """Seeks by stepping through a scan, so that tests which count the rows of scans miss none."""
+
+    def __init__(self, pairs: Iterator[tuple[bytes, bytes]]) -> None:
+        self._pairs, self._from = pairs, b""
+        self._last: tuple[bytes, bytes] | None = None
+
+    def __iter__(self) -> MemoryRows:
+        return self
+
+    def __next__(self) -> tuple[bytes, bytes]:
+        if not self._from or self._last is None:
+            self._last = next(self._pairs)
+        while self._last[0] < self._from:
+            self._last = next(self._pairs)
+        self._from = b""
+        return self._last
+
+    def seek(self, key: bytes) -> None:
+        self._from = key
+
+
 class MemoryEngine:
     """Nothing survives the process, so every flush is finished at once."""
 
@@ -44,7 +66,7 @@ class MemoryEngine:
         value: bytes | None = self._map.get(key)
         return value
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         return [self._map.get(key) for key in keys]
 
     def _keys(self, start: bytes, end: bytes, reverse: bool = False) -> Iterator[bytes]:
@@ -55,6 +77,12 @@ class MemoryEngine:
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return iter([(key, self._map[key]) for key in self._keys(start, end, reverse)])
+
+    def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> MemoryRows:
+        return MemoryRows(self.scan(start, end))
+
+    def targets(self) -> None:
+        return None
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         return iter(list(self._keys(start, end)))
@@ -70,7 +98,7 @@ class MemoryEngine:
     def write(self, batch: Batch) -> None:
         _replay(self._map, batch)
 
-    def share_values(self) -> None:
+    def share_values(self, format: int) -> None:
         pass  # memory has one layout
 
     def convert_values(self) -> bool:

@@ -19,7 +19,7 @@ from kvorum.wire import Kind, Method
 from native import scanner
 from storage.keyspace import Keyspace
 from storage.mvcc import limits, overlay
-from storage.mvcc.reads import revision_filter
+from storage.mvcc.selection import bounds_of
 from storage.proposal_format import pack_proposal, time_record
 from storage.state import methods, requests
 from storage.state.normalizer import normalize
@@ -118,7 +118,7 @@ def by_library(message):
     get = Get(message.key, message.range_end, message.SerializeToString())
     for name in ("limit", "revision", "sort_order", "sort_target", "serializable", "keys_only", "count_only"):
         setattr(get, name, getattr(message, name))
-    get.filtered = revision_filter(message) is not None
+    get.filtered = bounds_of(message) is not None
     return get
 
 

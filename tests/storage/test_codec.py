@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum import etcd_pb2 as pb
-from storage import proposal_format, protobuf, row_keys, store_state
+from storage import formats, key_values, proposal_format, protobuf, row_keys, store_state
 
 KEYS = [
     b"",
@@ -78,7 +78,7 @@ def test_messages_put_together_by_hand_are_what_protobuf_writes() -> None:
         assert protobuf.event_kv(event) == made
         assert (protobuf.event_key(event), protobuf.is_deletion(event)) == (key, False)
         kv.ClearField("value")
-        assert protobuf.without_value(made) == kv.SerializeToString()
+        assert key_values.without_value(made) == kv.SerializeToString()
         gone = pb.Event(type=pb.Event.DELETE, kv=pb.KeyValue(key=key, mod_revision=main))
         deletion = protobuf.delete_event(key, main)
         assert deletion == gone.SerializeToString()
@@ -110,7 +110,7 @@ def test_proposals_come_back_as_they_went() -> None:
 def test_a_store_of_another_format_is_refused() -> None:
     state = store_state.State(5, 2, 9, -1)
     assert store_state.unpack_state(store_state.pack_state(state)) == state
-    marked = store_state.State(5, 2, 9, -1, is_upgraded=True)
+    marked = store_state.State(5, 2, 9, -1, format=formats.STORE_SHARED)
     assert store_state.unpack_state(store_state.pack_state(marked)) == marked
     packed = store_state.pack_state(state)
     for stored, text in (

@@ -28,7 +28,7 @@ class Rotten(MemoryEngine):
             raise StoreDamaged("Corruption: Blob CRC mismatch")
         return super().get(key)
 
-    def get_many(self, keys):
+    def get_many(self, keys, *, brief=False):
         return [self.get(key) for key in keys]
 
 

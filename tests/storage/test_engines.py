@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from rocksdict import Options, Rdict
 
+from storage import formats
 from storage.engine.base import Batch, Engine
 from storage.engine.rocks import NotOurStore, RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
@@ -196,7 +197,7 @@ def test_an_unfinished_scan_does_not_outlive_the_store(tmp_path: Path, opened, r
     with closing(RocksEngine(tmp_path / "next")) as other:
         other.write(batch)
     engine = opened(tmp_path / "store")
-    engine.share_values()  # a scan then has a snapshot too
+    engine.share_values(formats.STORE_DESCRIBED)  # a scan then has a snapshot too
     for _ in range(5):
         engine.write(batch)
         engine.flush()

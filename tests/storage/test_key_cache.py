@@ -54,7 +54,7 @@ class CountingEngine(MemoryEngine):
         self.lookups += key.startswith(b"k")
         return super().get(key)
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+    def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 
 

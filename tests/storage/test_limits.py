@@ -15,7 +15,7 @@ from kvorum import etcd_pb2 as pb
 from storage import protobuf
 from storage.keyspace import Keyspace
 from storage.mvcc import limits, range_tombstones
-from storage.proposal_format import pack_proposal
+from storage.proposal_format import RESULT_COSTS, pack_proposal, time_record
 from storage.state import methods
 from tests.native.batches import request as random_record
 from tests.storage.memory_engine import MemoryEngine
@@ -258,6 +258,7 @@ def test_members_agree_on_every_cost_and_the_rest_matches_a_store_without_limits
             "DELETION_BYTES": dice.choice([3, 40]),
             "SCAN_BYTES": 100,
         }
+        mark = limits.MARK + (time_record(1000, RESULT_COSTS) if seed % 2 else b"")
         members = fast, general, silent = [Keyspace(MemoryEngine()) for _ in range(3)]
         model = Keyspace(MemoryEngine())
         general._fast = NoFastPath(general._cache)
@@ -269,10 +270,10 @@ def test_members_agree_on_every_cost_and_the_rest_matches_a_store_without_limits
                     for name, size in scaled.items():
                         patch.setattr(limits, name, size)
                     patch.setattr(storage.mvcc.overlay, "CACHE_BYTES", dice.choice([0, 50, 1 << 20]))
-                    outcome, other = apply(fast, records), apply(general, records, prev=True)
+                    outcome, other = apply(fast, records, mark=mark), apply(general, records, mark=mark, prev=True)
                     results = [complete(fast, result) for result in outcome.results]
                     assert [complete(general, result) for result in other.results] == results
-                    data = pack_proposal(1, 1, fast.applied[0], limits.MARK, records)
+                    data = pack_proposal(1, 1, fast.applied[0], mark, records)
                     assert (
                         lagging.apply(fast.applied[0], 1, data, needs_results=False).rest == other.rest == outcome.rest
                     )

@@ -87,10 +87,10 @@ def test_a_slice_is_about_a_megabyte_at_most(keys_only: bool) -> None:
 
 
 def test_work_that_finds_nothing_is_sliced_too() -> None:
-    """A past read walks over versions that do not count."""
+    """A past read walks over keys that did not exist yet."""
     store = Store()
-    for _ in range(10):
-        store.outcome(*(pb.PutRequest(key=b"k") for _ in range(3000)))
+    for first in range(0, 30_000, 3000):
+        store.outcome(*(pb.PutRequest(key=b"k%05d" % number) for number in range(first, first + 3000)))
     request = Range(key=b"a", range_end=b"z", revision=2)
     count, result = steps(store.keyspace.read(Method.RANGE, request.SerializeToString()))
     assert count >= 3

@@ -12,7 +12,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.wire import Method
 from storage import formats, proposal_format, row_keys
-from storage.engine import references
+from storage.engine import references, rocks_handles
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -26,7 +26,8 @@ from tests.storage.support import batch, contents, finished
 from tests.storage.trial import TURNS, Trial, everything, swept
 
 TIMED = limits.MARK + proposal_format.time_record(1_800_000_000_000)
-"""How an entry begins once all members run this release."""
+"""How an entry begins once all members run 0.2.0."""
+LEVEL_4 = limits.MARK + proposal_format.time_record(1_800_000_000_000, 4)
 VALUE = random.Random(1).randbytes(4096)
 
 
@@ -64,19 +65,22 @@ def engine(tmp_path):
 
 
 class SharingTrial(Trial):
-    """The first store begins to share values at a random turn. The second one, in memory, never does."""
+    """The first store begins to share values at a random turn, and to describe them at a later one. Its scans stop at
+    a few deletion markers. The second one, in memory, does none of that."""
 
     def __init__(self, rocks, seed, monkeypatch):
         super().__init__(WriteBuffer(rocks, rows_max=32) if seed % 2 else rocks, seed, monkeypatch)
         monkeypatch.setattr(row_keys, "LARGE_BYTES", self.chance.choice([16, 20, 100]))
         monkeypatch.setattr(references, "STEP_ROWS", self.chance.choice([1, 3]))
         monkeypatch.setattr(dense_sweep, "REVISIONS_MIN", self.chance.choice([1, 1000]))
+        monkeypatch.setattr(rocks_handles, "MARKERS_MAX", self.chance.choice([2, 4]))
         self.rocks, self.reached = rocks, Counter()
-        self._turns_left = self.chance.randrange(TURNS // 2)
+        self._turns_left = self.chance.randrange(TURNS // 3)
+        self._turns_shared = self.chance.randrange(1, TURNS // 3)
 
     def _write(self):
-        if not self._turns_left:
-            self.first.engine.share_values()
+        if self._turns_left in (0, -self._turns_shared):
+            self.first.engine.share_values(formats.STORE_DESCRIBED if self._turns_left else formats.STORE_SHARED)
         self._turns_left -= 1
         super()._write()
 
@@ -86,11 +90,13 @@ class SharingTrial(Trial):
             return
         keyspace.engine.first(b"", b"\1")  # drains the write buffer
         found = stored_references(self.rocks)
-        assert None not in self.rocks.get_many(list(found.values()))
+        assert None not in self.rocks.get_many([value[: references.SIZE] for value in found.values()])
         converting = self.rocks.get(row_keys.SHARING)
         self.reached.update(
             {
                 "references": bool(found),
+                "with and without descriptions": len({len(value) > references.SIZE for value in found.values()}) == 2,
+                "gaps": bool(self.rocks._handles.gaps),
                 "cached": bool(self.rocks._values.size),
                 "during the conversion": bool(found and converting),
                 "during a sweep": bool(found and keyspace.sweeping),
@@ -113,9 +119,9 @@ def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_w
             trial = SharingTrial(rocks, seed, monkeypatch)
             trial.run()
             reached.update(trial.reached)
-        if not all_seeds and seed >= 1002 and len(+reached) == 5:
+        if not all_seeds and seed >= 1002 and len(+reached) == 7:
             break
-    assert len(+reached) == 5, reached
+    assert len(+reached) == 7, reached
 
 
 def test_the_format_changes_with_the_first_large_value_after_all_members_are_upgraded(engine, tmp_path):
@@ -130,6 +136,29 @@ def test_the_format_changes_with_the_first_large_value_after_all_members_are_upg
     assert format_of(keyspace) == formats.STORE_SHARED
     swept(keyspace)
     assert list(stored_references(engine)) == [b"k0001", b"k0002", b"klarge"]
+
+
+def test_references_get_descriptions_after_the_first_entry_of_level_4_also_across_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setattr(references, "STEP_ROWS", 2)
+    expected = Keyspace(MemoryEngine())
+
+    def described():
+        return [len(value) > references.SIZE for value in stored_references(engine).values()]
+
+    with closing(RocksEngine(tmp_path)) as engine:
+        for keyspace in (expected, Keyspace(engine)):
+            apply(keyspace, (TIMED, *puts(5)))
+            swept(keyspace)
+        assert (format_of(keyspace), described()) == (formats.STORE_SHARED, [False] * 5)
+        for each in (expected, keyspace):
+            apply(each, (LEVEL_4, *puts(1)))
+        keyspace.sweep()
+        assert (format_of(keyspace), described()) == (formats.STORE_DESCRIBED, [True] * 2 + [False] * 3)
+        engine.flush()
+    with closing(RocksEngine(tmp_path)) as engine:
+        keyspace = swept(Keyspace(engine))
+        assert (described(), contents(engine)) == ([True] * 5, contents(expected.engine))
+        assert finished(keyspace.read(Method.HASH, b"")) == finished(expected.read(Method.HASH, b""))
 
 
 def test_the_new_format_is_durable_before_the_first_reference(engine, tmp_path):
@@ -196,7 +225,7 @@ def test_a_restore_stores_large_values_once(tmp_path):
         restore.restore(Database(lambda at, size: data[at : at + size], len(data)), target)
         target.flush()
     with closing(RocksEngine(tmp_path)) as restored:
-        assert (format_of(Keyspace(restored)), len(stored_references(restored))) == (formats.STORE_SHARED, 50)
+        assert (format_of(Keyspace(restored)), len(stored_references(restored))) == (formats.STORE_DESCRIBED, 50)
         assert list(restored.scan(b"k", b"l")) == list(original.engine.scan(b"k", b"l"))
 
 

@@ -30,11 +30,11 @@ def fill(store: Store, lease: int = 0) -> None:
 
 
 class Counting(MemoryEngine):
-    rows = 0
+    written = 0
 
     def write(self, batch: Batch) -> None:
         super().write(batch)
-        self.rows = len(batch.rows) + len(batch.ranges)
+        self.written = len(batch.rows) + len(batch.ranges)
 
 
 @pytest.mark.parametrize("how", ["range", "txn", "lease"])
@@ -52,7 +52,7 @@ def test_it_writes_a_few_rows_however_many_keys_there_are(how: str) -> None:
         assert len(response.responses[1].response_delete_range.prev_kvs) == KEYS
     else:
         store.revoke(7)
-    assert engine.rows < 20
+    assert engine.written < 20
     assert store.keyspace.revision == before + 1
     assert store.keys() == ([b"a", b"z"] if how == "txn" else [])
     assert len(store.keys(revision=before)) == KEYS

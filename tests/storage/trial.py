@@ -25,6 +25,7 @@ import storage.mvcc.key_counts
 import storage.mvcc.limits
 import storage.mvcc.range_tombstones
 import storage.mvcc.reads
+import storage.mvcc.recent
 import storage.mvcc.sorted_runs
 import storage.state.cleaning
 from kvorum import errors
@@ -67,6 +68,9 @@ RARE = (
     "restart inside a row of changes",
     "restart with a checkpoint of the counts",
     "a crash loses entries",
+    "a past read undoes a deletion and a creation",
+    "a past read follows too many deletions to undo",
+    "a past read is just older than the log of keys",
     "a read in slices outlasts background work",
     "a list of a lease's keys outlasts a write during cleaning",
     "hashes are compared while only one store is cleaned",
@@ -161,6 +165,8 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.key_counts, "LEAF_MAX", draw.choice([8, 8, 32]))
     monkeypatch.setattr(storage.mvcc.key_counts, "STEP_KEYS", draw.choice([2, 4]))
     monkeypatch.setattr(storage.mvcc.reads, "SLICE_BYTES", draw.choice([2, 5]) * storage.mvcc.reads.KEY_COST)
+    monkeypatch.setattr(storage.mvcc.recent, "LOG_BYTES", 700)  # seven keys
+    monkeypatch.setattr(storage.mvcc.recent, "CHANGES_MAX", 4)
     monkeypatch.setattr(storage.mvcc.sorted_runs, "RUN_ITEMS", 2)
 
 
@@ -370,6 +376,7 @@ class Trial:
         assert (keyspace.revision, keyspace.compacted) == (model.revision, model.compacted)
         for revision in (0, oldest, self.chance.randint(oldest, model.revision)):
             read_agrees(keyspace, model, everything(revision=revision))
+        self._recent_state_agrees(keyspace)
         read_agrees(keyspace, model, everything(count_only=True))
         read_agrees(keyspace, model, pb.RangeRequest(key=self.dice.key(), range_end=self.dice.end(1), count_only=True))
         read_agrees(keyspace, model, pb.RangeRequest(key=self.dice.key()))
@@ -379,6 +386,18 @@ class Trial:
             assert events == model.history(revision, revision)
         self._leases_agree(keyspace)
         assert not run_steps(keyspace.state_hashes()).inconsistent
+
+    def _recent_state_agrees(self, keyspace: Keyspace) -> None:
+        recent, head = keyspace._recent, self.model.revision
+        revision = max(head - self._shares.randint(1, 12), self.model.compacted, 1)
+        options = self._shares.choice([{}, {"count_only": True}, {"limit": 2}, {"keys_only": True}])
+        read_agrees(keyspace, self.model, everything(revision=revision, **options))
+        created, deleted = recent.created.count_since(revision), recent.deleted.count_since(revision)
+        if recent.covers(revision):
+            self._note("a past read undoes a deletion and a creation", created and 0 < deleted <= 4)
+            self._note("a past read follows too many deletions to undo", deleted > 4)
+        elif recent.created.after != recent.deleted.after:
+            self._note("a past read is just older than the log of keys", recent.covers(revision + 1))
 
     def _leases_agree(self, keyspace: Keyspace) -> None:
         assert keyspace.leases.granted == self.model.leases

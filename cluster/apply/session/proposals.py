@@ -56,6 +56,7 @@ class Proposals:
       retry_ticks: a batch is sent again after this time without a result. The time doubles with each attempt.
       limited: whether all members implement storage/mvcc/limits.py, so that entries can request those limits.
       time_ms: the time for an entry, or 0 unless all members can apply one. Each attempt has a new time.
+      level: the feature level for an entry with a time.
     """
 
     def __init__(
@@ -66,9 +67,10 @@ class Proposals:
         retry_ticks: int,
         limited: Callable[[], bool] = lambda: False,
         time_ms: Callable[[], int] = lambda: 0,
+        level: Callable[[], int] = lambda: 0,
     ) -> None:
         self._member, self._epoch, self._retry_ticks = member, epoch, retry_ticks
-        self._propose, self._limited, self._time_ms = send, limited, time_ms
+        self._propose, self._limited, self._time_ms, self._level = send, limited, time_ms, level
         self._number = 0
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
@@ -95,7 +97,7 @@ class Proposals:
         self._number += 1
         mark = limits.MARK if self._limited() else b""
         if mark and (time_ms := self._time_ms()):
-            mark += time_record(time_ms)
+            mark += time_record(time_ms, self._level())
         data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
         pending = Pending(self._number, data, callers, now, once)
         self._pending[pending.number] = pending
@@ -152,7 +154,8 @@ class Proposals:
         for pending in self._pending.values():
             if all or now - pending.sent >= self._retry_ticks << min(pending.attempts, 6):
                 if pending.timed and (time_ms := self._time_ms()):
-                    pending.data = b"".join([pending.data[:_TIME_AT], time_record(time_ms), pending.records()])
+                    record = time_record(time_ms, self._level())
+                    pending.data = b"".join([pending.data[:_TIME_AT], record, pending.records()])
                 self._send(pending, now)
 
     def expire(self, limit: int) -> Iterable[Pending]:

@@ -29,6 +29,7 @@ from cluster.raft.membership import NEVER
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from storage import formats
 from storage.keyspace import Keyspace
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
@@ -68,7 +69,13 @@ class RaftClient:
         self.high_water, self.wall_clock = high_water, wall_clock
         self.features = Features(keyspace, member_id)
         self.proposals = Proposals(
-            member_id, epoch, self._send_proposal, election_ticks, self.features.limits, self._entry_time
+            member_id,
+            epoch,
+            self._send_proposal,
+            election_ticks,
+            self.features.limits,
+            self._entry_time,
+            self.features.level,
         )
         self._alone_since = NEVER  # the commit index at which raft reported a single-member cluster
         self._change_requested = False
@@ -148,7 +155,8 @@ class RaftClient:
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
             self._reported, self._reported_at = now, self.ticks
-            has_old_members, is_upgraded = self.features.others_level() < SESSIONS, self._keyspace.state.is_upgraded
+            has_old_members = self.features.others_level() < SESSIONS
+            is_upgraded = self._keyspace.state.format > formats.STORE
             self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:

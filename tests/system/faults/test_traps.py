@@ -111,7 +111,7 @@ def compare_with_log(data: Path) -> int:
             keyspace.commit(turn)
         assert keyspace.applied == (index, term)
         stored = dict(store.scan(b"", b"\xff" * 9))
-        stored.pop(row_keys.SHARING, None)  # a cursor of the engine on disk, which the log does not determine
+        stored.pop(row_keys.DESCRIBING, None)  # a cursor of the engine on disk, which the log does not determine
         assert stored == dict(keyspace.engine.scan(b"", b"\xff" * 9))
     finally:
         store.close()

@@ -1,0 +1,50 @@
+"""Decides when a range is compacted because its deletion markers slow down scans.
+
+Gaps (storage/engine/gaps.py) do not help where live rows and markers alternate. Only a compaction removes markers, and
+its cost depends on the files around them. So a range is compacted once scans have wasted a fixed share of that cost in
+it. Ranges that no one reads are left to RocksDB's own compactions. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+RANGES_MAX: Final = 32
+SECONDS_MIN = 0.01
+BYTES_PER_SECOND: Final = 1 << 30
+"""How many bytes a second of waste justifies rewriting. That takes about ten seconds, but in the background."""
+
+
+class Range(NamedTuple):
+    seconds: float
+    start: bytes
+    end: bytes
+
+    @property
+    def bytes_max(self) -> float:
+        """The size of the files that are worth rewriting."""
+        return self.seconds * BYTES_PER_SECOND
+
+
+class MarkerWaste:
+    def __init__(self) -> None:
+        self._ranges: dict[bytes, Range] = {}  # by the end of the scans, which the pages of a list share
+        self._has_grown = False
+
+    def add(self, start: bytes, end: bytes, bound: bytes, seconds: float) -> None:
+        known = self._ranges.get(bound, Range(0.0, start, end))
+        self._ranges[bound] = Range(known.seconds + seconds, min(known.start, start), max(known.end, end))
+        self._has_grown = True
+        if len(self._ranges) > RANGES_MAX:
+            del self._ranges[min(self._ranges, key=self._ranges.__getitem__)]
+
+    def candidates(self) -> list[Range]:
+        """The ranges with the most waste first, if there is more since the last call."""
+        if not self._has_grown:
+            return []
+        self._has_grown = False
+        return sorted([one for one in self._ranges.values() if one.seconds >= SECONDS_MIN], reverse=True)
+
+    def forget(self, start: bytes, end: bytes) -> None:
+        """Forget the ranges that a compaction of this one has helped."""
+        self._ranges = {bound: one for bound, one in self._ranges.items() if one.end < start or end < one.start}

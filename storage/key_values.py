@@ -1,0 +1,100 @@
+"""Reads the metadata of an encoded KeyValue or of its brief, without parsing it.
+
+    KeyValue   key | create_revision | mod_revision | version | value | lease
+    brief      key | create_revision | mod_revision | version | place | lease       place: `r` key, size u32
+
+A *brief* stands for a large KeyValue in requests that do not return its value. It is a valid KeyValue with one unknown
+field, so all that works on metadata accepts both. It must never reach a client. The fields are in this order, and only
+the value and the lease can be missing. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from storage import protobuf, tags
+
+_VALUE: Final = tags.KEY_VALUE_VALUE[0]
+_PLACE: Final = 7 << 3 | 2
+_ROW_BYTES: Final = 13
+_PLACE_BYTES: Final = 2 + _ROW_BYTES + 4
+"""With its tag and length."""
+
+
+def _number(kv: bytes, at: int) -> tuple[int, int]:
+    """The varint after the tag at `at`, and the offset after it."""
+    at += 1
+    byte = kv[at]
+    number, shift = byte & 127, 7
+    while byte > 127:
+        at += 1
+        byte = kv[at]
+        number |= (byte & 127) << shift
+        shift += 7
+    return number, at + 1
+
+
+def _key_end(kv: bytes) -> int:
+    size, at = _number(kv, 0)
+    return at + size
+
+
+def _value_start(kv: bytes) -> int:
+    at, left = _key_end(kv), 6  # three tags and three numbers: each ends with a byte below 128
+    while left:
+        if kv[at] < 128:
+            left -= 1
+        at += 1
+    return at
+
+
+def key_of(kv: bytes) -> bytes:
+    size, at = _number(kv, 0)
+    return kv[at : at + size]
+
+
+def numbers_of(kv: bytes) -> tuple[int, int, int]:
+    """create_revision, mod_revision and version."""
+    create, at = _number(kv, _key_end(kv))
+    mod, at = _number(kv, at)
+    return create, mod, _number(kv, at)[0]
+
+
+def size_of(kv: bytes) -> int:
+    """The size of the whole KeyValue."""
+    at = _value_start(kv)
+    if at == len(kv) or kv[at] != _PLACE:
+        return len(kv)
+    at += 2 + _ROW_BYTES
+    return kv[at] | kv[at + 1] << 8 | kv[at + 2] << 16 | kv[at + 3] << 24
+
+
+def place_of(kv: bytes) -> bytes:
+    """The `r` key of a brief's KeyValue, or b"" if `kv` is whole."""
+    at = _value_start(kv)
+    return kv[at + 2 : at + 2 + _ROW_BYTES] if at < len(kv) and kv[at] == _PLACE else b""
+
+
+def _value_end(kv: bytes, start: int) -> int:
+    if start == len(kv) or (kv[start] != _VALUE and kv[start] != _PLACE):
+        return start
+    size, at = _number(kv, start)
+    return at + size
+
+
+def without_value(kv: bytes) -> bytes:
+    start = _value_start(kv)
+    end = _value_end(kv, start)
+    return kv[:start] if end == len(kv) else kv[:start] + kv[end:]
+
+
+def description(kv: bytes, row: bytes) -> bytes:
+    """The brief, without its key, of a whole KeyValue whose `r` key is `row`."""
+    start = _value_start(kv)
+    place = bytes([_PLACE, _PLACE_BYTES - 2]) + row + len(kv).to_bytes(4, "little")
+    return b"".join([kv[_key_end(kv) : start], place, kv[_value_end(kv, start) :]])
+
+
+def brief(key: bytes, described: bytes) -> bytes:
+    """The brief for a `description`."""
+    return protobuf.field(tags.KEY_VALUE_KEY, key) + described

@@ -1,0 +1,143 @@
+"""Reads a recent revision as the latest state less the changes since then.
+
+    count     today's count - the keys created since + the keys deleted since
+    entries   today's keys, and those deleted since; only a key that has changed is looked up in the history
+
+Such a read visits no key that was already deleted at its revision, and no old version. The pages of a list are such
+reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, or one before a range
+tombstone or the start of the process, is read from the history alone. Pure.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import Final
+
+from storage import key_values, row_keys
+from storage.engine.base import Engine, Rows
+from storage.mvcc.history import HistoricalState
+from storage.mvcc.key_counts import KeyCounts
+from storage.mvcc.range_tombstones import RangeTombstones
+from storage.mvcc.states import Entries, LatestState
+
+LOG_BYTES = 3 << 20
+"""The memory for the creations, and for the deletions: each about 25,000 short keys."""
+_ENTRY_BYTES: Final = 96
+CHANGES_MAX = 4096
+"""A read may check this many logged keys. A count may check more, as long as that is faster than a scan."""
+_SCAN_FACTOR: Final = 16
+
+
+class KeyLog:
+    """Keys with the revisions at which they were created, or at which they were deleted, in that order."""
+
+    def __init__(self, after: int = 0) -> None:
+        self.after = after
+        """The log is complete for the revisions after this one."""
+        self.keys: list[bytes] = []
+        self.revisions: list[int] = []
+        self._size = 0
+
+    def add(self, key: bytes, revision: int) -> None:
+        self.keys.append(key)
+        self.revisions.append(revision)
+        self._size += _ENTRY_BYTES + len(key)
+
+    def extend(self, later: KeyLog) -> None:
+        """Append another log, and forget the oldest keys beyond LOG_BYTES."""
+        self.keys += later.keys
+        self.revisions += later.revisions
+        self._size += later._size
+        if self._size > LOG_BYTES:
+            count, kept = 0, LOG_BYTES * 3 // 4
+            while self._size > kept:
+                self._size -= _ENTRY_BYTES + len(self.keys[count])
+                count += 1
+            self.after = self.revisions[count - 1]
+            del self.keys[:count], self.revisions[:count]
+
+    def count_since(self, revision: int) -> int:
+        return len(self.keys) - bisect_right(self.revisions, revision)
+
+    def since(self, revision: int, start: bytes, end: bytes | None) -> list[bytes]:
+        """The keys in [start, end) of later revisions, once for each time."""
+        keys = self.keys[bisect_right(self.revisions, revision) :]
+        return [key for key in keys if start <= key and (end is None or key < end)]
+
+
+class RecentKeys:
+    """The creations and deletions after `revision`. A range tombstone needs a new instance."""
+
+    def __init__(self, revision: int = 0) -> None:
+        self.created, self.deleted = KeyLog(revision), KeyLog(revision)
+
+    def extend(self, later: RecentKeys) -> None:
+        self.created.extend(later.created)
+        self.deleted.extend(later.deleted)
+
+    def covers(self, revision: int) -> bool:
+        return revision >= self.created.after and revision >= self.deleted.after
+
+    def growth(self, revision: int, start: bytes, end: bytes | None) -> int:
+        """By how many keys [start, end) has grown since `revision`."""
+        return len(self.created.since(revision, start, end)) - len(self.deleted.since(revision, start, end))
+
+
+class RecentState(HistoricalState):
+    """The keys at a revision that `recent` covers. A handle is one of `latest` or one of the history."""
+
+    def __init__(
+        self, engine: Engine, tombstones: RangeTombstones, revision: int, recent: RecentKeys, key_counts: KeyCounts
+    ) -> None:
+        super().__init__(engine, tombstones, revision)
+        self._latest = LatestState(engine, tombstones.ending, key_counts)
+        self._recent, self._key_counts = recent, key_counts
+
+    def find(self, key: bytes) -> bytes | None:
+        kv = self._latest.find(key)
+        return kv if kv is not None and key_values.numbers_of(kv)[1] <= self._revision else super().find(key)
+
+    def count(self, start: bytes, end: bytes | None) -> int | None:
+        recent, revision = self._recent, self._revision
+        changes = recent.created.count_since(revision) + recent.deleted.count_since(revision)
+        if changes > CHANGES_MAX + _SCAN_FACTOR * self._key_counts.estimate(start, end):
+            return None
+        count = self._latest.count(start, end)
+        return None if count is None else count - recent.growth(revision, start, end)
+
+    def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
+        if self._recent.deleted.count_since(self._revision) > CHANGES_MAX:
+            return super().entries(start, end)
+        deleted = sorted(set(self._recent.deleted.since(self._revision, start, end)), reverse=True)
+        return self._undone(self._latest.entries(start, end, brief=True), deleted, self._history(start, end))
+
+    def _undone(self, latest: Entries, deleted: list[bytes], history: Rows) -> Entries:
+        """`deleted` is in descending order."""
+        for entry in latest:
+            if entry is None:
+                yield None
+                continue
+            was_deleted = False
+            while deleted and deleted[-1] <= entry[0][1:]:
+                key = deleted.pop()
+                was_deleted = key == entry[0][1:]
+                yield self._entry(history, key)
+            create, mod, _ = key_values.numbers_of(entry[1])
+            if mod <= self._revision:
+                yield entry
+            elif not was_deleted:
+                yield None if create > self._revision else self._entry(history, entry[0][1:])
+        while deleted:
+            yield self._entry(history, deleted.pop())
+
+    def _entry(self, history: Rows, key: bytes) -> tuple[bytes, bytes] | None:
+        wanted = row_keys.history_key(key, self._revision, self._sub)
+        history.seek(wanted)
+        for change, head in history:
+            if change[:-12] == wanted[:-12] and head and not (self._hides and self._ended(change, head)):
+                return change, row_keys.revision_key_of(change)
+            break
+        return None
+
+    def _load_latest(self, handle: bytes, brief: bool) -> bytes:
+        return self._latest.load_one(handle, brief)
