@@ -40,16 +40,23 @@ def fill(plan: Plan, cluster: Cluster, workload: Workload = FILL) -> None:
 
 
 def measure(
-    plan: Plan, workload: Workload, cluster: Cluster, native: bool = False, at_begin: Callable[[], None] = lambda: None
+    plan: Plan,
+    workload: Workload,
+    cluster: Cluster,
+    native: bool = False,
+    at_begin: Callable[[], None] = lambda: None,
+    at_end: Callable[[], None] = lambda: None,
 ) -> Measured:
-    """Run one workload with etcd's Go client or the native client. `at_begin` is called when the window opens. Raises
-    RuntimeError if a request fails, a write is lost, or no request completes in the window."""
+    """Run one workload with etcd's Go client or the native client. `at_begin` and `at_end` are called when the window
+    opens and closes. Raises RuntimeError if a request fails, a write is lost, or no request completes in the window."""
     servers, cpu = cluster.pids(), {}
 
     def mark(event: str) -> None:
         cpu[event] = cpu_seconds(servers)
         if event == "begin":
             at_begin()
+        elif event == "end":
+            at_end()
 
     result = _run(plan, workload, cluster, native, mark)
     what, operations = f"{cluster.system}, {workload.title or workload.name}", result["operations"]
@@ -78,6 +85,7 @@ def _run(plan: Plan, workload: Workload, cluster: Cluster, native: bool, mark: C
         "rate": workload.rate,
         "compaction_seconds": workload.compaction_seconds,
         "shuffled": workload.shuffled,
+        "revision": workload.revision,
     }
     generator = [sys.executable, "-m", "ops.bench.nativeload"] if native else [str(program("etcdload"))]
     command = [*generator, json.dumps(specification)]

@@ -10,12 +10,9 @@ recorded, and the other scenarios still run.
 
 from __future__ import annotations
 
-import argparse
 import json
-import os
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -168,13 +165,6 @@ def measure(scenario: Scenario, cluster: Cluster, seconds: float) -> Outcome:
         cluster.wait_quiet()
     if logins:
         _enable_auth(leader, "root", "noisy")
-    polite = {
-        "workload": "bystander",
-        "endpoints": [leader.endpoint],
-        "connections": 1,
-        "timeout_seconds": TIMEOUT_SECONDS,
-        "user": "root" if logins else "",
-    }
     noisy = vars(scenario) | {
         "noisy": True,
         "endpoints": [leader.native if scenario.native else leader.endpoint],
@@ -182,10 +172,7 @@ def measure(scenario: Scenario, cluster: Cluster, seconds: float) -> Outcome:
         "revision": revision,
         "user": "noisy" if logins else "",
     }
-    with _generator(polite) as bystander:
-        assert bystander.stdout is not None
-        if not bystander.stdout.readline():
-            raise RuntimeError("the well-behaved client has not started")
+    with bystander(leader, "root" if logins else "") as finish:
         with _generator(noisy) as noise:
             deadline, peak = time.monotonic() + seconds + OVERTIME_SECONDS_MAX, _largest_mb(cluster)
             while noise.poll() is None and time.monotonic() < deadline:
@@ -194,13 +181,24 @@ def measure(scenario: Scenario, cluster: Cluster, seconds: float) -> Outcome:
             made = _result(noise, "noisy", SAMPLE_SECONDS)
         time.sleep(AFTER_SECONDS)
         peak = max(peak, _largest_mb(cluster))
-        seen = _result(bystander, "well-behaved", OVERTIME_SECONDS_MAX)
+        seen = finish()
     kind = max(seen["p99_ms"], key=seen["p99_ms"].get)
     errors = [f"; {seen['first_errors'][0]}"] if seen["errors"] else []
     errors += [f"; {made['errors']} noisy errors: {made['first_errors'][0]}"] if made["errors"] else []
     counts = seen["errors"], seen["lost_leases"], seen["elections"]
     served = made.get("served_seconds")
     return Outcome(seen["p99_ms"][kind], kind, *counts, peak, made["per_second"], served, "".join(errors))
+
+
+@contextmanager
+def bystander(member: Member, user: str = "") -> Iterator[Callable[[], dict[str, Any]]]:
+    """Start the well-behaved client. Yields a function that ends it and returns its result."""
+    spec = {"workload": "bystander", "endpoints": [member.endpoint], "connections": 1, "user": user}
+    with _generator(spec | {"timeout_seconds": TIMEOUT_SECONDS}) as process:
+        assert process.stdout is not None
+        if not process.stdout.readline():
+            raise RuntimeError("the well-behaved client has not started")
+        yield lambda: _result(process, "well-behaved", OVERTIME_SECONDS_MAX)
 
 
 def _enable_auth(member: Member, *users: str) -> None:
@@ -310,29 +308,10 @@ def tables(outcomes: Outcomes) -> list[Table]:
 
 
 def main() -> None:
-    names = [scenario.name for scenario in SCENARIOS]
-    parser = argparse.ArgumentParser(
-        prog="python -m ops.bench.noisy", description="Run scenarios with a noisy client on kvorum, and record nothing."
-    )
-    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"default: all ({', '.join(names)})")
-    parser.add_argument("--seconds", type=float, default=NOISE_SECONDS, help="of each noise (default: %(default)g)")
-    parser.add_argument("--etcd", action="store_true", help="also run them on etcd")
-    arguments = parser.parse_args()
-    if unknown := [name for name in arguments.scenarios if name not in names]:
-        parser.error(f"no such scenario: {', '.join(unknown)}; choose from {', '.join(names)}")
-    if not 0 < arguments.seconds <= section.SECONDS_MAX:
-        parser.error(f"--seconds must be above 0 and at most {section.SECONDS_MAX}")
-    chosen = [scenario for scenario in SCENARIOS if scenario.name in (arguments.scenarios or names)]
-    os.environ.update(section.environment())
-    section.interrupt_on_signals()
-    (ROOT / "build").mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix="noisy-", dir=ROOT / "build") as directory:
-        try:
-            measure_all(chosen, BOTH if arguments.etcd else ["kvorum"], arguments.seconds, Path(directory))
-        except RuntimeError as error:
-            sys.exit(str(error))
-        except KeyboardInterrupt:
-            sys.exit(130)
+    def measure_chosen(names: Sequence[str], systems: Sequence[str], seconds: float, under: Path) -> None:
+        measure_all([scenario for scenario in SCENARIOS if scenario.name in names], systems, seconds, under)
+
+    section.run_parts("noisy", "scenario", [scenario.name for scenario in SCENARIOS], NOISE_SECONDS, measure_chosen)
 
 
 if __name__ == "__main__":

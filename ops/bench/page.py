@@ -20,12 +20,12 @@ PAGE, README, RUNS = ROOT / "docs/performance.md", ROOT / "README.md", ROOT / "o
 WIDTH = 120
 HEADLINES = {
     "Puts of 256 bytes per second, for minutes, three nodes":
-        ("sustained", "sustained load and failover", "puts/s for minutes, a compaction every 60 s"),
+        ("sustained", "sustained load", "puts/s for minutes, a compaction every 60 s"),
     "Puts of 4 KB per second, three nodes": ("values", "large values", "puts/s, 4 KB"),
     "Puts of 100 KB per second, three nodes": ("values", "large values", "puts/s, 100 KB"),
     "Linearizable gets of 256 bytes per second, three nodes": ("throughput", "three members", "linearizable gets/s"),
     "From the leader's death to the next acknowledged put":
-        ("sustained", "sustained load and failover", "from the leader's death to the next successful put"),
+        ("failover", "failover", "the leader is killed: until the next successful put, median"),
     "Memory of a node with ten million keys": ("keyspace", "many keys", "10,000,000 keys: memory (PSS)"),
     "Restart of that node": ("keyspace", "many keys", "10,000,000 keys: restart until a get succeeds"),
     "Loading ten million keys": ("keyspace", "many keys", "10,000,000 keys: load"),

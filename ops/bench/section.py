@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import ctypes
 import importlib
@@ -10,11 +11,12 @@ import pickle
 import signal
 import sys
 import tempfile
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
 from ops.bench.figures import Options, Table
-from ops.bench.systems import descendants, kill
+from ops.bench.systems import BOTH, ROOT, descendants, kill
 
 _PR_SET_CHILD_SUBREAPER = 36
 SECONDS_MAX, QUICK_SECONDS_MAX = 3600, 600
@@ -54,6 +56,40 @@ def run(module: str, options: Options) -> list[Table]:
             raise Failed(f"exit status {status}")
         tables: list[Table] = pickle.loads(Path(directory, _RESULT).read_bytes())
         return tables
+
+
+def run_parts(
+    name: str,
+    part: str,
+    names: Sequence[str],
+    seconds: float,
+    measure: Callable[[Sequence[str], Sequence[str], float, Path], object],
+) -> None:
+    """The command `python -m ops.bench.NAME`, which measures some of a section's parts and records nothing. `measure`
+    gets the names of the parts, the systems, the seconds and a directory."""
+    parser = argparse.ArgumentParser(
+        prog=f"python -m ops.bench.{name}", description=f"Run {part}s of this section on kvorum, and record nothing."
+    )
+    parser.add_argument("parts", nargs="*", metavar=part.upper(), help=f"default: all ({', '.join(names)})")
+    parser.add_argument("--seconds", type=float, default=seconds, help="of each load (default: %(default)g)")
+    parser.add_argument("--etcd", action="store_true", help="also run them on etcd")
+    arguments = parser.parse_args()
+    if unknown := [each for each in arguments.parts if each not in names]:
+        parser.error(f"no such {part}: {', '.join(unknown)}; choose from {', '.join(names)}")
+    if not 0 < arguments.seconds <= SECONDS_MAX:
+        parser.error(f"--seconds must be above 0 and at most {SECONDS_MAX}")
+    os.environ.update(environment())
+    interrupt_on_signals()
+    (ROOT / "build").mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=f"{name}-", dir=ROOT / "build") as directory:
+        try:
+            measure(
+                arguments.parts or names, BOTH if arguments.etcd else ["kvorum"], arguments.seconds, Path(directory)
+            )
+        except RuntimeError as error:
+            sys.exit(str(error))
+        except KeyboardInterrupt:
+            sys.exit(130)
 
 
 def environment() -> dict[str, str]:

@@ -101,6 +101,10 @@ class Member:
         """The started process, then its descendants. Empty unless it runs."""
         return [self.process.pid, *descendants(self.process.pid)] if self.process and self.alive else []
 
+    def pid(self, name: str) -> int:
+        """The process "raft", "apply", "watch" or "gateway" of a kvorum member."""
+        return int(json.loads((self.data / "pids.json").read_text())[name])
+
     @property
     def alive(self) -> bool:
         return self.process is not None and self.process.poll() is None
@@ -142,10 +146,10 @@ class Member:
             time.sleep(0.1)
         raise RuntimeError(f"{self.name} has not reached revision {revision}: {last}")
 
-    def put_all(self, puts: Iterator[pb.PutRequest], in_flight: int) -> None:
-        """Send the puts in transactions of PUTS_IN_TXN."""
+    def put_all(self, puts: Iterator[pb.PutRequest], in_flight: int, in_txn: int = PUTS_IN_TXN) -> None:
+        """Send the puts in transactions of `in_txn`."""
         txn, pending = self.channel.unary_unary("/etcdserverpb.KV/Txn"), deque[Any]()
-        while some := [pb.RequestOp(request_put=put) for put in itertools.islice(puts, PUTS_IN_TXN)]:
+        while some := [pb.RequestOp(request_put=put) for put in itertools.islice(puts, in_txn)]:
             if len(pending) == in_flight:
                 pending.popleft().result()
             pending.append(txn.future(pb.TxnRequest(success=some).SerializeToString(), timeout=CALL_SECONDS_MAX))
@@ -185,6 +189,9 @@ class Cluster:
         """Start all members, and wait until they are healthy."""
         for member in self.members:
             member.start(self.members, wrapper)
+        self.wait_healthy()
+
+    def wait_healthy(self) -> None:
         deadline = time.monotonic() + READY_SECONDS_MAX
         while not all(map(_healthy, self.endpoints)):
             if not all(member.alive for member in self.members):
@@ -341,6 +348,11 @@ def cpu_seconds(pids: list[int]) -> float:
             # The clock of clock_getcpuclockid(3), which Python lacks. /proc/PID/stat counts in steps of 10 ms.
             total += time.clock_gettime(~pid << 3 | 2)
     return total
+
+
+def main_thread_seconds(pid: int) -> float:
+    """The CPU time that the first thread of a process has used so far."""
+    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
 def written_bytes(pids: list[int]) -> int:

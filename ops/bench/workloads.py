@@ -29,6 +29,8 @@ class Workload:
     """All history is compacted at this interval, counted from the start of the warm-up; 0: never. Only in etcdload."""
     shuffled: bool = False
     """The workload "fill" writes the keys in random order. Only in etcdload."""
+    revision: int = 0
+    """The revision that a workload of etcdload/coordination.go refers to."""
 
 
 IN_FLIGHT = 256

@@ -2,6 +2,7 @@
 // netem nor the device mapper.
 //
 //	delay syncs 100ms COMMAND...      runs the command, and holds up each fsync and fdatasync of its processes
+//	delay later-syncs 1s COMMAND...   the same, but only after this process has received SIGUSR1
 //	delay relay 25ms LISTEN=TO...     relays TCP connections, and holds up the bytes in each direction
 package main
 
@@ -15,15 +16,15 @@ func main() {
 	log.SetFlags(0)
 	log.SetPrefix("delay: ")
 	if len(os.Args) < 4 {
-		log.Fatal("usage: delay syncs DURATION COMMAND... | delay relay DURATION LISTEN=TO...")
+		log.Fatal("usage: delay [later-]syncs DURATION COMMAND... | delay relay DURATION LISTEN=TO...")
 	}
 	delay, err := time.ParseDuration(os.Args[2])
 	if err != nil {
 		log.Fatal(err)
 	}
 	switch os.Args[1] {
-	case "syncs":
-		os.Exit(runWithSlowSyncs(delay, os.Args[3:]))
+	case "syncs", "later-syncs":
+		os.Exit(runWithSlowSyncs(delay, os.Args[1] == "later-syncs", os.Args[3:]))
 	case "relay":
 		relay(delay, os.Args[3:])
 	default:

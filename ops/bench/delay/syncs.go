@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -38,9 +39,20 @@ type response struct {
 }
 
 // runWithSlowSyncs passes SIGTERM on to the command, and returns its exit code.
-func runWithSlowSyncs(delay time.Duration, words []string) int {
+func runWithSlowSyncs(delay time.Duration, later bool, words []string) int {
+	var current atomic.Int64
+	if later {
+		begin := make(chan os.Signal, 1)
+		signal.Notify(begin, syscall.SIGUSR1)
+		go func() {
+			<-begin
+			current.Store(int64(delay))
+		}()
+	} else {
+		current.Store(int64(delay))
+	}
 	runtime.LockOSThread() // the filter is this thread's, and the command inherits it
-	go hold(installFilter(), delay)
+	go hold(installFilter(), &current)
 	command := exec.Command(words[0], words[1:]...)
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -83,11 +95,11 @@ func installFilter() uintptr {
 }
 
 // hold lets each sync continue after the delay. Concurrent syncs wait concurrently.
-func hold(listener uintptr, delay time.Duration) {
+func hold(listener uintptr, delay *atomic.Int64) {
 	for {
 		var call notification
 		if ioctl(listener, receiveCall, unsafe.Pointer(&call)) {
-			time.AfterFunc(delay, func() {
+			time.AfterFunc(time.Duration(delay.Load()), func() {
 				ioctl(listener, sendResponse, unsafe.Pointer(&response{id: call.id, flags: continueCall}))
 			})
 		}

@@ -24,6 +24,7 @@ import (
 	"log"
 	"math/rand"
 	randv2 "math/rand/v2"
+	"net/http"
 	"os"
 	"slices"
 	"sync"
@@ -54,7 +55,7 @@ type specification struct {
 	Shuffled   bool    `json:"shuffled"`           // "fill" writes the keys in random order
 
 	Noisy    bool   `json:"noisy"`    // the workload is one of noise.go
-	Revision int64  `json:"revision"` // the start revision of its watchers
+	Revision int64  `json:"revision"` // the start revision of its watchers, or that of coordination.go
 	User     string `json:"user"`     // also the password; empty: no login
 }
 
@@ -86,6 +87,7 @@ type written struct {
 type load struct {
 	spec    specification
 	clients []*clientv3.Client // one per connection
+	web     http.Client
 
 	begin, end time.Time // the window
 	leases     []int64
@@ -112,6 +114,7 @@ type worker struct {
 	stream    pb.Lease_LeaseKeepAliveClient
 	session   *concurrency.Session
 	owned     owned
+	body      bytes.Buffer // of its last JSON response
 }
 
 // untimed is the context of a call outside the measured loop. Without a deadline, it would wait forever for a dead cluster.
@@ -130,6 +133,7 @@ func main() {
 	if err := json.Unmarshal([]byte(os.Args[1]), &l.spec); err != nil {
 		log.Fatal(err)
 	}
+	l.web.Transport = &http.Transport{MaxIdleConnsPerHost: l.spec.Clients}
 	for i := range l.spec.Connections {
 		c := l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
 		defer c.Close()
@@ -147,6 +151,8 @@ func main() {
 		l.fill()
 	case l.spec.Workload == "grant":
 		l.grantMany()
+	case l.spec.Workload == "contended":
+		l.contend()
 	default:
 		l.run()
 	}
@@ -360,6 +366,18 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.list(ctx, c, 0)
 	case "list-pages":
 		return w.list(ctx, c, pageKeys)
+	case "queue":
+		return w.job(ctx, c)
+	case "past-list":
+		return w.pastList(ctx, c)
+	case "past-count":
+		return w.pastCount(ctx, c)
+	case "txn-count":
+		return w.putAndCount(ctx, c)
+	case "sorted", "sorted-limit", "filtered":
+		return w.selection(ctx, c)
+	case "json":
+		return w.listJSON(ctx)
 	case "get":
 		return w.get(ctx, c, k)
 	case "get-serializable":

@@ -32,11 +32,10 @@ const (
 type noise struct {
 	*load
 	completed atomic.Int64 // successful calls, or received events
-	web       http.Client
 }
 
 func (l *load) runNoise() {
-	n := &noise{load: l, web: http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: l.spec.Clients}}}
+	n := &noise{load: l}
 	n.begin = time.Now()
 	n.end = n.begin.Add(seconds(n.spec.Window))
 	var served *float64
@@ -96,9 +95,9 @@ func (n *noise) call(w *worker, c *clientv3.Client) (err error) {
 	case "oldest":
 		_, err = c.Get(ctx, first, all, one, clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	case "counts":
-		_, err = c.Txn(ctx).Then(clientv3.OpPut("counted", ""), clientv3.OpGet(first, all, clientv3.WithCountOnly())).Commit()
+		err = w.putAndCount(ctx, c)
 	case "json-lists":
-		err = n.post(ctx, "kv/range", map[string][]byte{"key": []byte(first), "range_end": []byte(end)}, discard)
+		err = w.listJSON(ctx)
 	case "mutex":
 		if w.session == nil { // its lease must not expire during a later scenario
 			if w.session, err = concurrency.NewSession(c, concurrency.WithTTL(leaseSeconds)); err != nil {
@@ -123,14 +122,9 @@ func (n *noise) call(w *worker, c *clientv3.Client) (err error) {
 	return err
 }
 
-func discard(body io.Reader) error {
-	_, err := io.Copy(io.Discard, body)
-	return err
-}
-
-func (n *noise) post(ctx context.Context, path string, body any, read func(io.Reader) error) error {
-	url := "http://" + n.spec.Endpoints[0] + "/v3/" + path
-	response, err := n.web.Do(must(http.NewRequestWithContext(ctx, "POST", url, bytes.NewReader(must(json.Marshal(body))))))
+func (l *load) post(ctx context.Context, endpoint, path string, body any, read func(io.Reader) error) error {
+	url := "http://" + endpoint + "/v3/" + path
+	response, err := l.web.Do(must(http.NewRequestWithContext(ctx, "POST", url, bytes.NewReader(must(json.Marshal(body))))))
 	if err != nil {
 		return err
 	}
@@ -167,7 +161,7 @@ func create(stream pb.Watch_WatchClient, request *pb.WatchCreateRequest) error {
 
 func (n *noise) watchJSON() error {
 	request := map[string]map[string][]byte{"create_request": {"key": []byte(key(0))}}
-	return n.post(context.Background(), "watch", request, func(body io.Reader) error {
+	return n.post(context.Background(), n.spec.Endpoints[0], "watch", request, func(body io.Reader) error {
 		for lines := bufio.NewReader(body); ; {
 			line, err := lines.ReadBytes('\n')
 			if err != nil {
