@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -52,7 +53,8 @@ def run(options: Options) -> list[Table]:
         f"Three members. kvorum's leader gets `kill -9` {size.kills} times for each pair of rows, and etcd's "
         f"{size.etcd_kills} times. A client then begins a put at another member every {PUT_INTERVAL_SECONDS * 1000:g} "
         f"ms, without waiting for the earlier ones. The leader's syncs are slow for {seconds:g} s, while its client "
-        f"writes and renews three leases. The snapshot has {size.snapshot_mb} MB; a TCP relay adds the round trip."
+        f"writes and renews three leases. The snapshot has {size.snapshot_mb} MB, and its rate "
+        "is measured after the first tenth; a TCP relay adds the round trip."
     )
     return [Table("failover", method, measure_all(NAMES, BOTH, seconds, options.directory, size))]
 
@@ -199,7 +201,7 @@ def _snapshot_rows(megabytes: int, under: Path) -> list[Row]:
 
 
 def _join(source: Member, joiner: Member, round_trip_ms: int | None) -> float:
-    """Add a learner and remove it again. Returns the MB/s of its snapshot, from the first request to the sync."""
+    """Add a learner and remove it again. Returns the MB/s of its snapshot."""
     with ExitStack() as stack:
         if round_trip_ms is not None:
             route = f"{source.address['relay']}={source.address['peer']}"
@@ -219,13 +221,22 @@ def _join(source: Member, joiner: Member, round_trip_ms: int | None) -> float:
         stop(joiner)
     shutil.rmtree(joiner.data)
     source.call("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=added.ID))
-    pattern = rf"from {source.peer_url}: 100 % of (\d+) bytes.*got the snapshot at entry \d+ in ([\d.]+) s"
-    if not (found := re.search(pattern, joiner.log.read_text(errors="replace"), re.DOTALL)):
-        raise RuntimeError(f"the new member has not received a snapshot from {source.peer_url}")
-    rate = int(found[1]) / 1e6 / float(found[2])
-    link = "direct" if round_trip_ms is None else f"{round_trip_ms} ms"
-    print(f"  kvorum snapshot, {link}: {int(found[1]) / 1e6:.0f} MB in {found[2]} s, {rate:.0f} MB/s", flush=True)
+    rate = _logged_rate(joiner, source.peer_url.removeprefix("http://"))
+    print(
+        f"  kvorum snapshot, {'direct' if round_trip_ms is None else f'{round_trip_ms} ms'}: {rate:.0f} MB/s",
+        flush=True,
+    )
     return rate
+
+
+def _logged_rate(joiner: Member, address: str) -> float:
+    """The MB/s after the first tenth, which includes the source's preparation."""
+    pattern = rf"^(\S+) .* snapshot from tcp://{address}: (\d+) % of (\d+) bytes"
+    tenths = re.findall(pattern, joiner.log.read_text(errors="replace"), re.MULTILINE)
+    if [int(percent) for _, percent, _ in tenths] != [*range(10, 101, 10)]:
+        raise RuntimeError(f"the new member has not received exactly one snapshot from {address}")
+    took = datetime.fromisoformat(tenths[-1][0]) - datetime.fromisoformat(tenths[0][0])
+    return 0.9 * int(tenths[0][2]) / 1e6 / took.total_seconds()
 
 
 if __name__ == "__main__":
