@@ -1,6 +1,6 @@
 """Fetches a snapshot of the store from another member: the process that does it, and the apply process's side of it.
 
-    apply ──spawn──▶ fetcher ──one piece after the other, by Method.SNAPSHOT──▶ the source's peer port
+    apply ──spawn──▶ fetcher ──requests for pieces (pieces.py)──▶ the source's peer port
                         └──▶ store.next/ ──▶ store.ready/ (storage/snapshot/replacement.py)
 
 The fetcher has a process of its own, so neither raft nor apply waits for the disk or the checksums.
@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.apply.snapshots.catch_up import Progress
+from cluster.apply.snapshots.pieces import Pieces, SourceFailed
 from cluster.apply.snapshots.sender import HAVE_MAX
 from cluster.apply.snapshots.transfers import Transfers, count_sync
 from cluster.config.node import NodeConfig
@@ -51,10 +52,6 @@ READY_SECONDS = 120.0
 VERIFIED_BYTES_PER_SECOND = 20 << 20
 """A source of an earlier release holds back the end of a snapshot until it has read all its rows, also those of the
 files that it does not send. It is given the time for that at this rate."""
-FIRST_CALL_BYTES_MAX = 4096
-"""A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
-_NO_SNAPSHOT = (1 << 64) - 1
-"""An id that no snapshot has."""
 
 
 class FetcherProcess:
@@ -132,24 +129,44 @@ class FetcherProcess:
         threading.Thread(target=remove_copies, args=(self._store, suffix), daemon=True).start()
 
 
-class SourceFailed(Exception):
-    """The source can't send the snapshot, or no longer responds."""
+class PeerLink:
+    """Implements cluster.apply.snapshots.pieces.Link, with a connection to the source's peer port."""
 
-
-class Reader:
-    """Reads a snapshot from a source, piece by piece."""
-
-    def __init__(self, config: NodeConfig, source: Source, request: pb.SnapshotRequest) -> None:
+    def __init__(self, config: NodeConfig, source: Source) -> None:
         self._poller = Poller()
         self._socket = self._poller.add(sockets.peer_request_socket(source.url, config.peer_tls))
         head = HEAD.pack(VERSION, FETCH, config.history_id, config.member_id, source.member)
         self._head = head + make_ticket(config.node_token)
+
+    def send(self, call: int, request: pb.SnapshotRequest, deadline: float) -> None:
+        record = wire.encode(Method.SNAPSHOT, Kind.CALL, 0, call, request.SerializeToString())
+        while self._poller.send(self._socket, self._head, record):
+            self._wait(deadline, "no connection", ms_max=20)
+
+    def receive(self, deadline: float) -> list[wire.Record]:
+        self._wait(deadline, "it does not answer")
+        records = []
+        for head, *body in self._poller.take(self._socket)[0]:
+            if len(head) != HEAD.size or HEAD.unpack(head)[:2] != (VERSION, FETCH) or len(body) != 1:
+                raise SourceFailed("it has another version")
+            records += wire.decode(body[0])
+        return records
+
+    def _wait(self, deadline: float, problem: str, ms_max: int = 1 << 30) -> None:
+        """Wait for input. Raises SourceFailed after the deadline."""
+        left = deadline - time.monotonic()
+        if left <= 0:
+            raise SourceFailed(self._poller.refusal(self._socket) or problem)
+        self._poller.wait(1 << self._socket, min(int(left * 1000) + 1, ms_max))
+
+
+class Reader:
+    """Reads a snapshot from a source as a stream of bytes."""
+
+    def __init__(self, config: NodeConfig, source: Source, request: pb.SnapshotRequest) -> None:
+        silence_seconds = SILENCE_SECONDS + config.election_ms / 1000
+        self._pieces = Pieces(PeerLink(config, source), time.monotonic, silence_seconds, request)
         self._rate = config.snapshot_transfer_rate_bytes
-        self._silence_seconds = SILENCE_SECONDS + config.election_ms / 1000
-        self._call = 0
-        if wire.HEADER.size + request.ByteSize() > FIRST_CALL_BYTES_MAX:
-            self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
-        self._id = self._request(request).snapshot
         self._held = b""
         self.store_bytes = 0
         """The size of the source's store, once it is known."""
@@ -166,7 +183,7 @@ class Reader:
     def _next(self) -> bytes:
         deadline = time.monotonic() + READY_SECONDS + self.store_bytes / VERIFIED_BYTES_PER_SECOND
         while time.monotonic() < deadline:
-            blob = self._request(pb.SnapshotRequest(snapshot=self._id)).blob
+            blob = self._pieces.next()
             if blob:
                 hit("fetcher.piece")
                 self._bytes += len(blob)
@@ -174,36 +191,6 @@ class Reader:
                     time.sleep(max(0.0, self._began + self._bytes / self._rate - time.monotonic()))
                 return blob
         raise SourceFailed("it has not begun to send the snapshot")
-
-    def _request(self, request: pb.SnapshotRequest) -> pb.SnapshotResponse:
-        """Send a request and return its response. Raises SourceFailed."""
-        record = self._exchange(request)
-        if record.status:
-            raise SourceFailed(record.payload.decode(errors="replace"))
-        return pb.SnapshotResponse.FromString(record.payload)
-
-    def _exchange(self, request: pb.SnapshotRequest) -> wire.Record:
-        """Send a request, and return its response or error. Raises SourceFailed if there is neither."""
-        self._call += 1
-        call = wire.encode(Method.SNAPSHOT, Kind.CALL, 0, self._call, request.SerializeToString())
-        deadline = time.monotonic() + self._silence_seconds
-        while self._poller.send(self._socket, self._head, call):
-            self._wait(deadline, "no connection", ms_max=20)
-        while True:
-            self._wait(deadline, "it does not answer")
-            for head, *body in self._poller.take(self._socket)[0]:
-                if len(head) != HEAD.size or HEAD.unpack(head)[:2] != (VERSION, FETCH) or len(body) != 1:
-                    raise SourceFailed("it has another version")
-                for record in wire.decode(body[0]):
-                    if record.id == self._call:
-                        return record
-
-    def _wait(self, deadline: float, problem: str, ms_max: int = 1 << 30) -> None:
-        """Wait for input. Raises SourceFailed after the deadline."""
-        left = deadline - time.monotonic()
-        if left <= 0:
-            raise SourceFailed(self._poller.refusal(self._socket) or problem)
-        self._poller.wait(1 << self._socket, min(int(left * 1000) + 1, ms_max))
 
 
 class ProgressReporter:

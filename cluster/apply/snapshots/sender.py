@@ -25,6 +25,7 @@ The last bytes of a snapshot are a checksum, so a client can check that it has e
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
@@ -39,6 +40,9 @@ from storage.snapshot.export import CHECKSUM_BYTES
 PIECE_BYTES = 256 << 10
 SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots."""
+WINDOW_MAX = 128
+"""The requests for pieces that a member may have in flight; a client has one. Their 32 MiB can wait in this node's
+memory, and allow 670 MB/s at a round trip of 50 ms."""
 HAVE_MAX = 20_000
 """The number of files that a member can list as already present: 1 TB of tables, or 300 GB of blob files. Further ones
 are sent although the member has them."""
@@ -94,9 +98,9 @@ class _Snapshot:
         self.owner, self.order = owner, order
         self.complete = False
         self.export: Export | None = None
-        self.caller: Caller | None = None  # waits for a piece
+        self.callers: deque[Caller] = deque()  # they wait for the next pieces
         self.begun = tick
-        self.since = tick  # the tick since which the caller has waited or the client has been idle
+        self.since = tick  # the tick since which the callers have waited or the client has been idle
         self.buffer = b""  # the part of the next piece that has been read
         self.left: int | None = None  # bytes of the database that were not sent yet, if the size is known
         self.failure: errors.KvorumError | None = None
@@ -180,10 +184,10 @@ class Snapshots:
             self._reply(caller, pb.SnapshotResponse())
         elif request.hold:
             self._reply(caller, pb.SnapshotResponse())
-        elif snapshot.caller is not None:
+        elif len(snapshot.callers) >= (WINDOW_MAX if snapshot.order.member else 1):
             raise BUSY
         else:
-            snapshot.caller = caller
+            snapshot.callers.append(caller)
             self._advance(request.snapshot, snapshot)
 
     # ---- progress
@@ -212,9 +216,10 @@ class Snapshots:
             if flushing and tick - snapshot.begun >= self._silence_ticks:
                 self._fail(snapshot, _failed("could not be started: the store was not written to its disk in time"))
                 self._advance(id, snapshot)
-            elif snapshot.caller is not None and tick - snapshot.since >= self._wait_ticks:
-                self._send_piece(snapshot, pb.SnapshotResponse(version=version.ETCD))
-            elif snapshot.caller is None and tick - snapshot.since >= self._silence_ticks:
+            elif snapshot.callers and tick - snapshot.since >= self._wait_ticks:
+                while snapshot.callers:
+                    self._send_piece(snapshot, pb.SnapshotResponse(version=version.ETCD))
+            elif not snapshot.callers and tick - snapshot.since >= self._silence_ticks:
                 self._end(id)
 
     def _end_abandoned(self) -> None:
@@ -234,13 +239,12 @@ class Snapshots:
 
     def _advance(self, id: int, snapshot: _Snapshot) -> None:
         self._read(snapshot)
-        if snapshot.caller is None:
-            return
-        if snapshot.failure is not None:
-            caller, snapshot.caller = snapshot.caller, None
-            self._send(caller, snapshot.failure.code, snapshot.failure.text.encode())
-            self._end(id)
-        elif snapshot.left is not None and len(snapshot.buffer) == snapshot.wanted:
+        while snapshot.callers:
+            if snapshot.failure is not None:
+                self._end(id)
+                return
+            if snapshot.left is None or len(snapshot.buffer) < snapshot.wanted:
+                return
             last = not snapshot.left
             snapshot.left = max(0, snapshot.left - len(snapshot.buffer))
             piece, snapshot.buffer = snapshot.buffer, b""
@@ -272,9 +276,8 @@ class Snapshots:
                     snapshot.left = size
 
     def _send_piece(self, snapshot: _Snapshot, response: pb.SnapshotResponse) -> None:
-        assert snapshot.caller is not None
-        caller, snapshot.caller, snapshot.since = snapshot.caller, None, self._tick
-        self._reply(caller, response)
+        snapshot.since = self._tick
+        self._reply(snapshot.callers.popleft(), response)
 
     def _reply(self, caller: Caller, response: pb.SnapshotResponse) -> None:
         self._send(caller, 0, response.SerializeToString())
@@ -286,8 +289,9 @@ class Snapshots:
 
     def _end(self, id: int) -> None:
         snapshot = self._snapshots.pop(id)
-        if snapshot.caller is not None:
-            self._send(snapshot.caller, UNKNOWN.code, UNKNOWN.text.encode())
+        error = UNKNOWN if snapshot.failure is None else snapshot.failure
+        while snapshot.callers:
+            self._send(snapshot.callers.popleft(), error.code, error.text.encode())
         if snapshot.export is not None and snapshot.failure is None:
             snapshot.export.close()
         if snapshot.order.member:

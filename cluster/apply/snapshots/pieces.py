@@ -1,0 +1,108 @@
+"""Requests the pieces of a snapshot, with as many requests in flight as the link needs to stay busy.
+
+The window is what the transfer moves in one round trip of the idle link plus a short time in queues. While nothing
+queues, it grows with each round trip. When the link, the source or this member's disk is the limit, responses take
+longer, and it stops growing or shrinks. So Raft's messages on the same link wait only briefly, and on a slow link there
+is one request at a time.
+
+The source assigns pieces to requests in the order of their arrival, which a connection preserves. Nothing is resent: a
+lost message ends the transfer, and the next one keeps the complete files. Pure.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
+
+from cluster.apply.snapshots.sender import BUSY, WINDOW_MAX
+from kvorum import etcd_pb2 as pb
+from kvorum import wire
+
+QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
+"""Pieces may wait in queues for one more round trip, within these limits."""
+FIRST_CALL_BYTES_MAX = 4096
+"""A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
+_NO_SNAPSHOT = (1 << 64) - 1
+"""An id that no snapshot has."""
+
+
+class SourceFailed(Exception):
+    """The source can't send the snapshot, or no longer responds."""
+
+
+class Link(Protocol):
+    """A connection to the source. Both methods raise SourceFailed if they are not done by the deadline."""
+
+    def send(self, call: int, request: pb.SnapshotRequest, deadline: float) -> None: ...
+    def receive(self, deadline: float) -> list[wire.Record]: ...
+
+
+class _Request(NamedTuple):
+    call: int
+    sent_at: float
+    window: int
+
+
+class Pieces:
+    """Begins a snapshot with `request`. Raises SourceFailed, also if a response takes `silence_seconds`."""
+
+    def __init__(
+        self, link: Link, clock: Callable[[], float], silence_seconds: float, request: pb.SnapshotRequest
+    ) -> None:
+        self._link, self._clock, self._silence_seconds = link, clock, silence_seconds
+        self._call, self._window = 0, 1
+        self._left = 1  # pieces that are known to follow
+        self._in_flight: deque[_Request] = deque()
+        self._responses: dict[int, wire.Record] = {}  # to the requests in flight
+        if wire.HEADER.size + request.ByteSize() > FIRST_CALL_BYTES_MAX:
+            self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
+        self._id = _parsed(self._exchange(request)).snapshot
+        began = clock()
+        _parsed(self._exchange(pb.SnapshotRequest(snapshot=self._id, hold=True)))
+        self._round_trip = clock() - began
+
+    def next(self) -> bytes:
+        """The next piece, or b"" if the source has none yet. Raises SourceFailed."""
+        while len(self._in_flight) < min(self._window, self._left):
+            self._send(pb.SnapshotRequest(snapshot=self._id))
+        request, record = self._receive()
+        if record.status == BUSY.code:  # a source of an earlier release lets only one request wait for its piece
+            return b""
+        response = _parsed(record)
+        if blob := response.blob:
+            self._left = math.ceil(response.remaining_bytes / len(blob)) + 1  # the checksum is a piece of its own
+            self._adapt(request.window, self._clock() - request.sent_at)
+        return blob
+
+    def _adapt(self, window: int, seconds: float) -> None:
+        """A piece has taken `seconds` with this `window`. The window grows by at most one, to avoid bursts."""
+        self._round_trip = min(self._round_trip, seconds)
+        allowed = self._round_trip + min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
+        fitting = math.ceil(window * allowed / seconds) if seconds else WINDOW_MAX
+        self._window = min(fitting, self._window + 1, WINDOW_MAX)
+
+    def _exchange(self, request: pb.SnapshotRequest) -> wire.Record:
+        self._send(request)
+        return self._receive()[1]
+
+    def _send(self, request: pb.SnapshotRequest) -> None:
+        self._call += 1
+        self._link.send(self._call, request, self._clock() + self._silence_seconds)
+        self._in_flight.append(_Request(self._call, self._clock(), self._window))
+
+    def _receive(self) -> tuple[_Request, wire.Record]:
+        """The oldest request and its response. Responses can overtake each other, as BUSY does."""
+        request, deadline = self._in_flight.popleft(), self._clock() + self._silence_seconds
+        while request.call not in self._responses:
+            for record in self._link.receive(deadline):
+                if request.call <= record.id <= self._call:
+                    self._responses[record.id] = record
+        return request, self._responses.pop(request.call)
+
+
+def _parsed(record: wire.Record) -> pb.SnapshotResponse:
+    if record.status:
+        raise SourceFailed(record.payload.decode(errors="replace"))
+    return pb.SnapshotResponse.FromString(record.payload)
