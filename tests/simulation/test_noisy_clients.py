@@ -29,7 +29,9 @@ NOISE = {
     "newest key": pb.RangeRequest(**ALL, limit=1, sort_target="MOD", sort_order="DESCEND"),
     "sorted lists": pb.RangeRequest(**ALL, sort_target="VALUE"),
     "read-only transactions": pb.TxnRequest(success=[range_op(b"data/", b"data0")]),
-    "counting writes": pb.TxnRequest(success=[put_op(b"noise"), range_op(b"data/", b"data0", count_only=True)]),
+    "sorting writes": pb.TxnRequest(
+        success=[put_op(b"noise"), range_op(b"data/", b"data0", limit=1, sort_target="MOD")]
+    ),
 }
 
 
@@ -105,13 +107,13 @@ def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connection
     names = {"the polite client's": [b"polite"], "one": [b"noisy"], "many": [b"%d" % n for n in range(WORKERS)]}
     noisy = [cluster.send(name, NOISE[noise]) for name in (names[connections] * WORKERS)[:WORKERS]]
     cluster.run.let(10 * MILLISECOND)
-    step_rows = 2 * KEYS if noise == "counting writes" else SLICE_ROWS  # a write is estimated and applied at once
+    step_rows = 2 * KEYS if noise == "sorting writes" else SLICE_ROWS  # a write is estimated and applied at once
     for request in (pb.RangeRequest(key=b"own/key"), pb.RangeRequest(key=b"own/", range_end=b"own0")):
         request.serializable = True
         turns, _ = cluster.call(request)
         assert turns <= (2 if connections == "one" else 2 + WORKERS * SLICE_ROWS // TURN_ROWS)
     _, rows = cluster.call(pb.PutRequest(key=b"own/key"))
-    assert noise != "counting writes" or rows <= 3 * step_rows
+    assert noise != "sorting writes" or rows <= 3 * step_rows
     assert not all(id in cluster.responses for id in noisy), "the noise was over too soon"
     cluster.wait(noisy)
     assert cluster.rows >= WORKERS * KEYS
@@ -124,7 +126,7 @@ def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connection
     [
         ("lists", scheduler, "TURN_SECONDS", 1e9),
         ("lists", scheduler.Scheduler, "charge", lambda self, job, cost, more: CHARGE(self, job, -cost, more)),
-        ("counting writes", write_queue.WriteQueue, "_range_cost", lambda self, ranges: -write_queue.WINDOW),
+        ("sorting writes", write_queue.WriteQueue, "_range_cost", lambda self, ranges: -write_queue.WINDOW),
     ],
     ids=["a turn has no budget", "the heaviest job goes first", "ranges cost nothing"],
 )
