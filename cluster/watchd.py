@@ -48,8 +48,8 @@ Whatever is done for each watcher or request is a step of a job, and cluster/sch
 MEMORY_BYTES among the clients. Outside of jobs, a turn only matches and publishes the new changes, and sends a bounded
 number of them directly.
 
-While changes are frequent, this process pauses between turns and delivers them in batches (cluster/entry/watch.py). A
-client's request ends the pause. Without watch streams and subscribers there is no session with apply.
+While the CPUs are contended, this process pauses between deliveries, which makes them larger (cluster/watch/pacing.py).
+A client's request ends the pause. Without watch streams and subscribers there is no session with apply.
 
 A stream serves each watcher separately. A client that can subscribe to broadcasts is given a topic when other watchers
 have the same watch. It leaves the stream once a publication continues at its position, and returns to a stream to fetch

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import Final
 
 import zmq
 
@@ -13,16 +12,12 @@ from cluster.config.node import NodeConfig
 from cluster.ipc.message_types import AuditLines
 from cluster.ipc.transport import WatchLink
 from cluster.runtime import log
+from cluster.runtime.cpu_wait import CpuWait
 from cluster.runtime.exits import Exit
 from cluster.runtime.metrics import WatchMetrics, metrics_directory
 from cluster.runtime.process import Process
+from cluster.watch.pacing import Pacer
 from cluster.watchd import Watchd
-
-PAUSE_FACTOR: Final = 20
-"""After a delivery this process pauses for this multiple of the CPU time that it took, so it uses about a twentieth of
-a CPU. Changes that arrive meanwhile are delivered together. Sending one event to a hundred watchers costs nearly as
-much as sending them fifty, here and at the clients, so higher load leads to larger batches."""
-PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 0.001, 0.018
 
 
 def main(argv: Sequence[str]) -> int:
@@ -61,20 +56,14 @@ def main(argv: Sequence[str]) -> int:
     )
     process.freeze_heap()
     process.wake_without_preempting()
-    used, busy_until, busy, delivered = time.process_time(), 0.0, False, 0
+    pacer, cpu_wait, delivered = Pacer(), CpuWait(), 0  # the link has started ZeroMQ's threads, which count too
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)
-        if not delivered:
-            busy = time.monotonic() < busy_until
         delivered += watchd.turn()
         metrics.last_turn.set_to_current_time()
-        if delivered and watchd.has_jobs:
-            continue  # the delivery takes several turns
-        before, used = used, time.process_time()  # over the whole loop: ZeroMQ's thread works between the turns, too
-        if delivered and watchd.may_pause:
-            seconds = min(PAUSE_SECONDS_MAX, max(PAUSE_SECONDS_MIN, PAUSE_FACTOR * (used - before)))
-            if busy:  # when changes are rare, a pause would batch nothing and cost a wake-up
+        if delivered and not watchd.has_jobs:  # a delivery can take several turns
+            delivered = 0
+            seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
+            if seconds and watchd.may_pause:
                 link.pause(seconds)
-            busy_until = time.monotonic() + (PAUSE_SECONDS_MIN if busy else seconds)
-        delivered = 0
     return 0

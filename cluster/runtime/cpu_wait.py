@@ -1,0 +1,23 @@
+"""Measures how long this process has waited for a CPU."""
+
+from __future__ import annotations
+
+import os
+
+from cluster.runtime import log
+
+
+class CpuWait:
+    """Covers the threads that exist when it is created. They must live as long as the process."""
+
+    def __init__(self, threads: str = "/proc/self/task") -> None:
+        self._files: list[int] = []
+        try:
+            for thread in os.listdir(threads):
+                self._files.append(os.open(f"{threads}/{thread}/schedstat", os.O_RDONLY))
+        except OSError as error:
+            log.info(f"the time spent waiting for a CPU is not available: {error}")
+
+    def seconds(self) -> float:
+        """The total time for which the threads were runnable but did not run; 0 if the kernel does not report it."""
+        return sum([int(os.pread(file, 64, 0).split()[1]) for file in self._files]) / 1e9

@@ -1,0 +1,40 @@
+"""Decides how long the watch process collects changes after a delivery.
+
+Sending one event to a hundred watchers costs nearly as much as sending them fifty, here, in the gateway and at the
+clients. While a CPU is free, that cost delays nobody, and changes are delivered as they arrive. While processes wait
+for a CPU, it slows the writes and the receivers, so larger batches serve both better.
+
+The measure of contention is the time for which this process's own threads were runnable but did not run. A pause
+relieves the CPUs, which shortens the next one. So the pause settles where little waiting is left. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+WAIT_FACTOR: Final = 3
+"""A pause is this multiple of the time that recent deliveries have waited for a CPU."""
+WORK_FACTOR: Final = 20
+"""It is at most this multiple of the delivery's CPU time, because batching a cheap delivery would free nothing."""
+SECONDS_MIN: Final = 0.001
+SECONDS_MAX: Final = 0.018
+RARE_SECONDS: Final = 0.05
+"""Deliveries that are further apart have nothing to batch."""
+_WEIGHT: Final = 0.25
+"""Of the last delivery in the moving average."""
+
+
+class Pacer:
+    def __init__(self) -> None:
+        self._delivered_at = -RARE_SECONDS
+        self._worked = self._waited = self._average_wait = 0.0
+
+    def pause_after_delivery(self, now: float, worked: float, waited: float) -> float:
+        """The pause in seconds, or 0. `worked` and `waited`: the process's total time on a CPU and waiting for one."""
+        if now - self._delivered_at < RARE_SECONDS:
+            self._average_wait += _WEIGHT * (min(waited - self._waited, SECONDS_MAX) - self._average_wait)
+        else:
+            self._average_wait = 0.0
+        seconds = min(WAIT_FACTOR * self._average_wait, WORK_FACTOR * (worked - self._worked), SECONDS_MAX)
+        self._delivered_at, self._worked, self._waited = now, worked, waited
+        return seconds if seconds >= SECONDS_MIN else 0.0
