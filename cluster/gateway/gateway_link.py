@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
@@ -11,6 +11,9 @@ from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import Sockets, Ticker
 from native.edge import Edge
 from native.relay import Relay
+
+JOINED_FRAME_BYTES: Final = 1 << 20
+"""Waiting frames of the watch process are routed as one up to this size, so that their events share writes."""
 
 
 class ResponseFrame(NamedTuple):
@@ -77,17 +80,21 @@ class GatewayLink:
         return self._relay.newly_forwarded()
 
     def receive(self) -> Iterator[Tick | ResponseFrame | WatchFrame | Disconnected]:
+        """Events precede the responses that have waited with them, so that a backlog does not put a watcher further
+        behind the writer."""
         for _ in range(self._ticker.overdue()):
             yield Tick()
-        for frame in self._relay.pending_frames(self._apply):
-            yield ResponseFrame(frame)
-        for frame in self._relay.pending_frames(self._watch):
-            yield WatchFrame(frame)
+        responses, events = self._relay.pending_frames(self._apply), self._relay.pending_frames(self._watch)
         apply_lost, watch_lost = self._sockets.disconnected(self._apply), self._sockets.disconnected(self._watch)
+        events += [frame for (frame,) in self._take(self._watch, everything=watch_lost)]
+        if len(events) > 1 and sum([len(frame) for frame in events]) <= JOINED_FRAME_BYTES:
+            events = [b"".join(events)]
+        for frame in events:
+            yield WatchFrame(frame)
+        for frame in responses:
+            yield ResponseFrame(frame)
         for (frame,) in self._take(self._apply, everything=apply_lost):
             yield ResponseFrame(frame)
-        for (frame,) in self._take(self._watch, everything=watch_lost):
-            yield WatchFrame(frame)
         if apply_lost:
             yield Disconnected("apply")
         if watch_lost:

@@ -4,6 +4,9 @@
     records of JSON and internal watches ──▶ the dispatcher
 
 Frames that have only messages of gRPC streams usually do not come here: the relay forwards them in C.
+
+If the gateway is behind, several shared records wait for the same watchers. They are joined up to JOINED_BYTES, under
+the last one's header. That saves a write for each watcher, and a message at each client.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from kvorum.wire import Kind
 from storage import tags
 from storage.protobuf import int_field
 
+JOINED_BYTES = 64 << 10
+
 
 class Front(Protocol):
     """The part of native.edge.Edge that is used here."""
@@ -29,35 +34,60 @@ class Front(Protocol):
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
 
 
+class _Shared:
+    """One response for many streams, from consecutive shared records with the same watchers."""
+
+    def __init__(self, front: Front) -> None:
+        self._front = front
+        self._watchers = self._header = b""
+        self._events: list[bytes] = []
+        self._size = 0
+
+    def add(self, frame: bytes, start: int, end: int) -> None:
+        (count,) = SHARED_HEAD.unpack_from(frame, start)
+        at = start + SHARED_HEAD.size
+        header = at + 16 * count
+        events = header + 2 + frame[header + 1]  # a header has fewer than 128 bytes
+        watchers = frame[at:header]
+        if watchers != self._watchers or self._size + end - events > JOINED_BYTES:
+            self.send()
+        self._watchers, self._header = watchers, frame[header:events]
+        self._events.append(frame[events:end])
+        self._size += end - events
+
+    def send(self) -> None:
+        """Send the response, appending each stream's watch_id. Protobuf allows fields in any order."""
+        if not self._events:
+            return
+        suffixes, ends, calls = bytearray(), array("I"), array("Q")
+        for id, watch_id in struct.iter_unpack("<Qq", self._watchers):
+            calls.append(id)
+            suffixes += int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
+            ends.append(len(suffixes))
+        self._front.fan_out(b"".join([self._header, *self._events]), calls, bytes(suffixes), ends)
+        self._events, self._size = [], 0
+
+
 def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> None:
     """An empty frame is a liveness probe."""
     run = 0  # where the records begin that the edge has not been given
     closed: list[int] = []
+    shared = _Shared(front)
     for method, kind, status, id, start, end in record_headers(frame):
+        if kind != Kind.STREAM_SHARE:
+            shared.send()
         if kind == Kind.STREAM_SHARE or id & INTERNAL:
             if run < start - wire.HEADER.size:
                 front.deliver(frame[run : start - wire.HEADER.size])
             run = end
             if kind == Kind.STREAM_SHARE:
-                _fan_out(frame, start, end, front)
+                shared.add(frame, start, end)
             else:
                 dispatcher.on_internal_event(wire.Record(method, kind, status, id, frame[start:end]))
         elif kind == Kind.STREAM_CLOSE:
             closed.append(id)
+    shared.send()
     if run < len(frame):
         front.deliver(frame[run:])
     for id in closed:
         dispatcher.on_watch_closed(id)
-
-
-def _fan_out(frame: bytes, start: int, end: int, front: Front) -> None:
-    """Send one response to many streams, appending each one's watch_id. Protobuf allows fields in any order."""
-    (count,) = SHARED_HEAD.unpack_from(frame, start)
-    at = start + SHARED_HEAD.size
-    response = at + 16 * count
-    suffixes, ends, calls = bytearray(), array("I"), array("Q")
-    for id, watch_id in struct.iter_unpack("<Qq", frame[at:response]):
-        calls.append(id)
-        suffixes += int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
-        ends.append(len(suffixes))
-    front.fan_out(frame[response:end], calls, bytes(suffixes), ends)

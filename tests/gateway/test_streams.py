@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 
 import pytest
 
+from cluster.gateway import watch_frames
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import Tick
@@ -48,6 +50,34 @@ def test_one_message_for_many_streams_has_each_ones_watch_id(world: World) -> No
     told = {id: pb.WatchResponse.FromString(said.payload) for id, (said,) in world.front.said.items()}
     assert {id: one.watch_id for id, one in told.items()} == {CALL: 0, CALL + 2: 7, CALL + 4: -1}
     assert all(one.header.revision == 9 and one.events[0].kv.value == b"v" for one in told.values())
+
+
+@pytest.mark.parametrize("joined_bytes", [0, 30, 1 << 20])
+def test_waiting_events_of_the_same_watchers_are_joined_in_order(
+    world: World, joined_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch_frames, "JOINED_BYTES", joined_bytes)
+    rng, share = random.Random(joined_bytes), Share(None)
+    client = Client(Connection(b"gateway", "", share, share), 0, "", share)
+    watchers = [Watcher(Stream(client, CALL + 2 * at), at, pb.WatchCreateRequest(key=b"k"), 1) for at in range(3)]
+    frame, expected = b"", {one.stream.id: list[int]() for one in watchers}
+    for revision in range(1, 300):
+        header = pb.WatchResponse(header=pb.ResponseHeader(revision=revision)).SerializeToString()
+        event = pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(key=b"k", mod_revision=revision))]).SerializeToString()
+        some = rng.choice([watchers, watchers, watchers, watchers[1:], watchers[:1]])
+        if len(some) > 1:
+            frame += shared_record(some, header, [event])
+        else:
+            frame += wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, CALL, header + event)
+        for one in some:
+            expected[one.stream.id].append(revision)
+    world.arrives(WatchFrame(frame))
+    for one in watchers:
+        responses = [pb.WatchResponse.FromString(said.payload) for said in world.front.said[one.stream.id]]
+        assert [event.kv.mod_revision for each in responses for event in each.events] == expected[one.stream.id]
+        assert all(each.header.revision == each.events[-1].kv.mod_revision for each in responses)
+        assert {each.watch_id for each in responses} == {one.id}
+        assert max(len(each.events) for each in responses) in {0: [1], 30: [3], 1 << 20: range(4, 300)}[joined_bytes]
 
 
 def test_a_watch_whose_reader_is_slow_is_paused(world: World) -> None:

@@ -60,7 +60,7 @@ int relay_wait(struct relay *r, uint64_t which, int timeout_ms, uint64_t *ready)
     for (;;) {
         if (((typeof(&poller_wait))r->wait)(r->poller, which, timeout_ms, ready)) return -1;
         if (!*ready || *ready & ~(edge | apply | watch)) return 0;
-        if (!pass_answers(r, r->apply_source, ready) || !pass_answers(r, r->watch_source, ready)) return 0;
+        if (!pass_answers(r, r->watch_source, ready) || !pass_answers(r, r->apply_source, ready)) return 0;
         if (*ready & edge && !pass_calls(r)) return 0;
         uint64_t now = edge_milliseconds();
         if (now >= until) { /* however much comes, Python gets its tick */
