@@ -10,7 +10,7 @@ caller must check that a revision is readable. This module is pure, and its iter
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -159,15 +159,27 @@ def events(
     least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision above
     REVISION_BYTES_MAX is also returned as one change: an unbounded tombstone that starts at WHOLE_REVISION.
     `revision_changes` expands both."""
+    rows = engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0))
+    return changes_in(engine, tombstones, rows, max_bytes, lambda revision, event: revision > compacted)
+
+
+def changes_in(
+    engine: Engine,
+    tombstones: RangeTombstones,
+    rows: Iterator[tuple[bytes, bytes]],
+    max_bytes: int,
+    wants_prev: Callable[[int, bytes], bool],
+) -> list[Change]:
+    """Like `events`, for these `r` rows. `wants_prev` is called with a revision and an event."""
     found: list[Change] = []
     whole, size, current = 0, 0, -1  # `whole` counts the changes of complete revisions in `found`
-    for row, event in engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0)):
+    for row, event in rows:
         main, sub = row_keys.revision_position(row)
         if main != current:
             current, whole = main, len(found)
             if found and size + len(event) > max_bytes:
                 return found
-        prev = _before(engine, tombstones, main, sub, event) if main > compacted else b""
+        prev = _before(engine, tombstones, main, sub, event) if wants_prev(main, event) else b""
         size += len(event) + len(prev)
         if size > max_bytes and whole:
             return found[:whole]
