@@ -38,9 +38,9 @@ class DamagedHistory:
                 self._failed_revision = request
                 self._held[RevisionPart] = RevisionPart(*request, 0, request.revision + 1, [])
             elif request.bytes_max > 1:  # the damage may be in a later revision than the first
-                self.handle(request._replace(bytes_max=1), term)
+                self.handle(request._replace(bytes_max=1, selection=b""), term)
             else:
-                session, id, first, _ = request
+                session, id, first = request[:3]
                 self._held[History] = History(session, id, first, first - 1, first + 1, [])
 
     def tick(self, *, replacing: bool) -> None:

@@ -423,12 +423,14 @@ class WatchDetach(NamedTuple):
 
 
 class HistoryRequest(NamedTuple):
-    """Ask for the changes from revision `first` on, about `bytes_max` of them."""
+    """Ask for the changes from revision `first` on, about `bytes_max` of them. With a `selection`
+    (storage.mvcc.selected_history.pack), the response may omit all others."""
 
     session: int
     id: int
     first: int
     bytes_max: int
+    selection: bytes = b""
 
 
 class RevisionRequest(NamedTuple):
@@ -517,8 +519,8 @@ class Progress(NamedTuple):
 
 
 class History(NamedTuple):
-    """The response to HistoryRequest: all changes in the revisions [first, covered]. There are none if the sweep
-    has reached `first`."""
+    """The response to HistoryRequest: the requested changes in the revisions [first, covered]. There are none if the
+    sweep has reached `first`."""
 
     session: int
     id: int

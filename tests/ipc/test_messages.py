@@ -81,7 +81,7 @@ any_message = st.one_of(
     st.builds(WatchAttach, u64, bit),
     st.builds(WatchAck, u64, u64, i64),
     st.builds(WatchDetach, u64),
-    st.builds(HistoryRequest, u64, u64, i64, u64),
+    st.builds(HistoryRequest, u64, u64, i64, u64, st.binary()),
     st.builds(WatchAttached, u64, i64, i64, u64, bit, bit),
     st.builds(Identify, u64, u64, blob),
     st.builds(Identified, u64, u64, blob),
