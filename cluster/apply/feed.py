@@ -44,13 +44,16 @@ from cluster.ipc.message_types import (
 )
 from kvorum import errors
 from storage.keyspace import Change, Commit, Keyspace
+from storage.mvcc.selected_history import SelectedHistory, unpack
 from storage.state import auth
 
 WINDOW_BYTES: Final = 32 << 20
 HOLD_TICKS: Final = 50
 HISTORY_CHANGES = 400
-"""A slice of history ends with the read that exceeds this many changes, so that it takes about as long as a turn."""
+"""A slice of history ends with the read that exceeds this many rows, so that it takes about as long as a turn."""
 READ_BYTES = 16 << 10
+SELECTED_READS_MAX = 8
+"""The number of unfinished reads of selected history that are kept. Others begin again at their next revision."""
 _READER: Final = "watch"
 
 
@@ -73,6 +76,7 @@ class Feed:
         self._unacknowledged: deque[tuple[int, int]] = deque()  # (sequence, bytes)
         self._unacknowledged_bytes = 0
         self._revision: tuple[int, Iterator[list[Change]]] | None = None  # request ID and the remaining slices
+        self._selected: dict[tuple[bytes, int], SelectedHistory] = {}  # by selection and next revision
 
     def handle(
         self, message: WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest, term: int
@@ -85,6 +89,7 @@ class Feed:
                 self._send(WatchLost(message.session))
         elif isinstance(message, WatchDetach):
             self._open, self._revision = False, None
+            self._selected.clear()
             self._keyspace.sweep_limits.pop(_READER, None)
         elif isinstance(message, RevisionRequest):
             self._send(self._part(message))
@@ -188,16 +193,30 @@ class Feed:
         keyspace, first = self._keyspace, request.first
         head = keyspace.revision
         changes: list[Change] = []
-        covered, size = min(first - 1, head), 0
-        while covered < head and size < request.bytes_max and len(changes) < HISTORY_CHANGES:
-            bytes_max = min(READ_BYTES, request.bytes_max)
-            try:
-                read = keyspace.history(covered + 1, head, bytes_max, unswept=True, prev=self._prev)
-            except errors.Compacted:
-                break  # only the first read can fail
+        covered, size, rows = min(first - 1, head), 0, 0
+        bytes_max = min(READ_BYTES, request.bytes_max)
+        selected = self._selected.pop((request.selection, first), None)
+        while covered < head and size < request.bytes_max and rows < HISTORY_CHANGES:
+            if request.selection and covered >= keyspace.compacted:
+                if selected is None or selected.covered != covered or selected.last == covered:
+                    selection = unpack(request.selection)
+                    selected = SelectedHistory(keyspace.engine, keyspace.tombstones, selection, covered + 1, head)
+                read = selected.step(bytes_max)
+                covered, rows = selected.covered, rows + selected.overhead
+            else:
+                last = keyspace.compacted if request.selection else head
+                try:
+                    read = keyspace.history(covered + 1, last, bytes_max, unswept=True, prev=self._prev)
+                except errors.Compacted:
+                    break  # only the first read can fail
+                covered = read[-1].revision if read else last
             changes += read
-            covered = read[-1].revision if read else head
+            rows += len(read)
             size += sum([len(change.event) + len(change.prev) for change in read])
+        if selected is not None and covered < selected.last:
+            self._selected[request.selection, covered + 1] = selected
+            if len(self._selected) > SELECTED_READS_MAX:
+                del self._selected[next(iter(self._selected))]
         return History(request.session, request.id, first, covered, keyspace.compacted, changes)
 
     def _part(self, request: RevisionRequest) -> RevisionPart:

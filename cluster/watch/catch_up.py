@@ -11,6 +11,9 @@ A pass works like an elevator that only goes up. A watcher whose revision it has
 together with all others that were late. So late watchers neither delay the early ones nor wait for more than one pass.
 There is a *lane* of passes for each order of magnitude of the distance from `head`, so a watcher that is slightly
 behind does not wait for a long pass. The passes are jobs of one account of the scheduler, and take turns at apply.
+
+A pass with few watchers asks apply only for the changes that they watch (storage/mvcc/selected_history.py). A watcher
+of other changes that arrives while such a slice is being fetched is late for that slice.
 """
 
 from __future__ import annotations
@@ -23,17 +26,21 @@ from typing import NamedTuple
 
 from cluster.ipc.message_types import History
 from cluster.scheduler import Share
-from cluster.watch.broadcast import ParsedChange
+from cluster.watch.broadcast import ParsedChange, WatchSpec
 from cluster.watch.delivery import Delivery
 from cluster.watch.encoding import parse_changes
 from cluster.watch.streams import Scan, Watcher, WatcherState
 from storage.mvcc.range_tombstones import RangeTombstone
+from storage.mvcc.selected_history import Selected, pack
+from storage.protobuf import DELETE, PUT
 
 SLICE_BYTES = 64 << 10
 """The size of a slice of the ring."""
 STEP_WATCHERS = 64
 NEAR_REVISIONS = 64
 """The first lane is for distances below twice this. Each further lane reaches four times as far."""
+SELECTING_WATCHERS, SELECTED_SPECS, SELECTION_BYTES = 256, 32, 64 << 10
+"""A pass that exceeds one of these limits reads all changes. They bound the work of selecting, for each slice."""
 
 Waiting = list[tuple[int, int, Watcher]]
 """A heap by `next`, then by arrival."""
@@ -55,6 +62,8 @@ class Pass:
         self.late: Waiting = []  # for the next pass
         self.reached = scan.position  # a watcher can join if its `next` is greater
         self.slice: Slice | None = None  # taken, and not yet matched
+        self.selected: set[WatchSpec] | None = None  # those that the requested slice is for; None for all
+        self.unselected: Waiting = []  # have arrived since that request, with another spec
 
 
 class CatchUp:
@@ -74,6 +83,8 @@ class CatchUp:
         running = self._lanes.get(lane) or self._begin_in(lane, [])
         self._sequence += 1
         heap = running.waiting if watcher.next > running.reached else running.late
+        if running.selected is not None and watcher.spec not in running.selected:
+            heap = running.unselected
         heappush(heap, (watcher.next, self._sequence, watcher))
 
     def _begin_in(self, lane: int, waiting: Waiting) -> Pass:
@@ -104,6 +115,18 @@ class CatchUp:
     def wanted(self) -> int:
         """The first revision that must be fetched from apply; 0 if there is none. It stays until `on_history`."""
         return self._fetching[0].scan.position + 1 if self._fetching else 0
+
+    def select(self) -> bytes:
+        """The selection for a request of the `wanted` revision."""
+        current = self._fetching[0]
+        _end_selection(current)  # an earlier request was lost
+        if len(current.scan.bundles) + len(current.waiting) > SELECTING_WATCHERS:
+            return b""
+        specs = {bundle.spec for bundle in current.scan.bundles.values()} | {one[2].spec for one in current.waiting}
+        if len(specs) > SELECTED_SPECS or sum([len(one.key) + len(one.end or b"") for one in specs]) > SELECTION_BYTES:
+            return b""
+        current.selected = specs
+        return pack([_selected(spec) for spec in specs])
 
     def on_history(self, item: History) -> None:
         delivery, fetching = self._delivery, self._fetching.popleft()
@@ -154,14 +177,14 @@ class CatchUp:
         current.slice = None
         delivery.match(scan, taken.changes, taken.tombstones, taken.covered)
         if scan.position >= delivery.head:
+            self._leave_lane(current)  # not earlier: a busy process would begin passes faster than it ends them
             for bundle in list(islice(scan.bundles.values(), STEP_WATCHERS)):
                 delivery.move_to_head(bundle)
         return True
 
     def _take(self, current: Pass, taken: Slice) -> None:
         current.slice, current.reached = taken, max(current.reached, taken.covered)
-        if taken.covered >= self._delivery.head:
-            self._leave_lane(current)
+        _end_selection(current)
 
     def _leave_lane(self, current: Pass) -> None:
         """The pass takes no more watchers. Begin the next one."""
@@ -191,3 +214,13 @@ class CatchUp:
         if not current.scan.bundles:
             current.slice = None
         return True
+
+
+def _selected(spec: WatchSpec) -> Selected:
+    return Selected(spec.key, spec.stop or b"", PUT not in spec.filters, DELETE not in spec.filters, spec.prev_kv)
+
+
+def _end_selection(current: Pass) -> None:
+    for one in current.unselected:
+        heappush(current.waiting if one[0] > current.reached else current.late, one)
+    current.selected, current.unselected = None, []

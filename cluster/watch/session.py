@@ -179,7 +179,7 @@ class ApplySession:
         if oldest:
             self._history_id += 1
             self._history_requested = True
-            self._to_apply(HistoryRequest(self.id, self._history_id, oldest, HISTORY_BYTES))
+            self._to_apply(HistoryRequest(self.id, self._history_id, oldest, HISTORY_BYTES, self._catch_up.select()))
         if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
             revision = delivery.large.begin()

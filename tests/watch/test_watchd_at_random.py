@@ -73,6 +73,11 @@ class Client:
 def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", (5000, 0, 1)[seed % 3])
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", 2)
+    if seed % 2:  # few changes stay in the ring, and their history takes many slices
+        monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 100)
+        monkeypatch.setattr("cluster.apply.feed.READ_BYTES", 50)
+        monkeypatch.setattr("cluster.apply.feed.HISTORY_CHANGES", 30)
+        monkeypatch.setattr("storage.mvcc.selected_history.FIRST_ROWS", 3)
     rng = random.Random(seed)
     world = World(response_bytes_max=rng.choice([200, 1 << 20]))
     world.prompt = False
@@ -123,6 +128,8 @@ def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkey
     for _ in range(5):
         world.feed.tick(1)
         world.settle(10)
+        while world.to_watch:  # history is being fetched
+            world.settle(1)
         for client in clients:
             client.take()
     assert clients

@@ -1,0 +1,180 @@
+"""Reads the changes of some key ranges from the history, in revision order and in steps.
+
+    by revision   scan `r`, and drop the other changes    costs every change of the revisions, with its value
+    by key        search `h` for the positions, then      costs a row for each key that the ranges have had since the
+                  fetch these `r` rows                    compaction, and one for each change in them
+
+Which is cheaper is not known in advance. So the read begins by revision, and whatever it drops pays for as much of the
+search. Once the search is complete, the read continues by key. It costs at most about twice the cheaper way.
+
+A read holds no cursor between its steps. The caller must stop once its next revision is compacted: later changes keep
+both of their rows, so the positions stay valid until then. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from storage import protobuf, row_keys
+from storage.engine.base import Engine
+from storage.mvcc.history import Change, changes_in
+from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, tombstone_of
+
+FIRST_ROWS = 64
+"""The search has this head start, unless there are few revisions. A narrow range then needs no read by revision."""
+STEP_ROWS = 200
+"""The limit for the search in one step."""
+ROW_BYTES: Final = 256
+"""This many bytes cost as much as a row."""
+SKIPPED_MAX = 4
+"""After this many unneeded versions of a key, the search seeks past the others."""
+POSITIONS_MAX = 10_000
+"""A search that finds twice as many keeps the oldest ones, and the read ends with them."""
+
+_RANGE: Final = struct.Struct("<II???")
+
+
+class Selected(NamedTuple):
+    """The wanted changes of the keys in [start, end). An empty `end` means unbounded."""
+
+    start: bytes
+    end: bytes
+    puts: bool
+    deletions: bool
+    prev: bool
+
+
+def pack(selection: Iterable[Selected]) -> bytes:
+    """The same bytes for any order."""
+    return b"".join(
+        [
+            _RANGE.pack(len(one.start), len(one.end), one.puts, one.deletions, one.prev) + one.start + one.end
+            for one in sorted(selection)
+        ]
+    )
+
+
+def unpack(packed: bytes) -> list[Selected]:
+    selection, at = [], 0
+    while at < len(packed):
+        start_size, end_size, puts, deletions, prev = _RANGE.unpack_from(packed, at)
+        middle = at + _RANGE.size + start_size
+        at = middle + end_size
+        selection.append(Selected(packed[middle - start_size : middle], packed[middle:at], puts, deletions, prev))
+    return selection
+
+
+class SelectedHistory:
+    """One read of the revisions from `first` to `last`. It is complete when `covered` has reached `last`."""
+
+    def __init__(
+        self, engine: Engine, tombstones: RangeTombstones, selection: Sequence[Selected], first: int, last: int
+    ) -> None:
+        self._engine, self._tombstones, self._selection = engine, tombstones, selection
+        self._with_prev = [one for one in selection if one.prev]
+        self.covered, self.last = first - 1, last
+        self.overhead = 0
+        """The cost of the last step in rows, apart from the changes that it returned."""
+        self._credit = min(FIRST_ROWS, 8 + 2 * (last - first))  # the rows that the search may read
+        self._unsearched = list(selection)
+        self._resume = b""  # the `h` key at which the search of the last of them continues
+        self._positions = [
+            (one.main, one.sub) for one in tombstones.all if first <= one.main <= last and self._hit(one)
+        ]
+        self._exhausted_at = 0  # the revision up to which the step's rows have been consumed entirely
+
+    def step(self, max_bytes: int) -> list[Change]:
+        """The next selected changes, as storage.mvcc.history.events returns them, but possibly none. Advances `covered`
+        by at least one revision."""
+        self.overhead = self._exhausted_at = 0
+        if self._unsearched:
+            self._search()
+        rows = self._by_revision(max_bytes) if self._unsearched else self._by_key()
+        changes = changes_in(self._engine, self._tombstones, rows, max_bytes, self._wants_prev)
+        self.covered = self._exhausted_at or changes[-1].revision
+        return changes
+
+    def _wants_prev(self, revision: int, event: bytes) -> bool:
+        return bool(self._with_prev) and _selects(self._with_prev, event)
+
+    def _hit(self, tombstone: RangeTombstone) -> bool:
+        for one in self._selection:
+            begins_before_end = tombstone.end is None or one.start < tombstone.end
+            if one.deletions and begins_before_end and (not one.end or tombstone.start < one.end):
+                return True
+        return False
+
+    def _by_revision(self, max_bytes: int) -> Iterator[tuple[bytes, bytes]]:
+        start, end = row_keys.revision_key(self.covered + 1, 0), row_keys.revision_key(self.last + 1, 0)
+        dropped = current = 0
+        for row, event in self._engine.scan(start, end):
+            main, sub = row_keys.revision_position(row)
+            if main != current and dropped >= max_bytes:
+                self._exhausted_at = current
+                return
+            current = main
+            is_tombstone = protobuf.is_range_tombstone(event)
+            if self._hit(tombstone_of(event, sub)) if is_tombstone else _selects(self._selection, event):
+                yield row, event
+            else:
+                cost = 1 + len(event) // ROW_BYTES
+                dropped += cost * ROW_BYTES
+                self._credit += cost
+                self.overhead += cost
+        self._exhausted_at = self.last
+
+    def _by_key(self) -> Iterator[tuple[bytes, bytes]]:
+        positions = self._positions
+        while positions and positions[-1][0] <= self.covered:
+            positions.pop()
+        for at in range(len(positions) - 1, -1, -1):
+            row = row_keys.revision_key(positions[at][0], positions[at][1])
+            event = self._engine.get(row)
+            assert event is not None, "a readable revision has lost a change"
+            yield row, event
+        self._exhausted_at = self.last
+
+    def _search(self) -> None:
+        """Spend the credit. When the search is complete, `_positions` is in descending order."""
+        while self._unsearched and self.overhead < min(self._credit, STEP_ROWS):
+            self._resume = self._search_range(self._unsearched[-1], min(self._credit, STEP_ROWS))
+            if not self._resume:
+                self._unsearched.pop()
+        self._credit -= self.overhead
+        if not self._unsearched or len(self._positions) > 2 * POSITIONS_MAX:
+            positions = sorted({one for one in self._positions if one[0] > self.covered}, reverse=True)
+            if len(positions) > POSITIONS_MAX:
+                self.last = min(self.last, positions[-POSITIONS_MAX][0])
+            self._positions = [one for one in positions if one[0] <= self.last]
+
+    def _search_range(self, selected: Selected, overhead_max: int) -> bytes:
+        """Read `h` rows until a seek is due or `overhead_max` is reached. Returns where to continue; b"" at the end."""
+        end = row_keys.history_start(selected.end) if selected.end else row_keys.HISTORY_END
+        owner, skipped = b"", 0
+        self.overhead += 1
+        for row, head in self._engine.scan(self._resume or row_keys.history_start(selected.start), end):
+            self.overhead += 1 + len(row) // ROW_BYTES
+            main, sub = row_keys.history_position(row)
+            key = row[: -row_keys.POSITION_SIZE]
+            if key != owner:
+                owner, skipped = key, 0
+            if self.covered < main <= self.last:
+                if selected.puts if head else selected.deletions:
+                    self._positions.append((main, sub))
+            else:
+                skipped += 1
+                if skipped >= SKIPPED_MAX:
+                    return key + row_keys.history_bound(self.last) if main > self.last else row_keys.older_end(row)
+            if self.overhead >= overhead_max:
+                return row + b"\0" if main > self.covered else row_keys.older_end(row)
+        return b""
+
+
+def _selects(selection: Sequence[Selected], event: bytes) -> bool:
+    key, is_deletion = protobuf.event_key(event), protobuf.is_deletion(event)
+    for one in selection:
+        if one.start <= key and (not one.end or key < one.end) and (one.deletions if is_deletion else one.puts):
+            return True
+    return False
