@@ -35,6 +35,7 @@ from typing import Generic, Protocol, TypeVar
 import zmq
 
 from kvorum.core.chunks import BrokenChunks, Chunks
+from kvorum.core.publications import joined
 from kvorum.keys import Curve, Keyring
 
 __all__: list[str] = []
@@ -439,7 +440,7 @@ class WatchTransport(Transport[W]):
             subscriber.unread = False
             if subscriber.monitor_unread:
                 subscriber.read_monitor()
-            while (frame := subscriber.receive_frame()) is not None:
+            for frame in joined(iter(subscriber.receive_frame, None)):
                 channel.published(connection, frame, now)
                 received = True
             if subscriber.reason:

@@ -44,6 +44,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core import publications
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
@@ -64,7 +65,6 @@ LEADERLESS_SECONDS = 10.0
 
 TOPIC_BYTES = 16
 _OPTIONS = pb.WatchStreamOptions(require_leader=True, chunks=True).SerializeToString()
-_PUBLICATION = struct.Struct("<16sQQ")  # topic, first and last revision that it covers; then a WatchResponse or nothing
 
 
 class Topic:
@@ -325,17 +325,17 @@ class WatchChannel:
 
     def published(self, connection: Connection, frame: bytes, now: float) -> None:
         """Process a publication. A malformed one is dropped: the gap is repaired like any other."""
-        if connection is not self.current or len(frame) < _PUBLICATION.size:
+        if connection is not self.current or len(frame) < publications.HEAD.size:
             return
-        name, first, last = _PUBLICATION.unpack_from(frame)
+        name, first, last = publications.HEAD.unpack_from(frame)
         topic = self._topics.get(name)
         if topic is None:
             return
         topic.published_at = now
         whole: WatchResponse | None = None
-        if len(frame) > _PUBLICATION.size:
+        if len(frame) > publications.HEAD.size:
             try:
-                response = pb.WatchResponse.FromString(frame[_PUBLICATION.size :])
+                response = pb.WatchResponse.FromString(frame[publications.HEAD.size :])
             except DecodeError:
                 return
             whole = WatchResponse(response.header, response.events)

@@ -1,0 +1,37 @@
+"""Joins the publications that have waited for a client, so that a client that is behind does less work for each event.
+
+A publication is a head and an encoded WatchResponse. Concatenated, two responses decode as one that has the events of
+both and the second one's header. `first` is the revision after the previous event, so no event is in two of them. Pure.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+
+HEAD = struct.Struct("<16sQQ")
+"""The topic, and the first and the last revision that are covered."""
+JOINED_BYTES = 64 << 10
+
+
+def joined(frames: Iterable[bytes]) -> Iterator[bytes]:
+    """The frames in order. Adjacent ones of a topic become one, if they have events and leave no gap."""
+    run: list[bytes] = []
+    run_topic, run_first, run_last, size = b"", 0, 0, 0
+    for frame in frames:
+        topic, first, last = HEAD.unpack_from(frame) if len(frame) > HEAD.size else (b"", 0, 0)
+        size += len(frame)
+        if run and not (topic == run_topic and run_first < first <= run_last + 1 <= last and size <= JOINED_BYTES):
+            yield _as_one(run, run_last)
+            run, size = [], len(frame)
+        run.append(frame)
+        run_topic, run_first, run_last = topic, first, last
+    if run:
+        yield _as_one(run, run_last)
+
+
+def _as_one(run: list[bytes], last: int) -> bytes:
+    if len(run) == 1:
+        return run[0]
+    topic, first, _ = HEAD.unpack_from(run[0])
+    return b"".join([HEAD.pack(topic, first, last), *[frame[HEAD.size :] for frame in run]])
