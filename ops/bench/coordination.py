@@ -101,6 +101,7 @@ class Load(NamedTuple):
 
 
 LOADS = (
+    Load("queue", "jobs/s of a queue, after 30,000 finished jobs and a compaction", WORKERS, 1.2, _finish_jobs),
     Load("txn-count", "transactions/s with a put and a count of 30,000 keys", WORKERS, 1),
     Load("sorted", "lists/s of 30,000 keys, the last modified first", LISTERS, 0.8),
     Load("sorted-limit", "lists/s of the 10 oldest of 30,000 keys", LISTERS, 0.8, _first_creation),
@@ -108,13 +109,13 @@ LOADS = (
     Load("json", "lists/s of 30,000 keys as JSON", LISTERS, 0.8),
     Load("past-count", f"counts/s of 30,000 keys, {CHANGES} revisions back", WORKERS, 1, _change_some),
     Load("past-list", "lists/s of 50 keys with 1,000 versions each, one revision back", WORKERS, 0.7, _write_versions),
-    Load("queue", "jobs/s of a queue, after 30,000 finished jobs and a compaction", WORKERS, 1.2, _finish_jobs),
     Load("mutex", "hand-overs/s of one mutex among 1,000 sessions", FULL.sessions, 1.2),
 )
+"""The queue is first, because the history of other rows would make RocksDB compact its deletion markers."""
 NAMES = (*(load.name for load in LOADS), "ceiling")
 METHOD = (
     f"Three members, values of {VALUE_BYTES} bytes, {ROUNDS} rounds of {SECONDS:g} s. Lists of 30,000 keys have "
-    f"{LISTERS} clients, and the other rows but the last {WORKERS}. For a job, a client puts a key, reads the first "
+    f"{LISTERS} clients, and the other rows but the mutex {WORKERS}. For a job, a client puts a key, reads the first "
     "key of the queue, and deletes its own. History is compacted before each round of the queue and the mutex."
 )
 
@@ -151,7 +152,9 @@ def _measure(load: Load, plan: Plan, size: Size, clusters: dict[str, Cluster]) -
             for each in clusters.values():
                 each.wait_quiet()
             found = loads.measure(plan, replace(workload, revision=revisions[system]), cluster)
-            rates[system].append(rate := found.operations_per_second)
+            # Little's law: few long calls end in a window, often together, so their number is too coarse.
+            rate = found.operations_per_second if load.name == "mutex" else 1000 * load.clients / found.mean_ms
+            rates[system].append(rate)
             print(f"  {system:<6} {load.name:<12} {rate:>9,.1f}/s  CPU {found.server_cpu_us:9,.0f} µs", flush=True)
     return Row(load.title, "/s", rates["etcd"], rates["kvorum"], more_is_better=True, goal=Goal(load.goal))
 

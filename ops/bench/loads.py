@@ -32,6 +32,8 @@ class Measured:
     p99_ms: float
     server_cpu_us: float
     """CPU time of all nodes together, per operation."""
+    mean_ms: float = 0.0
+    """Only etcdload measures it."""
 
 
 def fill(plan: Plan, cluster: Cluster, workload: Workload = FILL) -> None:
@@ -65,7 +67,8 @@ def measure(
     if workload.clients and not operations:
         raise RuntimeError(f"{what}: no request completed within the window")
     rate, cpu_us = operations / result["seconds"], (cpu["end"] - cpu["begin"]) / max(1, operations) * 1e6
-    return Measured(rate, result.get("answered", 0), result["p50_ms"], result["p99_ms"], cpu_us)
+    answered, mean_ms = result.get("answered", 0), result.get("mean_ms", 0.0)
+    return Measured(rate, answered, result["p50_ms"], result["p99_ms"], cpu_us, mean_ms)
 
 
 def _run(plan: Plan, workload: Workload, cluster: Cluster, native: bool, mark: Callable[[str], None]) -> dict[str, Any]:

@@ -18,6 +18,7 @@ import (
 const (
 	queuePrefix, versionedPrefix = "queue/", "versioned/"
 	oldestKeys                   = 10
+	warmupHandOvers              = 20
 	filteredOneIn                = 10
 )
 
@@ -41,7 +42,8 @@ func (w *worker) job(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// contend counts the hand-overs of one mutex. The warm-up begins when nearly all sessions wait for it.
+// contend counts the hand-overs of one mutex. The warm-up begins when nearly all sessions wait for it, and the
+// members have worked off their first requests.
 func (l *load) contend() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var handOvers atomic.Int64
@@ -59,10 +61,16 @@ func (l *load) contend() {
 			}
 		})
 	}
-	for setup := untimed(); ; time.Sleep(100 * time.Millisecond) {
+	setup := untimed()
+	for ; ; time.Sleep(100 * time.Millisecond) {
 		waiting := must(l.clients[0].Get(setup, "lock/"+key(0), clientv3.WithPrefix(), clientv3.WithCountOnly())).Count
 		if waiting >= int64(l.spec.Clients*9/10) {
 			break
+		}
+	}
+	for settled := handOvers.Load() + warmupHandOvers; handOvers.Load() < settled; time.Sleep(10 * time.Millisecond) {
+		if setup.Err() != nil {
+			log.Fatal("the mutex is not handed over")
 		}
 	}
 	time.Sleep(seconds(l.spec.Warmup))

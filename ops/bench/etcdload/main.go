@@ -64,6 +64,7 @@ type result struct {
 	Operations  int      `json:"operations"`
 	Answered    int      `json:"answered"` // successful calls, also those outside the window
 	Seconds     float64  `json:"seconds"`
+	Mean        float64  `json:"mean_ms"`
 	P50         float64  `json:"p50_ms"`
 	P99         float64  `json:"p99_ms"`
 	Errors      int      `json:"errors"`
@@ -270,6 +271,9 @@ func (l *load) run() {
 		}
 	}
 	slices.Sort(all)
+	for _, latency := range all {
+		r.Mean += latency.Seconds() * 1e3 / float64(len(all))
+	}
 	r.P50, r.P99 = rank(all, 0.5), rank(all, 0.99)
 	r.Lost = l.readBack()
 	if l.spec.Workload == "stm" {
