@@ -16,13 +16,13 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from ops.bench import ceiling, loads, page, rounds, runs, section
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.systems import BOTH, PUTS_IN_TXN, Cluster, Member
+from ops.bench.systems import BOTH, PUTS_IN_TXN, Cluster, Member, kill
 from ops.bench.workloads import Plan, Workload
 
 VALUE_BYTES, VERSIONED_KEYS, CHANGES = 100, 50, 100
 FILTERED_ONE_IN = 10
 """As in etcdload/coordination.go."""
-ROUNDS, WARMUP_SECONDS, SECONDS = 2, 0.4, 2.0
+ROUNDS, WARMUP_SECONDS, SECONDS = 2, 0.4, 1.5
 WORKERS, LISTERS = 16, 6
 
 
@@ -116,7 +116,8 @@ NAMES = (*(load.name for load in LOADS), "ceiling")
 METHOD = (
     f"Three members, values of {VALUE_BYTES} bytes, {ROUNDS} rounds of {SECONDS:g} s. Lists of 30,000 keys have "
     f"{LISTERS} clients, and the other rows but the mutex {WORKERS}. For a job, a client puts a key, reads the first "
-    "key of the queue, and deletes its own. History is compacted before each round of the queue and the mutex."
+    "key of the queue, and deletes its own. History is compacted before each round of the queue, and before "
+    "the mutex, which has one longer round."
 )
 
 
@@ -133,13 +134,17 @@ def measure_all(
     with rounds.filled(plan, under, tuple(systems)) as clusters:
         rows = [_measure(load, plan, size, clusters) for load in LOADS if load.name in names]
         tables = [Table("queues, locks and lists", METHOD, rows)] if rows else []
-        return [*tables, ceiling.table(plan, clusters["kvorum"])] if "ceiling" in names else tables
+        if "ceiling" in names:
+            tables.append(ceiling.table(plan, clusters["kvorum"]))
+        kill([pid for cluster in clusters.values() for pid in cluster.pids()])  # etcd is slow to stop
+    return tables
 
 
 def _measure(load: Load, plan: Plan, size: Size, clusters: dict[str, Cluster]) -> Row:
     workload = Workload(load.name, load.clients, load.name)
     if load.name == "mutex":
         workload = Workload("contended", size.sessions, load.name)
+        plan = replace(plan, rounds=1, window_seconds=plan.rounds * plan.window_seconds)  # sessions are slow to join
     elif load.name == "past-list":
         plan = replace(plan, keys=VERSIONED_KEYS)
     revisions = {system: load.prepare(cluster.leader(), size) for system, cluster in clusters.items()}

@@ -31,7 +31,7 @@ from ops.bench.workloads import Plan
 
 NAMES = ("kill", "kill-raft", "lease", "snapshot")
 PUT_INTERVAL_SECONDS, ANSWER_SECONDS_MAX = 0.01, 30.0
-SETTLE_SECONDS = 0.5
+SETTLE_SECONDS = 0.3
 """From the return of a killed member to the next kill."""
 MEDIAN_MS_MAX, WORST_MS_MAX = 150, 500
 SYNC_SECONDS, SLOW_SECONDS = 1.8, 12.0

@@ -19,6 +19,7 @@ const (
 	queuePrefix, versionedPrefix = "queue/", "versioned/"
 	oldestKeys                   = 10
 	warmupHandOvers              = 20
+	joiningSessions              = 20
 	filteredOneIn                = 10
 )
 
@@ -42,13 +43,20 @@ func (w *worker) job(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// contend counts the hand-overs of one mutex. The warm-up begins when nearly all sessions wait for it, and the
-// members have worked off their first requests.
+// contend counts the hand-overs of one mutex. The sessions join a few at a time, because a burst of them is a scenario
+// of the section `noisy`, and its backlog would reach into the window.
 func (l *load) contend() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var handOvers atomic.Int64
 	var group sync.WaitGroup
+	setup := untimed()
+	waiting := func() int {
+		return int(must(l.clients[0].Get(setup, "lock/"+key(0), clientv3.WithPrefix(), clientv3.WithCountOnly())).Count)
+	}
 	for n := range l.spec.Clients {
+		for n%joiningSessions == 0 && waiting() < n-joiningSessions {
+			time.Sleep(10 * time.Millisecond)
+		}
 		group.Go(func() {
 			w := l.worker(n)
 			defer w.openSession().Close()
@@ -60,13 +68,6 @@ func (l *load) contend() {
 				}
 			}
 		})
-	}
-	setup := untimed()
-	for ; ; time.Sleep(100 * time.Millisecond) {
-		waiting := must(l.clients[0].Get(setup, "lock/"+key(0), clientv3.WithPrefix(), clientv3.WithCountOnly())).Count
-		if waiting >= int64(l.spec.Clients*9/10) {
-			break
-		}
 	}
 	for settled := handOvers.Load() + warmupHandOvers; handOvers.Load() < settled; time.Sleep(10 * time.Millisecond) {
 		if setup.Err() != nil {
