@@ -88,6 +88,7 @@ MODULES = {
         "storage.protobuf",
         "storage.key_values",
         "storage.engine.gaps",
+        "storage.engine.range_cache",
         "storage.mvcc.recent",
         "storage.mvcc.selection",
         "storage.mvcc.states",

@@ -31,8 +31,8 @@ and its directory has to be removed after a crash.
 
 Every failure of RocksDB is raised as an OSError (storage/engine/rocks_errors.py).
 
-Memory is bounded: the memtables, the block cache with index and filter blocks in it, the value cache, and a bounded
-number of open files. Memory use does not grow with the number of keys.
+Memory is bounded: the memtables, the block cache with index and filter blocks in it, the value and range caches, and a
+bounded number of open files. Memory use does not grow with the number of keys.
 """
 
 from __future__ import annotations
@@ -54,6 +54,7 @@ from storage.engine.base import Batch, Rows
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import PinnedCopy, data_files
 from storage.engine.cursors import Keys, Pairs, RowValues
+from storage.engine.range_cache import CachedRange, CachedRows, RangeCache
 from storage.engine.references import Lookup
 from storage.engine.rocks_compactions import Compactions
 from storage.engine.rocks_errors import StoreDamaged, translated
@@ -173,6 +174,7 @@ class RocksEngine:
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
         self._shares = self._describes = self._is_import = False
+        self._ranges = RangeCache()
         self._values = ValueCache(value_cache_bytes if access is None else 0)  # a view is read from end to end
         try:
             format = (self._stored(row_keys.STATE) or b"\0")[0]
@@ -226,6 +228,16 @@ class RocksEngine:
     def _cursor(self, start: bytes, end: bytes, options: ReadOptions | None = None) -> CursorHandle:
         return self._handles.cursor(start, max(start, end), options, may_stop=not self._is_import)
 
+    def _cached(self, start: bytes, end: bytes) -> CachedRange | None:
+        if start < row_keys.LATEST or end > row_keys.LATEST_END:
+            return None
+        return self._ranges.get(start, end, self._stored_rows)
+
+    def _stored_rows(self, start: bytes, end: bytes) -> Rows:
+        """Like `rows`, without resolving references."""
+        handle = self._cursor(start, end)
+        return Pairs(handle.cursor, handle, None)
+
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         if start >= end:
             return iter(())
@@ -235,12 +247,16 @@ class RocksEngine:
         return rows if targets is None else ((key, references.resolved(key, value, targets)) for key, value in rows)
 
     def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
+        if brief and (cached := self._cached(start, end)):
+            return CachedRows(cached, self.targets())
         handle = self._cursor(start, end)
         return Pairs(handle.cursor, handle, self._targets(start, end), brief)
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         if start >= end:
             return iter(())
+        if cached := self._cached(start, end):
+            return iter(cached.keys.copy())
         handle = self._cursor(start, end)
         return Keys(handle.cursor, handle)
 
@@ -274,8 +290,8 @@ class RocksEngine:
         start = self._stored(references.cursor_row(self._describes)) if self._shares else references.CONVERTED
         if start == references.CONVERTED:
             return False
-        handle = self._handles.cursor(start or row_keys.LATEST, row_keys.LATEST_END)
-        self._write(references.convert(Pairs(handle.cursor, handle, None), self.first, self._stored, self._describes))
+        stored = self._stored_rows(start or row_keys.LATEST, row_keys.LATEST_END)
+        self._write(references.convert(stored, self.first, self._stored, self._describes))
         return True
 
     def _set_options(self, options: dict[str, str]) -> None:
@@ -301,7 +317,8 @@ class RocksEngine:
                     raise translated(error) from error
             # Without a stop, writes are only rate-limited. RocksDB's wait for that ends by itself.
             options = self._unlogged_now if self._wait_while_stopped() else self._unlogged
-        self._handles.after_write(batch)
+        self._handles.gaps.written(batch)
+        self._ranges.written(batch)
 
     def _wait_while_stopped(self) -> bool:
         """Wait for the end of a write stop, at most STOP_RETRY_SECONDS. Returns False if there was none."""

@@ -20,7 +20,6 @@ from weakref import WeakSet
 
 from rocksdict import Rdict, ReadOptions, Snapshot
 
-from storage.engine.base import Batch
 from storage.engine.cursors import Cursor, closed
 from storage.engine.gaps import Gaps
 from storage.engine.rocks_errors import translated
@@ -166,9 +165,6 @@ class Handles:
                 if isinstance(handle, CursorHandle) and handle.may_stop and handle.twin is None:
                     handle.twin = self._opened(handle.end, ReadOptions())
             self._needs_twins = False
-
-    def after_write(self, batch: Batch) -> None:
-        self.gaps.written(batch)
 
     def snapshot(self) -> SnapshotHandle:
         handle = SnapshotHandle(self._db.snapshot())

@@ -32,7 +32,6 @@ LEAF_MAX = 4096
 """A larger leaf is split into eight by scanning its keys. Amortized, creating a key costs one scanned key, about 1
 us."""
 LARGE_LEAVES: Final = 4
-SCANS_MAX: Final = 4
 STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
 REPLAY_MAX = 500_000
@@ -83,7 +82,6 @@ class KeyCounts:
         self._sizes: list[int] = []
         self._sums = FenwickTree()
         self._reached: bytes | None = b""  # all keys below it are counted; None: all keys
-        self._scans: dict[tuple[bytes, bytes | None], int] = {}  # the results of `_scanned` since the last update
 
     @property
     def complete(self) -> bool:
@@ -128,7 +126,6 @@ class KeyCounts:
     def update(self, created: list[bytes], deleted: list[bytes]) -> None:
         """Account for the keys that a commit created and deleted. A key is listed once for each time."""
         bounds, sizes, reached = self._bounds, self._sizes, self._reached
-        self._scans.clear()
         if reached is not None:
             created = [key for key in created if key < reached]
             deleted = [key for key in deleted if key < reached]
@@ -212,7 +209,6 @@ class KeyCounts:
     def reset(self) -> None:
         """Discard all counts and start a recount."""
         self._bounds, self._sizes, self._reached = [], [], b""
-        self._scans.clear()
 
     def _append(self, rows: Iterator[bytes]) -> None:
         first = len(self._sizes)
@@ -224,15 +220,8 @@ class KeyCounts:
         self._sums.rebuild(self._sizes, first)
 
     def _scanned(self, start: bytes, end: bytes | None) -> int:
-        """A transaction asks three times for a count: when it is proposed, measured and executed."""
-        count = self._scans.get((start, end))
-        if count is None:
-            rows = self._engine.scan_keys(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
-            count = sum(1 for _ in rows)
-            if len(self._scans) >= SCANS_MAX:
-                self._scans.clear()
-            self._scans[start, end] = count
-        return count
+        rows = self._engine.scan_keys(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
+        return sum(1 for _ in rows)
 
     def _split(self, leaf: int) -> None:
         following = leaf + 1

@@ -13,6 +13,7 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from storage import proposal_format
+from storage.engine import range_cache
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_options import store_options
 from storage.keyspace import Keyspace
@@ -26,6 +27,11 @@ KEYS = [b"d/m%03d" % number for number in range(20)]
 ALL = {"key": b"d/", "range_end": b"d0"}
 ROWS = ["number.db.seek", "number.db.next", "number.iter.skip", "number.keys.read", "number.multiget.keys.read"]
 BYTES = ["db.iter.bytes.read", "bytes.read", "number.multiget.bytes.read"]
+
+
+@pytest.fixture(autouse=True)
+def no_range_cache(monkeypatch):
+    monkeypatch.setattr(range_cache, "RANGES_MAX", 0)
 
 
 class Measured:
@@ -60,7 +66,6 @@ class Measured:
     def work(self, request):
         """The rows and bytes of a request. A revision of -1 stands for the one before the latest."""
         self.keyspace._cache.clear()
-        self.keyspace.key_counts._scans.clear()
         before = self._counters()
         if request == "ls":
             assert listing.page(self.engine, {}, [(b"d/", b"d0")], 2, b"/").names

@@ -1,4 +1,4 @@
-"""Scans that stop at deletion markers and use gaps (storage/engine/gaps.py), against the engine in memory."""
+"""Scans that use gaps (storage/engine/gaps.py) or the range cache, against the engine in memory."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import Counter
 from contextlib import closing
 from itertools import chain
 
-from storage.engine import gaps, rocks_handles
+from storage.engine import gaps, range_cache, rocks_handles
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.protobuf import field
@@ -69,3 +69,25 @@ def test_every_scan_returns_the_rows_as_of_its_start(tmp_path, monkeypatch):
             del scans[:-5]
     assert len(seen) == 5
     assert min(seen.values()) > 50, seen
+
+
+def test_a_cached_range_equals_the_store(tmp_path, monkeypatch):
+    for name, limit in {"RANGES_MAX": 3, "RANGE_BYTES": 3000, "IDLE_ROWS": 60}.items():
+        monkeypatch.setattr(range_cache, name, limit)
+    dice, model, seen = random.Random(2), MemoryEngine(), Counter()
+    ranges = [(b"k000", b"k030"), (b"k020", b"k070"), (b"k100", b"k101"), (b"k150", b"l")]
+    with closing(RocksEngine(tmp_path)) as engine:
+        cached = engine._ranges._ranges
+        for _ in range(1000):
+            bounds, batch = dice.choice(ranges), random_batch(dice)
+            seen["a hit"] += bounds in cached
+            seen["too large"] += engine._ranges._seen.get(bounds) is False
+            scans = [(each.rows(*bounds, brief=True), each.scan_keys(*bounds)) for each in (engine, model)]
+            before = list(cached.values())
+            engine.write(batch)
+            model.write(batch)
+            seen["grown too large"] += any(one.size > 3000 for one in before)
+            seen["idle"] += any(one.idle > 60 for one in before)
+            assert list(map(list, scans[0])) == list(map(list, scans[1]))
+            assert len(cached) <= 3
+    assert min(seen.values()) >= 5, seen
