@@ -56,6 +56,7 @@ from cluster.ipc.message_types import (
     Message,
     MoveLeader,
     PeerChange,
+    PeerLost,
     PeerRefusal,
     PeerRequest,
     PeerResponse,
@@ -79,6 +80,7 @@ from cluster.raft.validation import validate_message
 from cluster.replica.apply_feed import ApplyFeed
 from cluster.replica.change_request import unpack
 from cluster.replica.cluster_log import ClusterLog
+from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import Handover
 from cluster.replica.leader_contact import LeaderContact
@@ -188,6 +190,7 @@ class Raftd:
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
         self._contact = LeaderContact(core)
+        self._crashes = CrashDetector(core)
         self._has_old_members = False
         self._retention = LogRetention(core.config.id, catch_up_entries)
         self._released = 0
@@ -253,6 +256,7 @@ class Raftd:
         if not wrong:
             if m.type is peer.MessageType.PROPOSE:
                 self._proposer = m.sender
+            self._crashes.on_message(m)
             self.core.step(m)
             self._contact.on_message(m)
             return
@@ -275,7 +279,7 @@ class Raftd:
 
     # ---- inputs
 
-    def handle(self, item: Tick | FromPeer | Message | JoinRequest) -> None:
+    def handle(self, item: Tick | PeerLost | FromPeer | Message | JoinRequest) -> None:
         match item:
             case Propose():
                 if self._check_session(item.session):
@@ -298,6 +302,8 @@ class Raftd:
                 self._peers.record_contact(sender, self._ticks)
                 self._handover.record_eligibility(sender, can_lead)
                 self._on_durable_index(sender, index)
+            case PeerLost():
+                self._crashes.on_lost(item)
             case QuorumSilence(sender, ticks):
                 self._contact.on_quorum_silence(sender, ticks)
             case Introduction(sender, log_id):
@@ -486,6 +492,7 @@ class Raftd:
         self._changes.tick(self._ticks)
         self._update_eligibility()
         self.core.tick()
+        self._crashes.campaign_after_restart()
         silence = self._contact.tick()
         if silence and not self._has_old_members:  # they would count the message as a failure
             self.link.send_quorum_silence(silence)

@@ -157,6 +157,7 @@ MODULES = {
         "cluster.raft.quorum",
         "cluster.raft.reads",
         "cluster.raft.ready",
+        "cluster.replica.crash_detector",
         "cluster.replica.leader_contact",
         "cluster.replica.log_retention",
         "cluster.replica.request_ids",

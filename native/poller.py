@@ -16,7 +16,7 @@ MESSAGES_MAX: int = lib.POLLER_MESSAGES
 SOURCES_MAX: int = lib.POLLER_MAX
 CHUNK_BYTES: int = lib.ZMTP_CHUNK_BYTES
 _CURVE_KEY_BYTES = 32
-_OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect")
+_OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect", "notify_closed_port")
 
 
 def _load() -> None:
@@ -70,6 +70,7 @@ class Dealer(NamedTuple):
     queue_offline: queue messages while there is no connection; otherwise they are refused with EAGAIN.
     discard_input: drop received messages.
     notify_disconnect: `Poller.wait` also reports a lost connection (see `Poller.disconnected`).
+    notify_closed_port: it also reports a refused attempt to connect (see `Poller.closed_ports`).
     """
 
     host: str
@@ -80,6 +81,7 @@ class Dealer(NamedTuple):
     queue_offline: bool = False
     discard_input: bool = False
     notify_disconnect: bool = False
+    notify_closed_port: bool = False
     tls: TlsConfig | None = None
 
 
@@ -218,3 +220,8 @@ class Poller:
         then."""
         found: int = lib.poller_disconnected(self._poller, source)
         return bool(found)
+
+    def closed_ports(self, source: int) -> int:
+        """How many of a Dealer's attempts to connect have found nobody listening since the last call."""
+        count: int = lib.poller_closed_ports(self._poller, source)
+        return count

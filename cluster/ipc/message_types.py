@@ -29,6 +29,14 @@ class Tick(NamedTuple):
     """The heartbeat interval has passed. A link creates it; it is never sent."""
 
 
+class PeerLost(NamedTuple):
+    """The connection to `member` has ended, or was refused. `refusals`: how many new attempts found its port
+    closed; 0 while its own connection to this member is open. A link creates it; it is never sent."""
+
+    member: int
+    refusals: int
+
+
 class DurableIndex(NamedTuple):
     """Between raft processes: the store of `sender` has all entries up to `upto` on disk, so it will not need them
     again. `can_lead`: see cluster/replica/handover.py."""

@@ -128,8 +128,12 @@ def peer_listener(urls: str | Sequence[str], tls: PeerTls, *, reuse_port: bool =
     )
 
 
-def peer_dealer(url: str, tls: PeerTls) -> Dealer:
-    return peer_request_socket(url, tls)._replace(queue_max=256, discard_input=True)
+def peer_dealer(url: str, tls: PeerTls, *, notify: bool = False) -> Dealer:
+    """`notify`: report lost connections and refused attempts, which come 5, 15, 35, 75 ms and so on after a loss
+    (cluster/replica/crash_detector.py)."""
+    return peer_request_socket(url, tls)._replace(
+        queue_max=256, discard_input=True, retry_ms=(5, 500), notify_disconnect=notify, notify_closed_port=notify
+    )
 
 
 def peer_request_socket(url: str, tls: PeerTls) -> Dealer:

@@ -189,10 +189,7 @@ class Raft(Elections):
         self._out.failed_reads += self._reads.expire(self._ticks)
         leading = self._leading
         if leading is None:
-            # A candidate that waits for its disk has not requested votes yet. With a slow disk, another term would only
-            # make the queue of writes longer.
-            if self._elapsed >= self._timeout and not self.own_vote_pending:
-                self._campaign(pre=True)
+            self._tick_election()
             return
         if self._elapsed >= self.config.election_ticks:
             self._elapsed = 0

@@ -6,6 +6,13 @@
         +--------------------+---------------------------------+------------------------+
              a leader of this term, or any higher term, or no contact with a quorum for an election timeout
 
+**After a crash of the leader** (`replace_leader`), all followers ask for pre-votes at the same moment, so no random
+timeout separates them. For one election timeout they *hurry*, and rank takes the place of chance: the longer log, then
+the higher ID. A pre-candidate withdraws in favor of one of higher rank. It refuses one of lower rank and asks it in
+return, because that member may have ignored the first request while it still had a leader. If two become candidates all
+the same, which takes more than three voters, the higher one soon tries again. These rules only withhold or repeat
+pre-votes, so they cannot affect safety.
+
 `Elections` is the base class of `Raft` (core.py), which adds log replication, reads and membership changes. Pure.
 """
 
@@ -13,6 +20,7 @@ from __future__ import annotations
 
 import random
 from enum import IntEnum
+from typing import Final
 
 from cluster.raft.config import Config
 from cluster.raft.log import Log
@@ -21,6 +29,9 @@ from cluster.raft.quorum import VoteResult, Voters
 from cluster.raft.ready import Ready
 from cluster.raft.writes import Writes
 from storage.log.entry import HardState
+
+SPLIT_TICKS: Final = 2
+"""How long a candidate that hurries waits for the result once it knows of a rival."""
 
 
 class Role(IntEnum):
@@ -57,6 +68,7 @@ class Elections:
         self._rng = rng
         self._elapsed = 0
         self._timeout = 0
+        self._hurry = 0  # ticks left; they count down while this member does not lead
         self._votes: dict[int, bool] = {}
         self._out = Ready()
 
@@ -74,6 +86,25 @@ class Elections:
         """Start an election now, as after an election timeout. A leader ignores this."""
         if self.role is not Role.LEADER:
             self._campaign(pre=True)
+
+    def replace_leader(self) -> None:
+        """Give up the leader, which seems to have crashed, and campaign at once. If it has not, the other members
+        ignore the campaign, and the leader's next message ends it. A leader ignores this."""
+        if self.role is not Role.LEADER:
+            self._hurry = self.config.election_ticks
+            self._campaign(pre=True)
+
+    def _tick_election(self) -> None:
+        """A tick of a member that does not lead."""
+        self._hurry = max(0, self._hurry - 1)
+        # A candidate that waits for its disk has not requested votes yet. With a slow disk, another term would only
+        # make the queue of writes longer.
+        if self._elapsed >= self._timeout and not self.own_vote_pending:
+            self._campaign(pre=True)
+        elif self._hurry and self.role is Role.PRE_CANDIDATE:
+            for voter in self.voters:
+                if voter not in self._votes:
+                    self._request_pre_vote(voter)
 
     # Terms and roles
 
@@ -118,7 +149,7 @@ class Elections:
             self._reset(self.term)
             self.role = Role.PRE_CANDIDATE
             for voter in others:
-                self._send(Message(MessageType.PRE_VOTE, voter, self.id, self.term + 1, index, term))
+                self._request_pre_vote(voter)
             self._record_vote(self.id, True)  # a pre-vote is not binding, so it is not persisted
         else:
             self._reset(self.term + 1)
@@ -127,17 +158,24 @@ class Elections:
             for voter in others:
                 self._hold(Message(MessageType.VOTE, voter, self.id, self.term, index, term, force=force))
 
+    def _request_pre_vote(self, voter: int) -> None:
+        log = self.log
+        self._send(Message(MessageType.PRE_VOTE, voter, self.id, self.term + 1, log.last_index, log.last_term))
+
     def _become_leader(self) -> None:
         assert self.role is Role.CANDIDATE, self.role
         assert self._votes.get(self.id), "votes were requested before the own vote was on disk"
         self._reset(self.term)
         self.role = Role.LEADER
         self.leader = self.id
+        self._hurry = 0
 
     # Votes
 
     def _on_vote(self, m: Message) -> None:
         granted = self._may_vote(m) and self._is_up_to_date(m)
+        if self._hurry and self._prevails(m):
+            granted = False
         if self._may_lack_change(m, granted):
             self._send_committed(m)
         if m.type is MessageType.PRE_VOTE:
@@ -151,6 +189,19 @@ class Elections:
             self._hold(reply)  # after a crash this member could otherwise vote again in this term (paper 5.2)
         else:
             self._send(reply)
+
+    def _prevails(self, m: Message) -> bool:
+        """Settle the rivalry with the sender of a request by rank. Returns whether this member is a rival and wins."""
+        outranks = (self.log.last_term, self.log.last_index, self.id) > (m.log_term, m.index, m.sender)
+        if m.type is MessageType.PRE_VOTE and self.role is Role.PRE_CANDIDATE and m.term == self.term + 1:
+            if not outranks:
+                self._become_follower(self.term)
+            elif m.sender in self.voters:
+                self._request_pre_vote(m.sender)
+            return outranks
+        if m.type is MessageType.VOTE and self.role is Role.CANDIDATE and outranks:
+            self._timeout = min(self._timeout, SPLIT_TICKS)
+        return False
 
     def _may_vote(self, m: Message) -> bool:
         """A member votes once per term, for the first candidate that asks, and not if it already knows the term's

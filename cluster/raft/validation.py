@@ -11,9 +11,9 @@ that the message has the fields of its type, and that each is in range.
 The check uses only this member's state. It rejects what no correct peer could have sent, however its message was
 delayed, duplicated or reordered. A forged but plausible message passes: only network security can keep out its sender.
 
-Each election raises the term by one and takes at least an election timeout, so no member is ever TERMS_MAX terms ahead.
-If the core accepted such a term, a single message could use up the range of terms, and the cluster could never elect a
-leader again. Pure.
+Each election raises the term by one and takes two syncs and a failure or transfer, so no member is ever TERMS_MAX
+terms ahead. If the core accepted such a term, a single message could use up the range of terms, and the cluster could
+never elect a leader again. Pure.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ from cluster.ipc.message_types import (
     Members,
     Message,
     PeerChange,
+    PeerLost,
     PeerRefusal,
     PeerRequest,
     PeerResponse,
@@ -41,7 +42,7 @@ FromPeer = (
     | FromOutsider
     | SnapshotNeeded
 )
-Input = Tick | FromPeer | peer.Message | Message | JoinRequest
+Input = Tick | PeerLost | FromPeer | peer.Message | Message | JoinRequest
 
 
 class Link(Protocol):

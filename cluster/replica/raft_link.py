@@ -11,7 +11,17 @@ from cluster.config.node import NodeConfig
 from cluster.config.urls import for_clients
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
-from cluster.ipc.message_types import Attached, FromOutsider, FromRemoved, JoinRequest, Members, Message, Removed, Tick
+from cluster.ipc.message_types import (
+    Attached,
+    FromOutsider,
+    FromRemoved,
+    JoinRequest,
+    Members,
+    Message,
+    PeerLost,
+    Removed,
+    Tick,
+)
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
@@ -57,6 +67,7 @@ class _Peer:
         self.route, self.address, self.socket = route, route.address, socket
         self.head = head  # the header of the core's messages to this member
         self.failures = failures
+        self.identity = b""  # of the connection at the peer port that brought its last message
         self.sent = self.received = 0
         self.send_failed = False
 
@@ -130,7 +141,7 @@ class RaftLink:
         return _pack_head(VERSION, kind, self._history, self._id, to)
 
     def _add_peer(self, address: str) -> int:
-        return self._sockets.add(sockets.peer_dealer(address, self._node.peer_tls))
+        return self._sockets.add(sockets.peer_dealer(address, self._node.peer_tls, notify=True))
 
     def wait(self, *, idle: bool, disk: bool) -> None:
         """Wait until a message arrives, the next tick is due, or, with `disk`, the WAL reports progress."""
@@ -166,6 +177,9 @@ class RaftLink:
                     self._handle_link_message(item)
                 else:
                     yield item
+        for id, other in self._peers.items():
+            if self._sockets.readable(other.socket):
+                yield self._lost(id, other)
         for frames in self._sockets.receive(self._apply):
             self._sender = frames[0]
             yield message_of(frames, 1)
@@ -183,6 +197,13 @@ class RaftLink:
             if time.monotonic() >= self._ping_at:
                 self._ping()
             yield Tick()
+
+    def _lost(self, id: int, other: _Peer) -> PeerLost:
+        """Take the news of a peer's socket. It discards its input, so it is readable only after a failure."""
+        poller = self._sockets.poller
+        poller.disconnected(other.socket)
+        refusals = poller.closed_ports(other.socket)
+        return PeerLost(id, refusals if poller.address(self._listener, other.identity) is None else 0)
 
     def connections(self) -> int:
         """The number of connections at the peer port."""
@@ -215,7 +236,9 @@ class RaftLink:
         return sender if history == self._history or (has_begun and not self._node.snapshot_id) else 0
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
-        self._peers[sender].received += sum(len(frame) for frame in frames) - len(frames[0])
+        other = self._peers[sender]
+        other.identity = frames[0]
+        other.received += sum(len(frame) for frame in frames) - len(frames[0])
 
     def _report_bytes(self) -> None:
         for id, other in self._peers.items():
@@ -346,7 +369,7 @@ class RaftLink:
         if socket is None:  # this first notice is lost, but the member's next message causes another
             if len(self._removed_sockets) == REMOVED_LINKS_MAX:
                 self._sockets.remove(self._removed_sockets.pop(next(iter(self._removed_sockets))))
-            socket = self._add_peer(self._removed[to])
+            socket = self._sockets.add(sockets.peer_dealer(self._removed[to], self._node.peer_tls))
         self._removed_sockets[to] = socket
         kind, head, _ = encode_control(protocol.REMOVED, base)
         self._sockets.send(socket, self._head(kind, to) + head)

@@ -1,8 +1,10 @@
-"""What the raft process's link reports about callers that are not its peers."""
+"""What the raft process's link reports about callers that are not its peers, and about lost connections."""
 
 from __future__ import annotations
 
 import os
+import select
+import socket
 import struct
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +13,7 @@ import pytest
 import zmq
 
 from cluster.config.node import NodeConfig, resolve
-from cluster.ipc.message_types import FromOutsider, JoinRequest, Members, Tick
+from cluster.ipc.message_types import FromOutsider, JoinRequest, Members, PeerLost, Tick
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
@@ -34,7 +36,14 @@ class Port:
 
     def poll(self) -> list[object]:
         self.link.wait(idle=False, disk=False)
-        return [item for item in self.link.receive() if not isinstance(item, Tick)]
+        return [item for item in self.link.receive() if not isinstance(item, Tick | PeerLost)]
+
+    def next_loss(self) -> PeerLost:
+        def losses() -> list[PeerLost]:
+            self.link.wait(idle=True, disk=False)
+            return [item for item in self.link.receive() if isinstance(item, PeerLost)]
+
+        return eventually(losses)[0]
 
     def deliver(self, what: int, sender: int, *, same_history: bool = True, body: bytes = b"") -> list[object]:
         """What the link makes of this message. A request to join follows it, to mark the end."""
@@ -99,3 +108,24 @@ def test_connection_counts_before_its_first_message(port: Port) -> None:
     eventually(lambda: not port.poll() and port.link.connections() == 1)
     port.caller.close()
     eventually(lambda: not port.poll() and port.link.connections() == 0)
+
+
+def test_a_closed_port_counts_only_once_the_peers_own_connection_has_ended(port: Port) -> None:
+    """Nobody listens at the peer's port. While it is heard, that is a failure of a proxy or a firewall."""
+    assert port.next_loss().refusals > 0
+    assert port.deliver(FLOOR, PEER)
+    assert port.next_loss() == PeerLost(PEER, 0)
+    port.caller.close()
+    eventually(lambda: port.next_loss().refusals)
+
+
+def test_a_connection_that_is_accepted_and_dropped_is_no_refusal(port: Port) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        port.link.connect({PEER: f"http://127.0.0.1:{proxy.getsockname()[1]}"}, {})
+        dropped = 0
+        while dropped < 4:
+            port.link.wait(idle=False, disk=False)
+            assert not [item for item in port.link.receive() if isinstance(item, PeerLost)]
+            if select.select([proxy], [], [], 0.005)[0]:
+                proxy.accept()[0].close()
+                dropped += 1

@@ -141,7 +141,7 @@ def test_founder_stops_although_its_second_history_has_grown_too(base: int) -> N
 @pytest.mark.parametrize("verdict", [Verdict.STARTED, Verdict.REPLACED])
 def test_unknown_leader_is_followed_only_after_it_has_accepted_the_log(verdict: Verdict) -> None:
     """A founder that was merely down and one that has begun again look alike until then."""
-    harness = RaftdHarness(2, [1, 1], HardState(1, 1, 2))
+    harness = RaftdHarness(2, [1, 1], HardState(1, 2, 2))
     harness.attach(2)
     probe = Message(MessageType.APPEND, 1, 4, 9, index=1, log_term=1)
     harness.turn(Members(4, 900, membership((1, 2, 4))), probe)

@@ -15,6 +15,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from tests.simulation.clients import Hub
+from tests.simulation.connections import Proxy
 from tests.simulation.network import Conditions, Network
 from tests.simulation.node import Node
 from tests.simulation.pipes import TICK, Actor
@@ -76,6 +77,7 @@ class Faults:
             "depose": self._depose,
             "transfer": self._transfer,
             "late_replies": self._late_replies,
+            "proxy": self._proxy,
         }
 
     @staticmethod
@@ -83,7 +85,7 @@ class Faults:
         return (
             "kill", "node", "power", "lost_disk", "failpoint", "pause", "split", "isolate", "one_way", "ring", "clog",
             "bad_network", "slow_disk", "bad_sync", "full_disk", "skew", "cut_clients", "stale_leader", "depose",
-            "transfer", "late_replies",
+            "transfer", "late_replies", "proxy",
         )  # fmt: skip
 
     def start(self) -> None:
@@ -330,6 +332,12 @@ class Faults:
         restart()
         world.after(world.rng.randint(2 * TICK, 3 * TICK), restart)
         world.after(world.rng.randint(4 * TICK, 8 * TICK), lambda: self.network.unclog(leader.id, node.id))
+
+    def _proxy(self) -> None:
+        """A proxy before some or all connections of a member fails. A live leader may then look crashed."""
+        world, share = self.world, self.world.rng.choice((0.5, 1.0))
+        pairs = [pair for pair in self._between([self._pick().id]) if world.happens(share)]
+        self.network.connections.fail(pairs, world.rng.choice(list(Proxy)), world.between(0, 2 * SECOND))
 
     def _bad_network(self) -> None:
         rng = self.world.rng

@@ -7,7 +7,17 @@ from typing import TYPE_CHECKING
 
 from cluster.ipc import messages
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc.message_types import Attached, Committed, FromOutsider, FromRemoved, Members, Message, Removed, Tick
+from cluster.ipc.message_types import (
+    Attached,
+    Committed,
+    FromOutsider,
+    FromRemoved,
+    Members,
+    Message,
+    PeerLost,
+    Removed,
+    Tick,
+)
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.transport import ClientFrame, frames_of
 from cluster.raft import message as peer
@@ -41,6 +51,9 @@ class RaftLink:
             if port == "apply":
                 self._sender = source
                 yield messages.decode(*parted(frame))
+                continue
+            if port == "lost":
+                yield PeerLost(int(source), int(frame))
                 continue
             item = self._from_peer(frame)
             if item.sender in self._removed:

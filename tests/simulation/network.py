@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from cluster.ipc.peer_protocol import HEAD, RAFT, VERSION
 from cluster.raft.message import MessageType, decode
+from tests.simulation.connections import Connections
 from tests.simulation.pipes import parted
 from tests.simulation.world import MILLISECOND, World
 
@@ -48,12 +49,17 @@ class Network:
         """The conditions when no fault changes them."""
         self.conditions = self.usual_conditions
         self.blocked: set[tuple[int, int]] = set()
+        self.connections = Connections(world, self.blocked)
         self.clogged: dict[tuple[int, int], list[bytes]] = {}
         self._last: dict[tuple[int, int], int] = {}
 
     def send(self, sender: int, to: int, frame: bytes) -> None:
         world, conditions = self.world, self.conditions
-        if (sender, to) in self.blocked or world.happens(conditions.loss):
+        if (
+            (sender, to) in self.blocked
+            or (sender, to) in self.connections.interrupted
+            or world.happens(conditions.loss)
+        ):
             return
         waiting = self.clogged.get((sender, to))
         if waiting is not None:
@@ -87,5 +93,6 @@ class Network:
     def heal(self) -> None:
         self.usual_conditions = self.conditions = Conditions()
         self.blocked.clear()
+        self.connections.proxies.clear()
         for sender, to in list(self.clogged):
             self.unclog(sender, to)

@@ -397,6 +397,8 @@ class Node:
         if actor is self.raft:
             self.raftd = None
             self.disk.crash(power=power)
+            if not power:
+                self.network.connections.died(self.id)
             self.with_raft.server_died()
         elif actor is self.apply:
             self.applyd = None

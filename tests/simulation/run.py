@@ -119,7 +119,7 @@ class Run:
             )
             for config in configs
         }
-        self.safety.nodes = self.nodes
+        self.safety.nodes = self.network.connections.nodes = self.nodes
         spares = [config.member_id for config in configs if config.joined]
         self.admin = (
             Growth(self.world, self.hub, self.nodes, spares, self.safety.check)

@@ -339,3 +339,7 @@ int poller_send(struct poller *p, int number, const char *name, size_t name_size
 int poller_disconnected(struct poller *p, int source) {
     return zmtp_disconnected(p->sources[source].zmtp);
 }
+
+uint32_t poller_closed_ports(struct poller *p, int source) {
+    return zmtp_closed_ports(p->sources[source].zmtp);
+}

@@ -79,6 +79,8 @@ int poller_wait(struct poller *p, uint64_t which, int timeout_ms, uint64_t *read
 int poller_take(struct poller *p, int source, const struct zmtp_part **parts, int *dry);
 /* Whether a DEALER of zmtp.h has lost its connection since the last call. */
 int poller_disconnected(struct poller *p, int source);
+/* See zmtp_closed_ports. */
+uint32_t poller_closed_ports(struct poller *p, int source);
 
 /* Send a message of a head and a body, each a part of its own; without a body if body_size is 0. A ROUTER sends it to the
  * connection `name`. Returns 0 or an errno. EAGAIN (only if not `blocking`): not now. EHOSTUNREACH: no connection has that

@@ -221,6 +221,7 @@ bool zmtp_serve(struct zmtp *z) {
         case DIALLED: {
             int fd = dial_take(z->dial);
             if (fd >= 0 && !begin(z, fd, false)) dial_again(z->dial);
+            if (z->limits.notify_closed_port) z->closed_ports += dial_closed_ports(z->dial);
             break;
         }
         case ORIGIN:
@@ -256,7 +257,13 @@ bool zmtp_serve(struct zmtp *z) {
 }
 
 bool zmtp_has_something(const struct zmtp *z) {
-    return zmtp_has_messages(z) || (z->broken && z->limits.notify_disconnect);
+    return zmtp_has_messages(z) || (z->broken && z->limits.notify_disconnect) || z->closed_ports;
+}
+
+uint32_t zmtp_closed_ports(struct zmtp *z) {
+    uint32_t count = z->closed_ports;
+    z->closed_ports = 0;
+    return count;
 }
 
 bool zmtp_disconnected(struct zmtp *z) {

@@ -55,6 +55,7 @@ struct zmtp_limits {
     uint32_t queue_offline; /* DEALER: queue messages while there is no connection, instead of refusing them */
     uint32_t discard_input;    /* DEALER: drop received messages */
     uint32_t notify_disconnect; /* DEALER: a lost connection counts as something to report */
+    uint32_t notify_closed_port; /* DEALER: so does an attempt to connect that finds nobody listening at the TCP port */
 };
 
 /* cdef: end */
@@ -108,10 +109,12 @@ int zmtp_timeout_ms(const struct zmtp *z);
  * queue of a ROUTER that has refused a message is empty again. */
 bool zmtp_serve(struct zmtp *z);
 bool zmtp_has_messages(const struct zmtp *z);
-/* There are messages; or, with notify_disconnect, a connection was lost. */
+/* There are messages; or, with notify_disconnect, a connection was lost; or zmtp_closed_ports has news. */
 bool zmtp_has_something(const struct zmtp *z);
 /* Whether a DEALER has lost its connection since the last call. All messages that it received were taken before. */
 bool zmtp_disconnected(struct zmtp *z);
+/* With notify_closed_port: how many attempts to connect have found nobody listening since the last call. */
+uint32_t zmtp_closed_ports(struct zmtp *z);
 
 /* Take the next message: its parts, of which the first `room` are kept. A ROUTER puts the connection's name before
  * them. They are valid until the next zmtp_serve. Returns how many; 0: there is no message. */

@@ -29,7 +29,8 @@ struct dial {
     char *host, *port;
     uint32_t pause_ms, pause_ms_max;
     int wanted, ending; /* eventfds */
-    int found[2];       /* a pipe of file descriptors */
+    int found[2];       /* a pipe of file descriptors; -1 only wakes the owner */
+    atomic_uint closed_ports; /* see dial_closed_ports */
     atomic_bool good;
     atomic_bool looking_up, freed; /* each side sets its own flag and then reads the other's, so one of them sees both */
     atomic_int users;              /* the owner and the thread; the last one to leave frees everything */
@@ -105,6 +106,14 @@ static void describe(const struct dial *d, const struct addrinfo *a, int error, 
              strerror_r(error, text, sizeof text));
 }
 
+/* Only the first of the attempts that the owner has not counted wakes it, so they cannot fill the pipe. */
+static void count_closed_port(struct dial *d) {
+    int none = -1;
+    if (atomic_fetch_add(&d->closed_ports, 1)) return;
+    ssize_t put = write(d->found[1], &none, sizeof none);
+    (void)put;
+}
+
 /* Returns a connected socket; or -1, with the reason in `failure`, which is empty at the call. */
 static int attempt(struct dial *d, char failure[FAILURE_BYTES]) {
     int fd = -1;
@@ -123,11 +132,14 @@ static int attempt(struct dial *d, char failure[FAILURE_BYTES]) {
         snprintf(failure, FAILURE_BYTES, "its name does not resolve: %s", gai_strerror(error));
         return -1;
     }
+    bool closed = false;
     for (struct addrinfo *a = found; a && fd < 0; a = a->ai_next) {
         fd = connect_to(d, a->ai_addr, a->ai_addrlen);
+        closed |= fd < 0 && errno == ECONNREFUSED;
         if (fd < 0) describe(d, a, errno, failure);
     }
     freeaddrinfo(found);
+    if (fd < 0 && closed) count_closed_port(d);
     return fd;
 }
 
@@ -212,7 +224,13 @@ int dial_fd(const struct dial *d) {
 
 int dial_take(struct dial *d) {
     int fd;
-    return read(d->found[0], &fd, sizeof fd) == sizeof fd ? fd : -1;
+    while (read(d->found[0], &fd, sizeof fd) == sizeof fd)
+        if (fd >= 0) return fd;
+    return -1;
+}
+
+uint32_t dial_closed_ports(struct dial *d) {
+    return atomic_exchange(&d->closed_ports, 0);
 }
 
 void dial_done(struct dial *d) {

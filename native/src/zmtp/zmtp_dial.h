@@ -15,10 +15,12 @@ struct dial *dial_new(const char *host, const char *port, uint32_t pause_ms, uin
 /* End the thread. A lookup cannot be interrupted, so a thread that is in one is not waited for: it frees the rest later. */
 void dial_free(struct dial *d);
 
-/* Readable when there is a connection. */
+/* Readable when there is a connection, or dial_closed_ports has news. */
 int dial_fd(const struct dial *d);
 /* Take the connection, a non-blocking socket that then belongs to the caller; or -1. */
 int dial_take(struct dial *d);
+/* How many attempts have found nobody listening at the TCP port since the last call. Call it after dial_take. */
+uint32_t dial_closed_ports(struct dial *d);
 /* The connection works: the next pause is short again. */
 void dial_done(struct dial *d);
 /* The connection has ended: make another. */

@@ -108,6 +108,7 @@ struct zmtp {
     struct connection *peer; /* of a DEALER, once it is open */
     struct queue waiting;    /* messages of a DEALER with queue_offline, while it has no peer */
     bool broken;
+    uint32_t closed_ports; /* see zmtp_closed_ports */
     int64_t stall_check_at;  /* of a DEALER: when zmtp_send next checks that its peer acknowledges data */
 
     struct zmtp_tls *tls; /* NULL: connections are not encrypted */
