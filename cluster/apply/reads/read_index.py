@@ -116,6 +116,10 @@ class PendingReads:
         self.waiting -= len(ready)
         return ready
 
+    def confirmed_upto(self, index: int) -> list[Read]:
+        """The waiting reads whose read index is at most `index`. They keep waiting."""
+        return [read for upto, reads in self._confirmed if upto <= index for read in reads]
+
     def end_recovery(self) -> None:
         self.recovering = False
 
