@@ -106,6 +106,8 @@ LOG_BYTES_MAX = 128 << 20
 """The size limit for the WAL's segments, not counting one spare segment."""
 LARGE_BYTES = 8 << 20
 """apply can be unresponsive for one more election timeout per LARGE_BYTES of the entry that it is applying."""
+SLOW_TICKS = 2
+"""The disk is slow if a write is in flight at this many ticks."""
 REACH_TICKS = 3 * DURABLE_INDEX_TICKS
 """A member is unreachable after this time without a message. Followers send each other only `DurableIndex`."""
 
@@ -511,9 +513,16 @@ class Raftd:
             self.link.send_members(self._peers.newest.base, self._peers.newest.data)
             self._release()
         self._snapshots.tick()
+        if self.core.leader == self.core.id and self._write_ticks >= SLOW_TICKS:
+            self._feed.announce()
         if self._attached:
             self._send_status(always=True)
         self._reporter.tick(self._ticks)
+
+    @property
+    def _write_ticks(self) -> int:
+        """How long the oldest WAL write has been in flight."""
+        return self._ticks - self._syncing[0][1] if self._syncing else 0
 
     def _update_eligibility(self) -> None:
         """Check whether this member can lead, and notify the others of a change. A very large entry keeps the apply
@@ -523,7 +532,7 @@ class Raftd:
         has_changed = handover.update_eligibility(
             participates=self._participation.participates,
             serves=self._attached and self._silent_ticks <= patience and self._snapshots.store_applies,
-            write_ticks=self._ticks - self._syncing[0][1] if self._syncing else 0,
+            write_ticks=self._write_ticks,
             free_bytes=self.wal.free_bytes(),
         )
         if has_changed and self._participation.participates:

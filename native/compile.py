@@ -183,6 +183,7 @@ MODULES = {
         "cluster.apply.leases.keepalives",
         "cluster.apply.leases.lease_timer",
         "cluster.apply.leases.lessor",
+        "cluster.apply.leases.lookahead",
         "cluster.apply.auth.logins",
         "cluster.apply.auth.guard",
         "cluster.apply.reads.long_reads",

@@ -3,7 +3,7 @@
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, ForwardResponse,
                       MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
-                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard
+                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, RevisionRequest, Identify, AuditLines
     apply ──▶ watch   WatchAttached, WatchLost, Changes, Progress, History, RevisionPart, Rules, Identified
 
@@ -325,6 +325,14 @@ class Status(NamedTuple):
     out_of_touch: int = NEVER_IN_TOUCH
 
 
+class Upcoming(NamedTuple):
+    """Committed entries that are not on the leader's slow disk yet, so they must not be applied
+    (cluster/apply/leases/lookahead.py). Committed brings them again."""
+
+    session: int
+    entries: list[Entry]
+
+
 class ReadReady(NamedTuple):
     """The response to ReadIndex: the reads can be served when entry `upto` is applied."""
 
@@ -555,5 +563,5 @@ Message = (
     | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
-    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines | Damaged
+    | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines | Damaged | Upcoming
 )  # fmt: skip

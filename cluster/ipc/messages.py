@@ -12,7 +12,7 @@ import struct
 from typing import Final
 
 from cluster.ipc import message_types as types
-from cluster.ipc.message_types import Changes, Committed, History, Message, Propose, Rejected, RevisionPart
+from cluster.ipc.message_types import Changes, Committed, History, Message, Propose, Rejected, RevisionPart, Upcoming
 from storage.keyspace import Change
 from storage.log import entry
 from storage.log.entry import MalformedEntries
@@ -49,7 +49,7 @@ _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _
 _PROPOSE: Final = 2
 _COMMITTED: Final = 12
 _CHANGES: Final = 32
-_REJECTED, _HISTORY, _REVISION = 16, 34, 35
+_REJECTED, _HISTORY, _REVISION, _UPCOMING = 16, 34, 35, 47
 _TWO = struct.Struct("<QQ")
 _WITH_BODY: dict[int, tuple[type, struct.Struct]] = {
     1: (types.Attach, struct.Struct("<QQQQ")),
@@ -100,6 +100,9 @@ def encode(message: Message) -> tuple[bytes, bytes]:
         return bytes([_HISTORY]) + _HISTORY_HEAD.pack(*message[:5]), _pack_changes(message.changes)
     if isinstance(message, RevisionPart):
         return bytes([_REVISION]) + _HISTORY_HEAD.pack(*message[:5]), _pack_changes(message.changes)
+    if isinstance(message, Upcoming):
+        heads, data = entry.pack(message.entries)
+        return _COMMITTED_HEAD.pack(_UPCOMING, message.session) + heads, data
     assert isinstance(message, Rejected), message
     return bytes([_REJECTED]) + _TWO.pack(message.session, message.number), message.reason.encode()
 
@@ -141,6 +144,8 @@ def _decode(head: bytes, body: bytes) -> Message:
     if tag == _REVISION:
         session, id, revision, more, compacted = _fields(head, _HISTORY_HEAD)
         return RevisionPart(session, id, revision, more, compacted, _unpack_changes(body))
+    if tag == _UPCOMING:
+        return Upcoming(_COMMITTED_HEAD.unpack_from(head)[1], entry.unpack(head, _COMMITTED_HEAD.size, body))
     if tag == _REJECTED:
         session, number = _fields(head, _TWO)
         return Rejected(session, number, body.decode())

@@ -3,7 +3,8 @@
     log   1 ........ applied ........ fed ........ applicable ........ last
                      |-- the window --|--- next ---|
 
-Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. Pure.
+Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. A
+leader with a slow disk also announces the other committed entries, so that leases are renewed meanwhile. Pure.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from cluster.ipc.message_types import Committed
+from cluster.ipc.message_types import Committed, Upcoming
 from cluster.raft.core import Raft
 from cluster.replica.links import Link
 
@@ -27,10 +28,11 @@ class ApplyFeed:
         self._fed = 0  # the last entry that was sent in this session
         self._slices: deque[tuple[int, int]] = deque()  # (last index, bytes) of those that are not applied yet
         self._bytes = 0
+        self._announced = 0  # the last entry that was announced in this session
 
     def begin(self, session: int, applied: int) -> None:
         """Start a session with a store whose applied index is `applied`."""
-        self._session, self._fed = session, applied
+        self._session, self._fed, self._announced = session, applied, 0
         self._slices.clear()
         self._bytes = 0
 
@@ -64,3 +66,11 @@ class ApplyFeed:
             self._slices.append((self._fed, size))
             self._bytes += size
             self._link.to_apply(Committed(self._session, entries))
+
+    def announce(self) -> None:
+        """Show apply one slice of the committed entries that wait for this member's disk."""
+        first, last = max(self._fed, self._announced) + 1, self._core.commit
+        if self._session and first <= last and self._bytes < WINDOW_BYTES and not self.store_has_gap:
+            entries = self._core.log.slice(first, last, SLICE_BYTES)
+            self._announced = entries[-1].index
+            self._link.to_apply(Upcoming(self._session, entries))

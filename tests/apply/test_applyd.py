@@ -413,7 +413,7 @@ def test_an_answer_of_the_lessor_that_needs_unapplied_entries_times_out(harness:
     harness.turn(Status(harness.session, 1, 2, 0))
     harness.turn(ClientFrame(b"c", wire.encode(method, Kind.CALL, 0, 1, b"\x08\x07")))
     (asked,) = harness.sent_to_raft(ForwardRequest)
-    body = struct.pack("<Qqq", harness.index + 1, 5, 5)
+    body = struct.pack("<Qqq", harness.index + 1, 0, 0)  # the lease has ended
     harness.turn(ForwardedResponse(harness.session, asked.number, body))  # type: ignore[attr-defined]
     harness.tick(TIMEOUT - 1)
     assert harness.answers() == {}

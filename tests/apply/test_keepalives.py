@@ -47,7 +47,8 @@ class Member:
     def confirm(self, now: float = 1.0, applied: int = 7) -> list[tuple[int, int]]:
         taken = self.calls.drain()
         assert taken is not None
-        return [(told.call.lease, told.left) for told in self.calls.confirmed(*taken, now, applied)]
+        self.calls.confirmed(*taken, now, applied)
+        return [(told.call.lease, told.left) for told in self.calls.ready(applied)]
 
 
 def leader() -> Member:
@@ -66,7 +67,7 @@ def test_the_lessor_answers_its_own_clients_when_it_is_confirmed() -> None:
     assert member.calls.drain() is None
 
 
-def test_others_ask_in_one_message_and_tell_when_they_have_applied_as_much() -> None:
+def test_others_ask_in_one_message_and_tell_of_an_end_when_they_have_applied_as_much() -> None:
     other, lessor = Member(), leader()
     lessor.grant(7)
     for lease, what in ((7, KEEP_ALIVE), (8, KEEP_ALIVE), (7, TIME_LEFT), (8, TIME_LEFT)):
@@ -79,9 +80,8 @@ def test_others_ask_in_one_message_and_tell_when_they_have_applied_as_much() -> 
     ((member, same, answer),) = lessor.answers
     assert (member, same) == (2, number)
     other.calls.on_response(number, answer)
-    assert other.calls.ready(39) == []
-    told = [(one.call.lease, one.left, one.granted) for one in other.calls.ready(40)]
-    assert told == [(7, 5, 5), (8, 0, 0), (7, 5, 5), (8, -1, 0)]
+    told = [[(one.call.lease, one.left, one.granted) for one in other.calls.ready(at)] for at in (38, 39, 40)]
+    assert told == [[(7, 5, 5), (7, 5, 5)], [], [(8, 0, 0), (8, -1, 0)]]
     assert (other.calls.waiting, other.calls.ready(99)) == (0, [])
 
 

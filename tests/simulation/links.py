@@ -17,6 +17,7 @@ from cluster.ipc.message_types import (
     PeerLost,
     Removed,
     Tick,
+    Upcoming,
 )
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.transport import ClientFrame, frames_of
@@ -134,6 +135,7 @@ class RaftLink:
     def to_apply(self, message: Message) -> None:
         if isinstance(message, Committed):
             self.node.observer.fed(self.node, message.entries)
+        self.node.world.seen["entries announced ahead of the disk"] += isinstance(message, Upcoming)
         self.node.with_raft.tell(self._attached, joined(*messages.encode(message)))
 
     def reply(self, message: Message) -> None:

@@ -125,6 +125,13 @@ def _busy_leases(plan: Plan) -> None:
     plan.fault_plan = FaultPlan(3 * SECOND, {"transfer": 2, "depose": 2, "kill": 1}, at_election=0.0)
 
 
+def _slow_lessors(plan: Plan) -> None:
+    """Many lease requests, and slow disks."""
+    _busy_leases(plan)
+    plan.lease_habits.think_max = 100 * MILLISECOND
+    plan.fault_plan = FaultPlan(SECOND, {"slow_disk": 1}, at_election=0.0)
+
+
 def _lasting_leases(plan: Plan) -> None:
     """Leases are renewed during the whole run, under many leaders."""
     _busy_leases(plan)
@@ -393,6 +400,7 @@ MUTANTS = [
     _of(wrong_leases.DoesNotDetach),
     _of(wrong_leases.PutsOnTheDead),
     _of(wrong_leases.GrantsOverTheLiving, _reused_lease_ids),
+    _of(wrong_leases.RenewsAheadOfARevocation, _slow_lessors),
     _of(wrong_leases.ForgetsItsLeases, _busy_leases),
     _of(wrong_sessions.DoesNotDeduplicate, _resent_writes, seeds=5),
     _of(wrong_sessions.AppliesAcknowledgedIds, _resent_writes, seeds=5),

@@ -4,8 +4,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from itertools import permutations
 
 import pytest
@@ -15,48 +14,14 @@ from cluster.raft.message import Message, MessageType
 from kvorum import etcd_pb2 as pb
 from tests.simulation import wrong_detectors
 from tests.simulation.connections import Pair, Proxy
-from tests.simulation.faults import FaultPlan
-from tests.simulation.network import Conditions
 from tests.simulation.node import Node, Shells
-from tests.simulation.plan import Plan
+from tests.simulation.quiet import quiet_cluster, roles
 from tests.simulation.run import ELECTION, Probe, Run
-from tests.simulation.world import MILLISECOND, SECOND
+from tests.simulation.world import MILLISECOND
 
 SOAK = pytest.mark.soak
 OUTAGE = 300 * MILLISECOND
 """With the pause before the next attempt to connect, this is well below an election timeout."""
-
-
-@contextmanager
-def quiet_cluster(seed: int, members: int, shells: Shells | None = None) -> Iterator[Run]:
-    """A cluster with a leader and without clients, whose dead processes stay dead."""
-
-    def quiet(plan: Plan) -> None:
-        plan.members, plan.spares, plan.grows, plan.polls, plan.alarms = members, 0, False, False, False
-        plan.fault_plan, plan.usual_conditions, plan.wake_max = FaultPlan(SECOND, {}, 0.0), Conditions(), 1_000
-        plan.habits.clients = plan.lease_clients = plan.stream_watchers = plan.broadcast_watchers = 0
-        plan.session_clients = plan.session_lease_clients = 0
-        plan.sizes.timeout_ticks = 70
-
-    run = Run(seed, plan=quiet, shells=shells)
-    run.supervised = False
-    with run.begun():
-        for node in run.nodes.values():
-            node.kill(node.watch)  # its ticks only cost time
-        while run.leader is None:
-            run.let(ELECTION // 4)
-        run.let(ELECTION // 4)
-        yield run
-    assert run.report.wrong == []
-
-
-def roles(run: Run) -> tuple[Node, list[Node]]:
-    """The leader, and the other members in a random order."""
-    leader = run.leader
-    assert leader is not None
-    others = [node for node in run.nodes.values() if node is not leader]
-    run.world.rng.shuffle(others)
-    return leader, others
 
 
 def _counting(seen: Counter[str]) -> Shells:
@@ -107,7 +72,7 @@ def test_a_crashed_leader_is_replaced_at_once(members: int, kills: int) -> None:
     assert times[-1] <= 400 * MILLISECOND
     assert seen["rival refused"]
     assert seen["withdrawn for a rival"]
-    assert kills < 100 or bool(seen["two candidates"]) or members < 5
+    assert seen["two candidates"] or members < 5
 
 
 @pytest.mark.parametrize("members", [2, pytest.param(3, marks=SOAK), pytest.param(5, marks=SOAK)])

@@ -90,6 +90,7 @@ LEASE_STATES = (
     "lessor named",
     "entry of an old lessor",
     "checkpoint taken back",
+    "entries announced ahead of the disk",
 )
 SESSION_STATES = (
     "write in doubt got its result",

@@ -9,12 +9,14 @@ import cluster.apply.leases.lessor
 from cluster.apply.leases.keepalives import KeepAlives, LeaseTime
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.leases.lessor import Lessor
+from cluster.apply.leases.lookahead import Lookahead
 from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.session.callers import Confirmation
 from cluster.applyd import Applyd
 from kvorum import etcd_pb2 as pb
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace, WriteTxn
+from storage.log.entry import Entry
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.membership import Membership
 from storage.state.ops import Put
@@ -153,6 +155,19 @@ class RenewsUnconfirmed(Applyd):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._lessor._pending = _ConfirmsAtOnce(self._lessor)
+
+
+class _SeesNoLeases(Lookahead):
+    def _scan(self, entry: Entry) -> None:
+        pass
+
+
+class RenewsAheadOfARevocation(Applyd):
+    """With a slow disk, renews a lease although its revocation is committed."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._lessor.lookahead = _SeesNoLeases()
 
 
 class _TellsAtOnce(KeepAlives):

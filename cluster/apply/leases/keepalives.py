@@ -2,21 +2,25 @@
 
     on the lessor    ──▶ leadership confirmed, as for a linearizable read ──▶ answered by the lease timer
     on other members ──▶ one request to the lessor for all calls of a wake-up ──▶ leadership confirmed there
-                     ──▶ response ──▶ answered when this member has applied as much as the lessor had
+                     ──▶ response ──▶ answered
 
 A renewal needs no log entry, but it needs proof that the lessor still leads. The proof is a read index that is
 requested after the call has arrived (cluster/apply/reads/read_index.py), so a leader that was replaced cannot promise
 anything. cluster/apply/leases/lease_timer.py shows why the promises of a confirmed lessor hold.
 
+A renewal waits for no disk. Only an answer that tells of this member's store waits until the member has applied as much
+as the lessor knew: that a lease is gone, and so its keys, or which keys it has.
+
 A request or response may be lost or repeated. A request without a response is sent again under a new number, and only a
-response to the newest number counts. Renewing a lease twice is harmless. If the lessor cannot answer a call yet (the
-expiry of the lease is in flight, or the lessor's LeaseLead is not applied yet), it tries again at the next tick. Pure.
+response to the newest number counts. Renewing a lease twice is harmless. If the lessor cannot answer a call yet (an
+entry about the lease is in flight, or the lessor's LeaseLead is not applied yet), it tries again at the next tick.
+Pure.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
 from cluster.apply.leases.lease_timer import LeaseTimer
@@ -51,6 +55,10 @@ class LeaseTime(NamedTuple):
     call: Call
     left: int
     granted: int
+
+    @property
+    def needs_store(self) -> bool:
+        return self.call.keys or self.granted <= 0
 
 
 class RemoteRequest(NamedTuple):
@@ -94,7 +102,8 @@ class KeepAlives:
         self._in_flight: dict[int, _Request] = {}
         self._remote: list[RemoteRequest] = []
         self._remote_postponed: list[RemoteRequest] = []
-        self._responses: list[tuple[int, list[LeaseTime]]] = []  # each with the index to apply first
+        self._results: list[tuple[int, list[LeaseTime]]] = []  # new ones, each with the index that the lessor knew
+        self._responses: list[tuple[int, list[LeaseTime]]] = []  # those that wait until that index is applied
         self.waiting = 0
         self.renewed = 0
         """Renewals for the clients of all members, since this was last set to 0."""
@@ -138,28 +147,32 @@ class KeepAlives:
         """Queue the calls again: this member no longer leads, or its leadership was not confirmed."""
         self._arrived += calls
 
-    def confirmed(self, calls: list[Call], remotes: list[RemoteRequest], now: float, applied: int) -> list[LeaseTime]:
-        """Respond to the other members' requests, and return the results for this member's clients. Call it when
-        leadership was confirmed after they arrived, and entry `applied` is applied."""
+    def confirmed(
+        self, calls: list[Call], remotes: list[RemoteRequest], now: float, index: int, unsettled: Container[int] = ()
+    ) -> None:
+        """Respond to the other members' requests, and put the results for this member's clients into `ready`. Call it
+        when leadership was confirmed after they arrived, with a read index of at most `index`, and the store has all
+        leases as of that entry, except the `unsettled` ones."""
         resets: list[int] = []
         results: list[LeaseTime] = []
         for call in calls:
-            result = self._evaluate(call.kind, call.lease, now, resets)
+            result = None if call.lease in unsettled else self._evaluate(call.kind, call.lease, now, resets)
             if result is None:
                 self._postponed.append(call)
             else:
                 results.append(LeaseTime(call, *result))
         for remote in remotes:
-            outcomes = [self._evaluate(kind, lease, now, resets) for kind, lease in remote.items]
+            outcomes = [
+                None if lease in unsettled else self._evaluate(kind, lease, now, resets) for kind, lease in remote.items
+            ]
             if None in outcomes:
                 self._remote_postponed.append(remote)
             else:
-                body = _APPLIED.pack(applied) + b"".join([_RESULT.pack(*each) for each in outcomes if each is not None])
+                body = _APPLIED.pack(index) + b"".join([_RESULT.pack(*each) for each in outcomes if each is not None])
                 self._send_response(remote.member, remote.number, body)
         if resets:
             self._reset(resets)
-        self.waiting -= len(results)
-        return results
+        self._results.append((index, results))
 
     def _evaluate(self, kind: int, lease: int, now: float, resets: list[int]) -> tuple[int, int] | None:
         if kind != KEEP_ALIVE:
@@ -180,14 +193,19 @@ class KeepAlives:
         del self._in_flight[number]
         (index,) = _APPLIED.unpack_from(body)
         results = zip(request.calls, _RESULT.iter_unpack(body[_APPLIED.size :]), strict=True)
-        self._responses.append((index, [LeaseTime(call, *result) for call, result in results]))
+        self._results.append((index, [LeaseTime(call, *result) for call, result in results]))
 
     def ready(self, applied: int) -> list[LeaseTime]:
-        """Remove and return the lessor's results for which this member has applied as much as the lessor had."""
-        if not self._responses:
+        """Remove and return the lessor's results that can be answered now that entry `applied` is applied."""
+        if not self._results and not self._responses:
             return []
         ready = [result for index, results in self._responses if index <= applied for result in results]
         self._responses = [response for response in self._responses if response[0] > applied]
+        for index, results in self._results:
+            ready += [result for result in results if index <= applied or not result.needs_store]
+            if index > applied and (held := [result for result in results if result.needs_store]):
+                self._responses.append((index, held))
+        self._results = []
         self.waiting -= len(ready)
         return ready
 

@@ -13,12 +13,14 @@ correct. This module connects them to the clock, the raft process and the client
 from __future__ import annotations
 
 import struct
+from collections.abc import Container
 from typing import NamedTuple
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives, LeaseTime, RemoteRequest
 from cluster.apply.leases.lease_timer import LeaseTimer
+from cluster.apply.leases.lookahead import Lookahead
 from cluster.apply.reads.builder import Reads
 from cluster.apply.reads.read_index import Read
 from cluster.apply.session.builder import Session
@@ -58,6 +60,8 @@ class Lessor:
         self.calls = KeepAlives(
             self._timer, self._send_request, self._send_response, self._reset, first=session.raft.epoch << 32
         )
+        self.lookahead = Lookahead()
+        self._asked = (0, 0)  # the term and the leader to which calls were sent
         self._confirming: dict[int, _Confirming] = {}
         self._confirmations = 0
         self._lead_proposed = (0, 0)  # term, tick
@@ -70,6 +74,9 @@ class Lessor:
     def turn(self) -> None:
         self._update_role()
         raft = self._raft
+        if raft.status.term != self._asked[0] or raft.status.leader != self._asked[1]:
+            self._asked = (raft.status.term, raft.status.leader)
+            self.calls.tick(None)  # the calls in flight may be lost with the previous leader
         if self._timer.leading:
             taken = self.calls.drain()
             if taken is not None:
@@ -97,6 +104,7 @@ class Lessor:
         """Fail the calls that arrived at or before tick `limit`, and let the timer do its work."""
         raft = self._raft
         self.calls.tick(raft.ticks - raft.election_ticks)
+        self._confirm_ahead()
         for call in self.calls.expire(limit):
             self._replies.fail(call.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())
         self._expire()
@@ -110,8 +118,7 @@ class Lessor:
         """Start or stop the timer when leadership has changed. A new leader first proposes itself as the lessor."""
         raft = self._raft
         if raft.status.leader != raft.member_id:
-            if self._timer.leading:
-                self._timer.stop()
+            self._stop()
             return
         term = raft.status.term
         if self._leases.lessor == (term, raft.member_id, raft.epoch):
@@ -119,12 +126,19 @@ class Lessor:
                 self._resetting.clear()
                 self._timer.lead(self._clock())
             return
-        if self._timer.leading:
-            self._timer.stop()
+        self._stop()
         proposed_term, proposed_at = self._lead_proposed
         if proposed_term != term or raft.ticks - proposed_at > raft.election_ticks:
             self._lead_proposed = (term, raft.ticks)
             raft.propose(Method.LEASE_LEAD, pb.LeaseLead(term=term))
+
+    def _stop(self) -> None:
+        """Stop being the lessor. The calls that wait for a confirmation go to the next one."""
+        if self._timer.leading:
+            self._timer.stop()
+            for confirming in self._confirming.values():
+                self.calls.requeue(confirming.calls)
+            self._confirming.clear()
 
     def on_commit(self, commit: Commit, number: int, seconds: float) -> None:
         """`number`: the last batch of this process in the commit, or 0. `seconds`: the time that applying it took."""
@@ -210,19 +224,31 @@ class Lessor:
 
     def confirmed(self, caller: Confirmation) -> None:
         """Serve the calls: leadership was confirmed after they arrived, and the read index is applied."""
-        confirming = self._confirming.pop(caller.id)
-        self._update_role()
-        if not self._timer.leading:
-            self.calls.requeue(confirming.calls)
-            return
+        self._serve(caller, self._keyspace.applied[0], ())
+
+    def _confirm_ahead(self) -> None:
+        """Serve the calls whose read index waits only for this member's disk."""
         applied = self._keyspace.applied[0]
-        self._reply(self.calls.confirmed(confirming.calls, confirming.remotes, self._clock(), applied))
+        known = self.lookahead.advance(applied)
+        if known > applied and self._confirming:
+            for read in self._pending.confirmed_upto(known):
+                if isinstance(read.caller, Confirmation):
+                    self._serve(read.caller, known, self.lookahead.unsettled)
+
+    def _serve(self, caller: Confirmation, index: int, unsettled: Container[int]) -> None:
+        self._update_role()
+        confirming = self._confirming.pop(caller.id, None)
+        if confirming is None:
+            return  # served ahead of the disk, or this process is no longer the lessor
+        self.calls.confirmed(confirming.calls, confirming.remotes, self._clock(), index, unsettled)
+        self._reply(self.calls.ready(self._keyspace.applied[0]))
         self._metrics.leases_renewed.add(self.calls.renewed)
         self.calls.renewed = 0
 
     def unconfirmed(self, caller: Confirmation) -> None:
         """Leadership was not confirmed in time. `tick` fails the calls that have waited too long."""
-        self.calls.requeue(self._confirming.pop(caller.id).calls)
+        if confirming := self._confirming.pop(caller.id, None):
+            self.calls.requeue(confirming.calls)
 
     def _reply(self, results: list[LeaseTime]) -> None:
         if not results:

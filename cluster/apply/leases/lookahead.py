@@ -1,0 +1,75 @@
+"""Knows which leases the committed entries change that the lessor cannot apply yet, because its own disk is slow.
+
+    log   1 ........ applied ........ read index ........ last
+                             |-------- announced ---------|
+
+A lease call must see the state as of its read index: a lease whose revocation another member has acknowledged must not
+be renewed. But a lease that no entry up to that index names is the same in the store already, so its calls need not
+wait for the disk. Naming too many leases only delays their calls. Committed entries never change, so what is known here
+stays true under any leader. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from typing import Any, Final
+
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
+from storage.log.entry import Entry, EntryKind
+from storage.proposal_format import PROPOSAL_HEAD
+from storage.state.normalizer import normalize
+
+_REQUESTS: Final[dict[int, Any]] = {
+    Method.LEASE_GRANT: pb.LeaseGrantRequest,
+    Method.LEASE_REVOKE: pb.LeaseRevokeRequest,
+    Method.LEASE_EXPIRE: pb.LeaseExpire,
+}
+"""The records that begin or end a lease. Checkpoints are the lessor's own, and its timer tracks those in flight."""
+
+
+class Lookahead:
+    def __init__(self) -> None:
+        self._after = self._last = 0  # the entries after the first of these, up to the second, are known
+        self.unsettled: OrderedDict[int, int] = OrderedDict()
+        """The leases that these entries may change, each with the last such entry, in the order of the entries."""
+
+    def add(self, entries: Sequence[Entry]) -> None:
+        if entries[0].index != self._last + 1:
+            self._after = entries[0].index - 1
+            self.unsettled.clear()
+        self._last = entries[-1].index
+        for entry in entries:
+            if entry.kind == EntryKind.NORMAL:
+                self._scan(entry)
+
+    def advance(self, applied: int) -> int:
+        """Forget the entries that are applied. Returns the index up to which the store is right about all leases but
+        the `unsettled` ones."""
+        unsettled = self.unsettled
+        while unsettled and next(iter(unsettled.values())) <= applied:
+            unsettled.popitem(last=False)
+        return max(applied, self._last) if applied >= self._after else applied
+
+    def _scan(self, entry: Entry) -> None:
+        data, at = entry.data, PROPOSAL_HEAD
+        while at + wire.HEADER.size <= len(data):
+            size, method, _, _, _ = wire.HEADER.unpack_from(data, at)
+            at += wire.HEADER.size + size
+            if method == Method.LEASE_LEAD:  # another lessor's decisions may follow
+                self._after = entry.index
+            elif method in _REQUESTS:
+                for lease in _leases_of(method, data[at - size : at]):
+                    self.unsettled[lease] = entry.index
+                    self.unsettled.move_to_end(lease)
+
+
+def _leases_of(method: int, payload: bytes) -> list[int]:
+    kind = _REQUESTS[method]
+    try:
+        request = kind.FromString(normalize(kind, payload))
+    except errors.Malformed:
+        return []  # the store refuses it too
+    return list(request.IDs) if method == Method.LEASE_EXPIRE else [request.ID]
