@@ -77,6 +77,7 @@ from cluster.ipc.message_types import (
     SnapshotWanted,
     Status,
     Tick,
+    Upcoming,
     WatchAck,
     WatchAttach,
     WatchDetach,
@@ -310,6 +311,8 @@ class Applyd:
             case ForwardedResponse():
                 if item.session == session:
                     self._lessor.calls.on_response(item.number, item.body)
+            case Upcoming():
+                self._lessor.lookahead.add(item.entries)
             case Attached():
                 self._attached(item.session)
             case Fenced(epoch):
