@@ -77,7 +77,6 @@ class Faults:
             "depose": self._depose,
             "transfer": self._transfer,
             "late_replies": self._late_replies,
-            "proxy": self._proxy,
         }
 
     @staticmethod
@@ -85,7 +84,7 @@ class Faults:
         return (
             "kill", "node", "power", "lost_disk", "failpoint", "pause", "split", "isolate", "one_way", "ring", "clog",
             "bad_network", "slow_disk", "bad_sync", "full_disk", "skew", "cut_clients", "stale_leader", "depose",
-            "transfer", "late_replies", "proxy",
+            "transfer", "late_replies",
         )  # fmt: skip
 
     def start(self) -> None:
@@ -275,7 +274,11 @@ class Faults:
         self._block(self._between(self.world.rng.sample(ids, self.world.rng.randrange(len(ids)))))
 
     def _isolate(self) -> None:
-        self._block(self._between([self._pick().id]))
+        """Cut one member off: silently, or by a proxy that fails."""
+        if self.world.happens(0.25):
+            self._proxy()
+        else:
+            self._block(self._between([self._pick().id]))
 
     def _one_way(self) -> None:
         """Cut one member's links in one direction each, or only one of its links."""

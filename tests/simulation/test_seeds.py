@@ -27,6 +27,7 @@ GENERAL_STATES = (
     "batch committed again",
     "clocks that disagree",
     "log read from disk",
+    "port closed while its member is heard",
     "log released",
     "log tail replaced",
     "member refused after its disk was lost",
