@@ -52,7 +52,11 @@ LOADS = (
     Load(
         Workload("put", 16, "", watchers=100, rate=1000.0),
         1.0,
-        {P50: "response to event, p50 (1,000 puts/s, 100 watchers)", P99: "response to event, p99"},
+        {
+            P50: "response to event, p50 (1,000 puts/s, 100 watchers)",
+            P99: "response to event, p99",
+            RATE: "events/s meanwhile (100,000 if the puts keep up)",
+        },
         True,
     ),
 )
