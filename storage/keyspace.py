@@ -255,10 +255,10 @@ class Keyspace:
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
             self.key_counts.reset()
-            self._recent = RecentKeys(self.revision)
-        elif recent.created.keys or recent.deleted.keys:
-            self.key_counts.update(recent.created.keys, recent.deleted.keys)
+        if recent.created.keys or recent.deleted.keys:
             self._recent.extend(recent)
+            if not txn.tombstones:
+                self.key_counts.update(recent.created.keys, recent.deleted.keys)
         if txn.members or txn.memberships:
             self._published.update(txn.members)
             self.members = self._present_members()

@@ -4,8 +4,8 @@
     entries   today's keys, and those deleted since; only a key that has changed is looked up in the history
 
 Such a read visits no key that was already deleted at its revision, and no old version. The pages of a list are such
-reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, or one before a range
-tombstone or the start of the process, is read from the history alone. Pure.
+reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, one before the start
+of the process, and a range that a later range tombstone overlaps are read from the history alone. Pure.
 """
 
 from __future__ import annotations
@@ -23,9 +23,8 @@ from storage.mvcc.states import Entries, LatestState
 LOG_BYTES = 3 << 20
 """The memory for the creations, and for the deletions: each about 25,000 short keys."""
 _ENTRY_BYTES: Final = 96
-CHANGES_MAX = 4096
-"""A read may check this many logged keys. A count may check more, as long as that is faster than a scan."""
-_SCAN_FACTOR: Final = 16
+DELETIONS_MAX = 4096
+"""A range with more deletions since is read from the history, because each page would have to sort them."""
 
 
 class KeyLog:
@@ -56,9 +55,6 @@ class KeyLog:
             self.after = self.revisions[count - 1]
             del self.keys[:count], self.revisions[:count]
 
-    def count_since(self, revision: int) -> int:
-        return len(self.keys) - bisect_right(self.revisions, revision)
-
     def since(self, revision: int, start: bytes, end: bytes | None) -> list[bytes]:
         """The keys in [start, end) of later revisions, once for each time."""
         keys = self.keys[bisect_right(self.revisions, revision) :]
@@ -66,7 +62,7 @@ class KeyLog:
 
 
 class RecentKeys:
-    """The creations and deletions after `revision`. A range tombstone needs a new instance."""
+    """The creations and deletions after `revision`, other than by range tombstones."""
 
     def __init__(self, revision: int = 0) -> None:
         self.created, self.deleted = KeyLog(revision), KeyLog(revision)
@@ -91,25 +87,29 @@ class RecentState(HistoricalState):
     ) -> None:
         super().__init__(engine, tombstones, revision)
         self._latest = LatestState(engine, tombstones.ending, key_counts)
-        self._recent, self._key_counts = recent, key_counts
+        self._recent = recent
+        self._later = [one for one in tombstones.all if one.main > revision]
+
+    def _is_logged(self, start: bytes, end: bytes | None) -> bool:
+        """Whether `recent` has all deletions in the range."""
+        return not any(
+            (end is None or one.start < end) and (one.end is None or start < one.end) for one in self._later
+        )
 
     def find(self, key: bytes) -> bytes | None:
         kv = self._latest.find(key)
         return kv if kv is not None and key_values.numbers_of(kv)[1] <= self._revision else super().find(key)
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
-        recent, revision = self._recent, self._revision
-        changes = recent.created.count_since(revision) + recent.deleted.count_since(revision)
-        if changes > CHANGES_MAX + _SCAN_FACTOR * self._key_counts.estimate(start, end):
-            return None
-        count = self._latest.count(start, end)
-        return None if count is None else count - recent.growth(revision, start, end)
+        count = self._latest.count(start, end) if self._is_logged(start, end) else None
+        return None if count is None else count - self._recent.growth(self._revision, start, end)
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
-        if self._recent.deleted.count_since(self._revision) > CHANGES_MAX:
+        deleted = self._recent.deleted.since(self._revision, start, end)
+        if len(deleted) > DELETIONS_MAX or not self._is_logged(start, end):
             return super().entries(start, end)
-        deleted = sorted(set(self._recent.deleted.since(self._revision, start, end)), reverse=True)
-        return self._undone(self._latest.entries(start, end, brief=True), deleted, self._history(start, end))
+        latest = self._latest.entries(start, end, brief=True)
+        return self._undone(latest, sorted(set(deleted), reverse=True), self._history(start, end))
 
     def _undone(self, latest: Entries, deleted: list[bytes], history: Rows) -> Entries:
         """`deleted` is in descending order."""

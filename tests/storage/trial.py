@@ -70,6 +70,7 @@ RARE = (
     "a crash loses entries",
     "a past read undoes a deletion and a creation",
     "a past read follows too many deletions to undo",
+    "a past read is beside a later range tombstone",
     "a past read is just older than the log of keys",
     "a read in slices outlasts background work",
     "a list of a lease's keys outlasts a write during cleaning",
@@ -166,7 +167,7 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.key_counts, "STEP_KEYS", draw.choice([2, 4]))
     monkeypatch.setattr(storage.mvcc.reads, "SLICE_BYTES", draw.choice([2, 5]) * storage.mvcc.reads.KEY_COST)
     monkeypatch.setattr(storage.mvcc.recent, "LOG_BYTES", 700)  # seven keys
-    monkeypatch.setattr(storage.mvcc.recent, "CHANGES_MAX", 4)
+    monkeypatch.setattr(storage.mvcc.recent, "DELETIONS_MAX", 4)
     monkeypatch.setattr(storage.mvcc.sorted_runs, "RUN_ITEMS", 2)
 
 
@@ -392,7 +393,12 @@ class Trial:
         revision = max(head - self._shares.randint(1, 12), self.model.compacted, 1)
         options = self._shares.choice([{}, {"count_only": True}, {"limit": 2}, {"keys_only": True}])
         read_agrees(keyspace, self.model, everything(revision=revision, **options))
-        created, deleted = recent.created.count_since(revision), recent.deleted.count_since(revision)
+        start, end = sorted(self._shares.choices(self.dice.keys, k=2))
+        read_agrees(keyspace, self.model, pb.RangeRequest(key=start, range_end=end, revision=revision, **options))
+        later = [one for one in keyspace.tombstones.all if one.main > revision]
+        beside = start < end and later and all(end <= one.start for one in later)
+        self._note("a past read is beside a later range tombstone", beside and recent.covers(revision))
+        created, deleted = (len(log.since(revision, b"", None)) for log in (recent.created, recent.deleted))
         if recent.covers(revision):
             self._note("a past read undoes a deletion and a creation", created and 0 < deleted <= 4)
             self._note("a past read follows too many deletions to undo", deleted > 4)
