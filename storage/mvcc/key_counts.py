@@ -113,6 +113,14 @@ class KeyCounts:
         last = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
         return self._sums.sum_before(last) - self._sums.sum_before(first) if first < last else 0
 
+    def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
+        """A key from which on the range has more than `count` keys, or else `start`. It reads nothing."""
+        leaf = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
+        while count >= 0 and leaf > 0 and self._bounds[leaf - 1] > start:
+            leaf -= 1
+            count -= self._sizes[leaf]
+        return start if count >= 0 else self._bounds[leaf]
+
     def totals(self) -> list[tuple[bytes | None, int]]:
         """For each leaf, its end (None: no end) and the number of keys below that end."""
         ends = [*self._bounds[1:], self._reached]

@@ -30,7 +30,7 @@ from storage import key_values, protobuf, tags
 from storage.engine.base import Values
 from storage.mvcc.selection import Bounds, Order, bounds_of, order_of
 from storage.mvcc.sorted_runs import SortedRuns
-from storage.mvcc.states import Entries, State, View
+from storage.mvcc.states import Entries, LatestState, State, View
 from storage.protobuf import varint
 from storage.row_keys import exclusive_end
 
@@ -54,6 +54,7 @@ _LOAD_KEYS: Final = 16
 _PAGE_LOAD_KEYS = 8
 """The same for `page_steps`, which can exceed its size limit by this many values."""
 NO_LIMIT: Final = 1 << 60
+_BY_KEY: Final[int] = pb.RangeRequest.KEY
 _MORE: Final = tags.RANGE_RESPONSE_MORE + tags.TRUE
 
 
@@ -146,6 +147,9 @@ def range_steps(
     if limited and order is None:
         known = counts.get(start, request.range_end, revision)
         known = state.count(start, end) if known is None else known
+    elif limited and bounds is None and request.sort_target == _BY_KEY and isinstance(state, LatestState):
+        known = state.count(start, end)
+        start = start if known is None else state.tail_start(start, end, request.limit)  # only the last keys matter
     if bounds is not None or order is not None:
         return _filtered(state.entries(start, end, brief=True), state, request, meter, bounds, order, known, parts)
     values = None if request.keys_only else state.values(start, end, limited=limited)
@@ -404,7 +408,6 @@ def _filtered(
             found.append(item)
             meter.kept += len(item)
         elif known is not None:
-            count = known
             break
     body: list[bytes] = []
     piece: list[bytes] = []
@@ -419,5 +422,5 @@ def _filtered(
             piece, size = [], 0
         if meter.charge(KEY_COST + len(kv)):
             yield
-    body += [_fields(piece, False), _MORE if passed > limit else b"", _count(count)]
+    body += [_fields(piece, False), _MORE if passed > limit else b"", _count(count if known is None else known)]
     return _joined(body, parts)

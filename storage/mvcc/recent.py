@@ -92,9 +92,7 @@ class RecentState(HistoricalState):
 
     def _is_logged(self, start: bytes, end: bytes | None) -> bool:
         """Whether `recent` has all deletions in the range."""
-        return not any(
-            (end is None or one.start < end) and (one.end is None or start < one.end) for one in self._later
-        )
+        return not any((end is None or one.start < end) and (one.end is None or start < one.end) for one in self._later)
 
     def find(self, key: bytes) -> bytes | None:
         kv = self._latest.find(key)

@@ -124,6 +124,11 @@ class LatestState:
     def count(self, start: bytes, end: bytes | None) -> int | None:
         return None if self._key_counts is None or self._ending else self._key_counts.count(start, end)
 
+    def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
+        """See KeyCounts. Call it only if the range has a `count`."""
+        assert self._key_counts is not None
+        return self._key_counts.tail_start(start, end, count)
+
     def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
         return handles if brief else [self.load_one(handle, False) for handle in handles]
 

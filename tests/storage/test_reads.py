@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.keyspace import Keyspace, Result, Scan
+from storage.mvcc import key_counts
 from storage.mvcc.reads import Page
+from storage.row_keys import exclusive_end
 from tests.storage.memory_engine import MemoryEngine, MemoryValues
 from tests.storage.support import Store, answer, exists, finished, put_op, range_op
 
@@ -208,3 +212,22 @@ def test_reading_needs_nothing_that_is_not_in_the_engine(store: Store) -> None:
     one, two = (finished(space.read(Method.RANGE, request.SerializeToString())) for space in (store.keyspace, again))
     assert one == two
     assert answer(request, one).count == 1999
+
+
+def test_the_last_keys_are_those_of_a_sort_of_the_whole_range(monkeypatch) -> None:
+    monkeypatch.setattr(key_counts, "LEAF_MAX", 16)
+    store, dice, narrowed = Store(), random.Random(1), 0
+    store.sweep()
+    store.outcome(*(pb.PutRequest(key=b"%03d" % dice.randrange(300)) for _ in range(200)))
+    store.delete(b"100", b"140")
+    for _ in range(300):
+        start, end = sorted(b"%03d" % dice.randrange(310) for _ in range(2))
+        end, limit = dice.choice([end, b"\0"]), dice.choice([1, 2, 20])
+        keys, found = store.keys(start, end), store.range(start, end, limit=limit, sort_order="DESCEND")
+        assert ([kv.key for kv in found.kvs], found.count, found.more) == (
+            keys[::-1][:limit],
+            len(keys),
+            len(keys) > limit,
+        )
+        narrowed += store.keyspace.key_counts.tail_start(start, exclusive_end(start, end), limit) != start
+    assert 50 < narrowed < 290

@@ -192,13 +192,13 @@ def test_markers_between_live_keys_are_removed_where_reads_meet_them(tmp_path):
         assert store.work(request)[0] < 2 * 200
 
 
-def test_counts_and_first_keys_do_not_visit_the_range(tmp_path, monkeypatch):
+def test_counts_and_the_first_and_last_keys_do_not_visit_the_range(tmp_path, monkeypatch):
     monkeypatch.setattr(key_counts, "LEAF_MAX", 16)
 
     def fill(store, factor):
         store.put([b"d/b%04d" % number for number in range(160 * factor)])
 
-    asked = []
+    asked = [pb.RangeRequest(**ALL, limit=1, sort_order="DESCEND")]
     for options in ({"count_only": True}, {"limit": 1}):
         asked += [pb.RangeRequest(**ALL, **options, revision=-1), txn(range_op(b"d/", b"d0", **options))]
     assert_little_growth(tmp_path, fill, asked)
