@@ -71,13 +71,16 @@ class DamageRounds:
 
     def _damage(self, up: list[Node], down: list[Node]) -> None:
         rng = self._rng
-        victims = rng.sample(up, rng.choice((1, 1, 1, len(up) - 1, len(up))))
+        only_dead_rows = rng.random() < 0.15  # of all stores, which must then stay in use
+        victims = up if only_dead_rows else rng.sample(up, rng.choice((1, 1, 1, len(up) - 1, len(up))))
         self._seen["all running stores damaged"] += len(victims) == len(up)
         self._seen["damage while a member is down"] += bool(down)
         self._seen["damage while a member is lost"] += any(node.disk.lost for node in down)
         for node in victims:
             self._world.tell(lambda node=node: f"-- the store of member {node.id} is damaged")
-            if rng.random() < 0.4:
+            if only_dead_rows:
+                node.engine.unreadable = ROWS[-1]
+            elif rng.random() < 0.4:
                 node.kill(node.apply)
                 node.kept, node.engine = node.engine, Store()
             else:

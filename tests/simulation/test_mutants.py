@@ -24,7 +24,7 @@ KNOWN = {
     "PassesOnLateReplies": 3,
     "ReadsBeforeItsFirstCommit": 1,
     "RepairsOnlyUnderALeader": 3,
-    "SkipsTheLogCheck": 1,
+    "SkipsTheLogCheck": 3,
     "StaysAlone": 4,
     "TakesAnyCompletion": 1,
     "TakesEveryAnswerToItsAttach": 5,
