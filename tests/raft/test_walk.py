@@ -129,7 +129,7 @@ STALE_LEADERS = {"nodes": 5, "learners": 0, "read": 12, "part": 4, "crash": 1, "
         (CountsItselfAtOnce, {}),
         (TakesWritesByIndexAlone, SLOW_DISKS),
         (ReadsBeforeItsFirstCommit, {}),
-        (ReadsWithoutAsking, {}),
+        (ReadsWithoutAsking, STALE_LEADERS),
         (TakesAnyRequestForAMajority, STALE_LEADERS),
         (wrong.CountsByTheOldConfiguration, {}),
         (wrong.ChangesAtAppend, {}),

@@ -91,7 +91,7 @@ class SharingTrial(Trial):
         keyspace.engine.first(b"", b"\1")  # drains the write buffer
         found = stored_references(self.rocks)
         assert None not in self.rocks.get_many([value[: references.SIZE] for value in found.values()])
-        converting = self.rocks.get(row_keys.SHARING)
+        converting = self.rocks.get(references.cursor_row(self.rocks._describes))
         self.reached.update(
             {
                 "references": bool(found),
@@ -114,12 +114,12 @@ def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_w
     all_seeds, tmp_path, monkeypatch
 ):
     reached = Counter()
-    for seed in range(1000, 1100):
+    for seed in range(1008, 1108):
         with closing(RocksEngine(tmp_path / str(seed), value_cache_bytes=[0, 1000, 1 << 20][seed % 3])) as rocks:
             trial = SharingTrial(rocks, seed, monkeypatch)
             trial.run()
             reached.update(trial.reached)
-        if not all_seeds and seed >= 1002 and len(+reached) == 7:
+        if not all_seeds and seed >= 1010 and len(+reached) == 7:
             break
     assert len(+reached) == 7, reached
 
