@@ -112,7 +112,8 @@ def record(name: str, tables: Sequence[Table], commit: str, setup: str, sync: fl
 
 def describe_commit() -> str:
     commit = subprocess.check_output(["git", "rev-parse", "--short=12", "HEAD"], cwd=ROOT, text=True).strip()
-    changed = subprocess.check_output(["git", "status", "--porcelain", "--", ".", ":!*.md", f":!{page.RUNS}"], cwd=ROOT)
+    recorded = f":!{page.RUNS.relative_to(ROOT)}"  # git ignores an absolute path here
+    changed = subprocess.check_output(["git", "status", "--porcelain", "--", ".", ":!*.md", recorded], cwd=ROOT)
     return commit + (" with uncommitted changes" if changed else "")
 
 
