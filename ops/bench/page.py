@@ -24,6 +24,10 @@ HEADLINES = {
     "Puts of 4 KB per second, three nodes": ("values", "large values", "puts/s, 4 KB"),
     "Puts of 100 KB per second, three nodes": ("values", "large values", "puts/s, 100 KB"),
     "Linearizable gets of 256 bytes per second, three nodes": ("throughput", "three members", "linearizable gets/s"),
+    "Jobs per second of a queue, three nodes":
+        ("coordination", "queues, locks and lists", "jobs/s of a queue, after 30,000 finished jobs and a compaction"),
+    "Past lists per second of 50 keys that have all changed since":
+        ("coordination", "queues, locks and lists", "lists/s of 50 keys with 1,000 versions each, one revision back"),
     "From the leader's death to the next acknowledged put":
         ("failover", "failover", "the leader is killed: until the next successful put, median"),
     "Memory of a node with ten million keys": ("keyspace", "many keys", "10,000,000 keys: memory (PSS)"),
