@@ -1060,17 +1060,19 @@ class Role(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., keyPermission: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
 
 class HelloRequest(_message.Message):
-    __slots__ = ("protocol", "client", "chunks")
+    __slots__ = ("protocol", "client", "chunks", "watches")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    WATCHES_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     client: str
     chunks: bool
-    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ...) -> None: ...
+    watches: bool
+    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ..., watches: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation")
+    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -1079,6 +1081,7 @@ class HelloResponse(_message.Message):
     REQUEST_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     CANCELLATION_FIELD_NUMBER: _ClassVar[int]
+    WATCHES_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     protocol: int
     version: str
@@ -1087,7 +1090,8 @@ class HelloResponse(_message.Message):
     request_bytes_max: int
     sessions: bool
     cancellation: bool
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ...) -> None: ...
+    watches: bool
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ..., watches: bool = ...) -> None: ...
 
 class WatchStreamOptions(_message.Message):
     __slots__ = ("require_leader", "chunks")
