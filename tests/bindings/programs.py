@@ -20,10 +20,12 @@ _CLASSPATH = os.pathsep.join(str(JAVA / "target" / name) for name in ("classes",
 QUICK_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 DRIVERS = {
     "python": [sys.executable, "-m", "tests.bindings.python_driver"],
+    "sync": [sys.executable, "-m", "tests.bindings.sync_driver"],
     "node": ["node", str(NODE / "build" / "driver" / "driver.js")],
     "java": ["java", *QUICK_JVM, "-cp", _CLASSPATH, "io.kvorum.driver.Driver"],
 }
-LANGUAGES = tuple(DRIVERS)
+"""`python` is the asyncio client."""
+LANGUAGES = tuple(os.environ.get("KVORUM_TEST_LANGUAGES", ",".join(DRIVERS)).split(","))
 _NEEDS = {
     "node": ("Node 18.18 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
     "java": ("JDK 17 and Maven", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),

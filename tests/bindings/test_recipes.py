@@ -16,8 +16,8 @@ TTL = 600
 
 @pytest.fixture
 def clients(connect: Connect, cluster: Cluster) -> list[Client]:
-    """One for each language, each at another member."""
-    return [connect(language, [cluster.endpoint(node)]) for node, language in enumerate(LANGUAGES)]
+    """One for each language, spread over the members."""
+    return [connect(language, [cluster.endpoint(node % 3)]) for node, language in enumerate(LANGUAGES)]
 
 
 def await_queue(client: Client, name: bytes, length: int) -> None:

@@ -1,0 +1,329 @@
+"""The client contract (docs/protocol.md). Most tests wait for a TTL, so they try all languages at the same time.
+
+C14 and C17 to C20 depend on the runtime, and are in the tests of each client.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kvorum
+from tests.bindings.driver import Failed, Handle
+from tests.bindings.programs import LANGUAGES
+from tests.bindings.relay import Relay
+from tests.bindings.test_faults import isolated, member
+from tests.bindings.test_recipes import await_queue, is_held
+from tests.system.harness.cluster import Cluster, eventually
+
+TTL, LONG_TTL = 3, 600
+OPS = ("lock", "campaign")
+
+
+@pytest.fixture
+def each_language(connect, cluster, prefix):
+    """Runs `case(client, relay, name)` for all languages. The client's only way to the cluster is the relay."""
+
+    def run_case(case, target=None, variants=((),), **options):
+        with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(LANGUAGES) * len(variants)) as threads:
+            runs = {}
+            for language in LANGUAGES:
+                for number, variant in enumerate(variants):
+                    relay = stack.enter_context(Relay(target or cluster.endpoint(0)))
+                    client = stack.enter_context(connect(language, [relay.address], discover=False, **options))
+                    name = b"%s%s%d" % (prefix, language.encode(), number)
+                    runs[language, variant] = threads.submit(case, client, relay, name, *variant)
+            errors = {which: error for which, future in runs.items() if (error := future.exception())}
+        for error in errors.values():
+            raise AssertionError(errors) from error
+
+    return run_case
+
+
+@pytest.fixture
+def witness(connect, cluster):
+    """A client whose network has no faults."""
+    return connect("python", [cluster.endpoint(0)])
+
+
+def holds(holder):
+    return holder.client("held", handle=holder.name)["held"]
+
+
+def contend(client, op, name, **fields):
+    return Handle(client, op, name=name, value=b"v", **fields)
+
+
+def test_c1_a_lease_that_is_granted_late_is_renewed(each_language):
+    def case(client, relay, name, op):
+        client("put", key=name, value=b"")
+        with relay.outage():
+            holder = contend(client, op, name, ttl=TTL)
+            time.sleep(TTL + 0.5)
+        holder.created.answer()
+        time.sleep(TTL + 1)
+        assert holds(holder)
+        assert is_held(holder)
+
+    each_language(case, variants=[(op,) for op in OPS])
+
+
+def test_c2_contenders_that_share_a_lease_do_not_both_hold(each_language):
+    def case(client, relay, name, op):
+        lease = client.create("lease", ttl=LONG_TTL)
+        first = client.create(op, name=name, value=b"v", lease_handle=lease.name)
+        contend(client, op, name, lease_handle=lease.name, timeout_ms=500).created.failure()
+        assert holds(first)
+        assert is_held(first), "the second contender has removed the key of the first"
+        first.end()
+        client.create(op, name=name, value=b"v", lease_handle=lease.name)
+
+    each_language(case, variants=[(op,) for op in OPS])
+
+
+def test_c3_a_holder_is_told_when_its_key_is_deleted(each_language, witness):
+    def case(client, relay, name, op):
+        holder = client.create(op, name=name, value=b"v", ttl=LONG_TTL)
+        witness("delete", key=holder["key"])
+        assert holder.notice("lost")
+        assert not holds(holder)
+
+    each_language(case, variants=[(op,) for op in OPS])
+
+
+def test_c4_a_holder_knows_of_its_loss_before_another_gets_the_lock(each_language, witness):
+    def case(client, relay, name, op, silent):
+        holder = client.create(op, name=name, value=b"v", ttl=TTL)
+        with relay.outage(silent=silent):
+            witness.create(op, name=name, value=b"v", ttl=LONG_TTL)
+            assert not holds(holder)
+            assert holder.notice("lost")
+        assert not holds(holder)
+
+    each_language(case, variants=[("lock", True), ("campaign", False)])
+
+
+def test_c5_callbacks_that_raise_or_block_stop_no_renewal(each_language, witness):
+    def case(client, relay, name):
+        holder = client.create("lock", name=name, ttl=TTL)
+        ways = ("raise", "fatal", "block")
+        leases = [client.create("lease", ttl=TTL, listener=way) for way in ways]
+        watch = client.create("watch", key=name, listener="block")
+        for lease in leases:
+            witness("revoke", lease=lease["lease"])
+        witness("put", key=name, value=b"")
+        watch.events(1)
+        assert leases[0].notice("lost")
+        later = client.create("lock", name=name + b"later", ttl=TTL)
+        time.sleep(TTL + 1)
+        assert [holds(holder), is_held(holder), holds(later), is_held(later)] == [True] * 4
+
+    each_language(case)
+
+
+def test_c6_large_messages_on_a_slow_link_stop_no_renewal(each_language, witness, prefix):
+    size = 1 << 20
+    witness("put", key=prefix, value=bytes(size))
+
+    def case(client, relay, name, op, fields):
+        holder = client.create("lock", name=name, ttl=TTL)
+        relay.bytes_per_second = size // (TTL + 2)
+        client(op, **dict(fields))
+        assert holds(holder)
+        assert is_held(holder)
+
+    large = (("key", prefix + b"large"), ("value", bytes(size)))
+    each_language(case, variants=[("get", (("key", prefix),)), ("put", large)])
+
+
+def test_c7_a_failed_release_is_finished(each_language, witness):
+    def case(client, relay, name, op, own_lease):
+        lease = {"ttl": LONG_TTL} if own_lease else {"lease_handle": client.create("lease", ttl=LONG_TTL).name}
+        holder = client.create(op, name=name, value=b"v", **lease)
+        with relay.outage(), contextlib.suppress(Failed):
+            holder.end()
+        await_queue(witness, name, 0)
+
+    each_language(case, variants=[("lock", False), ("campaign", True)], timeout_ms=3000)
+
+
+def test_c8_a_wait_that_ends_in_an_outage_leaves_the_queue(each_language, witness):
+    def case(client, relay, name, op):
+        witness.create(op, name=name, value=b"v", ttl=LONG_TTL)
+        waiter = contend(client, op, name, lease_handle=client.create("lease", ttl=LONG_TTL).name)
+        await_queue(witness, name, 2)
+        with relay.outage():
+            client.cancel(waiter.created)
+            waiter.created.failure()
+            time.sleep(3.5)
+        await_queue(witness, name, 1)
+
+    each_language(case, variants=[(op,) for op in OPS], timeout_ms=3000)
+
+
+def test_c8_an_abandoned_wait_does_not_keep_the_lock(each_language, witness):
+    def case(client, relay, name):
+        holder = witness.create("lock", name=name, ttl=LONG_TTL)
+        client("put", key=name, value=b"")
+        client.create("abandon", name=name, ttl=TTL, timeout_ms=500)
+        holder.end()
+        await_queue(witness, name, 0)
+
+    each_language(case)
+
+
+@pytest.mark.parametrize("token", ["the same cluster ID", "another cluster ID"])
+def test_c9_a_watch_fails_after_a_restore(each_language, tmp_path, token):
+    """A new cluster has the same ID or another one, and a lower revision: like one that is restored without a bump."""
+    with Cluster(tmp_path, nodes=1) as cluster:
+        watches = []
+
+        def case(client, relay, name):
+            watch = client.create("watch", key=name)
+            for _ in range(5):
+                client("put", key=name, value=b"")
+            watch.events(5)
+            watches.append(watch)
+            if watch is watches[0]:
+                eventually(lambda: len(watches) == len(LANGUAGES))
+                cluster.destroy(0)
+                shutil.rmtree(cluster.data_dir(0))
+                cluster.start(0, settings={"initial-cluster-token": "new"} if token.startswith("another") else {})
+            assert watch.notice("error")["text"]
+
+        each_language(case, target=cluster.endpoint(0))
+
+
+def test_c10_a_watch_that_cannot_start_fails(each_language):
+    def case(client, relay, name):
+        with relay.outage():
+            assert Handle(client, "watch", key=name).created.failure().kind == "unavailable"
+        empty = Handle(client, "watch", key=b"b", end=b"a")
+        eventually(lambda: empty.notices or (empty.created.done() and empty.created.exception()), what="an error")
+
+    each_language(case, timeout_ms=1500)
+
+
+def test_c11_a_listener_that_raises_does_not_silence_a_watch(each_language):
+    def case(client, relay, name):
+        *raising, other = (client.create("watch", key=name, **how) for how in LISTENERS)
+        for count in (1, 2):
+            client("put", key=name, value=b"")
+            other.events(count)
+        for watch in raising:
+            eventually(lambda watch=watch: len(watch.notices) >= 2, what="the second event, or an error")
+
+    each_language(case)
+
+
+LISTENERS = ({"listener": "raise"}, {"listener": "fatal"}, {})
+
+
+def test_c12_an_idle_watch_survives_a_compaction(each_language, tmp_path):
+    with Cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoint(0), timeout=60) as direct:
+        ready, compacted = [], []
+
+        def case(client, relay, name):
+            watch = client.create("watch", key=name)
+            ready.append(watch)
+            if watch is ready[0]:
+                eventually(lambda: len(ready) == len(LANGUAGES))
+                revision = [direct.put("other", "").header.revision for _ in range(3)][-1]
+                time.sleep(4)
+                compacted.append(direct.compact(revision))
+            eventually(lambda: compacted)
+            relay.reset()
+            client("put", key=name, value=b"")
+            watch.events(1)
+
+        each_language(case, target=cluster.endpoint(0))
+
+
+def test_c13_one_forwarded_port_is_enough(each_language, tmp_path):
+    with Cluster(tmp_path, nodes=1, settings={"advertise-watch-url": "tcp://127.0.0.1:1"}) as cluster:
+
+        def case(client, relay, name):
+            holder, watch = client.create("lock", name=name, ttl=LONG_TTL), client.create("watch", key=name)
+            waiter = contend(client, "lock", name, ttl=LONG_TTL)
+            await_queue(client, name, 2)
+            client("put", key=name, value=b"")
+            holder.end()
+            assert waiter["token"] > holder["token"]
+            watch.events(1)
+
+        each_language(case, target=cluster.endpoint(0))
+
+
+def test_c13_an_unreachable_watch_port_is_not_needed(connect, tmp_path):
+    with Cluster(tmp_path, nodes=1, settings={"advertise-watch-url": "tcp://127.0.0.1:1"}) as cluster:
+        for language in LANGUAGES:
+            with connect(language, cluster.endpoints) as client:
+                watch = client.create("watch", key=b"k")
+                client("put", key=b"k", value=b"")
+                watch.events(1)
+
+
+def test_c15_a_client_behind_a_balancer_leaves_a_member_without_leader(each_language, cluster):
+    victim, ready = member(cluster, "follower"), []
+    with contextlib.ExitStack() as fault:
+        cut = []
+
+        def case(client, relay, name):
+            watch = client.create("watch", key=name)
+            client("put", key=name, value=b"")
+            relay.target = cluster.endpoint((victim + 1) % 3)
+            ready.append(client)
+            if client is ready[0]:
+                eventually(lambda: len(ready) == len(LANGUAGES))
+                cut.append(fault.enter_context(isolated(cluster, victim)))
+            eventually(lambda: cut)
+            client("put", key=name, value=b"")
+            watch.events(2)
+
+        each_language(case, target=cluster.endpoint(victim))
+
+
+def test_c16_clients_spread_over_their_endpoints(connect, cluster, language):
+    with Relay(cluster.endpoint(0)) as first, Relay(cluster.endpoint(0)) as second:
+        for _ in range(40):  # all at one endpoint: once in 2**39 runs
+            with connect(language, [first.address, second.address], discover=False, spread=True) as client:
+                client("get", key=b"k", serializable=True)
+            if first.accepted and second.accepted:
+                return
+    pytest.fail("all clients chose the same endpoint")
+
+
+def test_a_try_lock_does_not_wait_or_stay_in_the_queue(client, prefix):
+    holder = client.create("try_lock", name=prefix, ttl=LONG_TTL)
+    assert is_held(holder)
+    assert client("try_lock", handle="refused", name=prefix, ttl=LONG_TTL) == {}
+    await_queue(client, prefix, 1)
+
+
+def test_a_namespace_sees_only_its_keys_and_without_its_prefix(connect, cluster, client, language, prefix):
+    inside = prefix + b"\xff"
+    view = connect(language, cluster.endpoints, namespace=inside)
+    for key in (prefix, prefix[:-1] + b"0"):
+        client("put", key=key, value=b"outside")
+    watch = view.create("watch", key=b"\0", end=b"\0", prev_kv=True)
+    lease = view("grant", ttl=LONG_TTL)["lease"]
+    view("put", key=b"a", value=b"1", lease=lease)
+    assert view("time_to_live", lease=lease)["keys"] == [b"a"]
+    exists = {"key": b"a", "target": "version", "is": "=", "operand": 1}
+    nested = {"op": "txn", "then": [{"op": "put", "key": b"a", "value": b"2", "prev_kv": True}]}
+    found = view("txn", **{"if": [exists], "then": [nested, {"op": "get", "key": b"\0", "end": b"\0"}]})["results"]
+    assert [found[0]["results"][0]["prev"]["key"], *(pair["key"] for pair in found[1]["pairs"])] == [b"a", b"a"]
+    assert [pair["key"] for pair in view("stream", key=b"", prefix=True)["pairs"]] == [b"a"]
+    assert client("get", key=inside + b"a")["count"] == 1
+    assert [(event["pair"]["key"], event["prev"] and event["prev"]["key"]) for event in watch.events(2)] == [
+        (b"a", None),
+        (b"a", b"a"),
+    ]
+    assert is_held(view.create("lock", name=b"lock", ttl=LONG_TTL))
+    await_queue(client, inside + b"lock", 1)
+    assert view("delete", key=b"\0", end=b"\0", prev_kv=True)["prev"][0]["key"] == b"a"
+    assert client("get", key=prefix, end=prefix[:-1] + b"1")["count"] == 2
