@@ -15,6 +15,7 @@ from native._poller import ffi, functions, lib
 MESSAGES_MAX: int = lib.POLLER_MESSAGES
 SOURCES_MAX: int = lib.POLLER_MAX
 CHUNK_BYTES: int = lib.ZMTP_CHUNK_BYTES
+STATE_BYTES: int = lib.ZMTP_STATE_BYTES
 _CURVE_KEY_BYTES = 32
 _OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect", "notify_closed_port")
 
@@ -210,6 +211,19 @@ class Poller:
     def pause(self, source: int, name: bytes, paused: bool) -> None:
         """Stop or resume taking the messages of this connection of a Router. `wait` may spin while one is paused."""
         lib.poller_pause(self._poller, source, name, len(name), paused)
+
+    def detach(self, source: int, name: bytes) -> tuple[int, bytes] | None:
+        """Take a connection out of a Router, after its first message. Returns its descriptor, which the caller must
+        close, and its state, which is secret. None if it cannot be detached (see zmtp_detach)."""
+        state, size = ffi.new("unsigned char[]", STATE_BYTES), ffi.new("size_t *")
+        fd: int = lib.poller_detach(self._poller, source, name, len(name), state, size)
+        return None if fd < 0 else (fd, ffi.buffer(state, size[0])[:])
+
+    def attach(self, source: int, fd: int, state: bytes) -> bytes:
+        """Give a Router a detached connection, and the ownership of `fd`. Returns its new name; b"" if it was closed
+        instead (see zmtp_attach)."""
+        name = ffi.new("unsigned char[]", lib.ZMTP_NAME_BYTES)
+        return b"" if lib.poller_attach(self._poller, source, fd, state, len(state), name) else ffi.buffer(name)[:]
 
     def remove(self, source: int) -> None:
         """Close a Router or a Dealer, or forget a file descriptor. Its number may be given to another source."""

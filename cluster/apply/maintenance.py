@@ -70,6 +70,11 @@ class Maintenance:
             raise errors.VersionMismatch(
                 f"kvorum: protocol version not supported: {request.protocol}, this server speaks {wire.PROTOCOL}"
             )
+        if request.watches:  # the link has taken those that can be granted (cluster/ipc/passing.py)
+            raise errors.Refused(
+                "kvorum: a Hello with watches must be the only request on a new connection to the request port",
+                errors.Code.INVALID_ARGUMENT,
+            )
         unauthenticated = self._keyspace.auth.on and caller.principal is None
         reply = self._node.hello(() if unauthenticated else self._keyspace.members, self._request_bytes_max)
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))

@@ -14,6 +14,7 @@
     the gateway        DEALER ipc         a client of apply and watch; reports when their connection breaks
     ZAP                REP inproc         libzmq asks it whether a subscriber's key is allowed
     own processes      ROUTER/DEALER ipc  no limit here: the protocols have windows (cluster/ipc/message_types.py)
+    passed connections SEQPACKET ipc      not ZeroMQ: it carries descriptors, a bounded number (cluster/ipc/passing.py)
 
 The peers' sockets use TLS where the address begins with tls:// (native/src/zmtp/zmtp_tls.h). Those for clients and
 subscribers use CURVE if the node has a key for it (cluster/ipc/client_keys.py).
@@ -192,6 +193,35 @@ def local_listener(path: str) -> Router:
 
 def local_dealer(path: str) -> Dealer:
     return Dealer(path, queue_offline=True)
+
+
+def _passing_socket() -> system.socket:
+    return system.socket(system.AF_UNIX, system.SOCK_SEQPACKET | system.SOCK_NONBLOCK)
+
+
+def passing_listener(path: str) -> system.socket:
+    """Raises OSError if it cannot listen."""
+    made = _passing_socket()
+    try:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(path)  # left by the previous process, which has ended
+        made.bind(path)
+        made.listen()
+    except OSError as error:
+        made.close()
+        raise OSError(error.errno, f"cannot listen on ipc://{path}: {error.strerror or error}") from error
+    return made
+
+
+def passing_link(path: str) -> system.socket:
+    """Raises OSError if it cannot connect at once."""
+    made = _passing_socket()
+    try:
+        made.connect(path)
+    except OSError:
+        made.close()
+        raise
+    return made
 
 
 def _tcp(socket: zmq.Socket[bytes], *, bytes_max: int, queue: int) -> None:

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from cluster.config import exposure
 from cluster.config.node import NodeConfig
-from cluster.ipc import messages, sockets
+from cluster.ipc import messages, passing, sockets
 from cluster.ipc.client_keys import ClientKeys, GuardedPort, SubscriberKeys
 from cluster.ipc.message_types import Message, Progress, Status, Tick
 from cluster.ipc.subscriber_limit import SubscriberLimit
@@ -243,10 +243,14 @@ def frames_of(records: list[bytes], bytes_max: int = wire.BATCH_BYTES_MAX) -> It
         yield b"".join(part), len(part)
 
 
+def _begins_with_hello(batch: bytes) -> bool:
+    return len(batch) >= wire.HEADER.size and batch[_METHOD_AT] == _HELLO
+
+
 def asks_for_chunks(batch: bytes) -> bool:
     """Whether the batch begins with a Hello that sets `chunks`. Admission responds to the Hello, also to a malformed
     one."""
-    if len(batch) < wire.HEADER.size or batch[_METHOD_AT] != _HELLO:
+    if not _begins_with_hello(batch):
         return False
     end = wire.HEADER.size + wire.HEADER.unpack_from(batch)[0]
     try:
@@ -271,6 +275,7 @@ class ApplyLink:
         self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
         self._watch_identity = b""
+        self._passer = passing.Passer(own.poller, self._clients, node.ipc("passing"))
         self._visible = VisibleRevision(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
         logged = [int(method) for method in wire.METHODS if method not in SLOW_BY_DESIGN]
@@ -295,18 +300,33 @@ class ApplyLink:
         size = 0
         for client in self._sockets.receive_clients(self._clients):
             size += len(client.frame)
+            if _begins_with_hello(client.frame) and self._takes_hello(client.identity, client.frame):
+                continue
             self._meter.received(client.identity, client.frame, _now())
-            if asks_for_chunks(client.frame):
-                self._sockets.poller.enable_chunks(self._clients, client.identity)
             yield client
         if size:
             self._metrics.received_bytes.add(size)
         if self._ticker.follow() if raft_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for calls", self._refusals)
+            self._passer.tick()
             self._meter.tick(_now())
             if self._port:
                 self._port.tick()
             yield Tick()
+
+    def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
+        """Do what a Hello asks of its connection. Returns False if the process must still respond to the batch."""
+        if passing.asks_for_watches(batch) and self.address(identity):
+            if not self._passer.is_ready():
+                self._meter.received(identity, batch, _now())
+                if self.reply(identity, [passing.refusal(batch)]):
+                    self.disconnect(identity)  # it does not read its responses
+                return True
+            if self._passer.pass_on(identity, batch):
+                return True
+        if asks_for_chunks(batch):
+            self._sockets.poller.enable_chunks(self._clients, identity)
+        return False
 
     def address(self, identity: bytes) -> str | None:
         """The IP address of a client; "" for a process of this node, None if it is gone."""
@@ -361,6 +381,8 @@ class WatchLink:
         curve = keys.own if keys else None
         self._clients = own.add(sockets.client_listener(urls, sockets.WATCH_MAX, curve=curve))
         self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
+        self._adopter = passing.Adopter(own.poller, self._clients, node.ipc("passing"), own.wake_on)
+        self._header = pb.ResponseHeader(cluster_id=node.cluster_id, member_id=node.member_id)
         self._subscriber_keys = SubscriberKeys(context, keys, metrics) if keys else None
         if self._subscriber_keys:
             own.wake_on(self._subscriber_keys.fd, True)
@@ -406,14 +428,25 @@ class WatchLink:
         for client in self._sockets.receive_clients(self._clients):
             self._meter.received(client.identity, client.frame, _now())
             yield client
+        if self._sockets.woken_by(self._adopter.fd):
+            self._adopt()
         if self._subscriber_keys:
             self._subscriber_keys.tick(failed)
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)
+            self._adopter.tick()
             self._meter.tick(_now())
             if self._port:
                 self._port.tick()
             yield Tick()
+
+    def _adopt(self) -> None:
+        """Take connections from the request port, and respond to their Hellos. The process sees only what follows."""
+        for identity, hello in self._adopter.take():
+            self._meter.received(identity, hello, _now())
+            if asks_for_chunks(hello):
+                self.enable_chunks(identity)
+            self.send(identity, passing.acceptance(hello, self._header))  # its queue has no message yet
 
     def user(self, identity: bytes) -> str:
         """The user to whom a client's CURVE key is mapped, or ""."""

@@ -190,6 +190,14 @@ void poller_pause(struct poller *p, int source, const char *name, size_t name_si
     zmtp_pause(p->sources[source].zmtp, name, name_size, paused);
 }
 
+int poller_detach(struct poller *p, int source, const char *name, size_t name_size, unsigned char *state, size_t *size) {
+    return zmtp_detach(p->sources[source].zmtp, name, name_size, state, size);
+}
+
+int poller_attach(struct poller *p, int source, int fd, const unsigned char *state, size_t size, unsigned char *name) {
+    return zmtp_attach(p->sources[source].zmtp, fd, state, size, name);
+}
+
 struct zmtp *poller_zmtp(struct poller *p, int source) {
     return p->sources[source].zmtp;
 }

@@ -65,6 +65,8 @@ void poller_enable_chunks(struct poller *p, int source, const char *name, size_t
 uint64_t poller_queued(struct poller *p, int source, const char *name, size_t name_size);
 void poller_disconnect(struct poller *p, int source, const char *name, size_t name_size);
 void poller_pause(struct poller *p, int source, const char *name, size_t name_size, int paused);
+int poller_detach(struct poller *p, int source, const char *name, size_t name_size, unsigned char *state, size_t *size);
+int poller_attach(struct poller *p, int source, int fd, const unsigned char *state, size_t size, unsigned char *name);
 
 /* Close a socket of zmtp.h, or forget a file descriptor, which stays open. A source that is added later may get its
  * number. */

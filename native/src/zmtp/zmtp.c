@@ -95,7 +95,11 @@ void zmtp_end(struct zmtp *z, struct connection *c) {
     SSL_free(c->tls);
     curve_free(c->curve);
     if (c->origin >= 0) close(c->origin);
-    close(c->fd);
+    if (c->is_attached && c->fd >= 0) { /* close() does neither while there is another descriptor */
+        epoll_ctl(z->epoll, EPOLL_CTL_DEL, c->fd, NULL);
+        shutdown(c->fd, SHUT_RDWR);
+    }
+    if (c->fd >= 0) close(c->fd);
     queue_clear(&c->out);
     zmtp_clear_backlog(c);
     zmtp_release_input(z, c);
@@ -110,8 +114,7 @@ static uint32_t handshakes_max(const struct zmtp *z) {
     return half < HANDSHAKES_MIN ? HANDSHAKES_MIN : half;
 }
 
-/* False: no memory. */
-static bool begin(struct zmtp *z, int fd, bool plain) {
+struct connection *zmtp_add(struct zmtp *z, int fd) {
     uint32_t slot = z->vacant;
     while (slot < z->slots_count && z->slots[slot]) slot++;
     if (slot == z->slots_count) {
@@ -119,7 +122,7 @@ static bool begin(struct zmtp *z, int fd, bool plain) {
         struct connection **slots = realloc(z->slots, count * sizeof *slots);
         if (!slots) {
             close(fd);
-            return false;
+            return NULL;
         }
         memset(slots + slot, 0, (count - slot) * sizeof *slots);
         z->slots = slots;
@@ -130,15 +133,22 @@ static bool begin(struct zmtp *z, int fd, bool plain) {
     if (!c || epoll_ctl(z->epoll, EPOLL_CTL_ADD, fd, &event)) {
         free(c);
         close(fd);
-        return false;
+        return NULL;
     }
-    tune(fd);
     *c = (struct connection){.fd = fd, .slot = slot, .serial = ++z->serial, .since = zmtp_milliseconds(), .origin = -1};
-    c->plain = plain;
     STAILQ_INIT(&c->out.pieces);
     STAILQ_INIT(&c->backlog.batches);
     z->slots[slot] = c;
     z->vacant = slot + 1;
+    return c;
+}
+
+/* False: no memory. */
+static bool begin(struct zmtp *z, int fd, bool plain) {
+    struct connection *c = zmtp_add(z, fd);
+    if (!c) return false;
+    tune(fd);
+    c->plain = plain;
     zmtp_list(c, &z->handshaking);
     if (z->handshaking.count > handshakes_max(z)) {
         struct connection *oldest = TAILQ_FIRST(&z->handshaking.all);
@@ -175,8 +185,7 @@ static void accept_more(struct zmtp *z, bool wanted) {
     }
 }
 
-/* End connections until there are no more than connections_max. */
-static void keep_limit(struct zmtp *z) {
+void zmtp_keep_limit(struct zmtp *z) {
     uint32_t max = z->limits.connections_max;
     while (max && z->silent.count + z->heard.count > max) {
         struct list *list = z->silent.count > max / 4 ? &z->silent : &z->heard;
@@ -249,7 +258,7 @@ bool zmtp_serve(struct zmtp *z) {
         }
     }
     if (z->accept_paused_until) accept_more(z, false);
-    keep_limit(z);
+    zmtp_keep_limit(z);
     check_deadlines(z);
     zmtp_check_heartbeats(z);
     pthread_mutex_unlock(&z->lock);

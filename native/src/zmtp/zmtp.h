@@ -34,6 +34,7 @@ enum zmtp_numbers {
     ZMTP_CONNECT_MS = 1000,
     ZMTP_DEAD_MS = 20000,       /* a peer that acknowledges nothing for so long is considered dead */
     ZMTP_CHUNK_BYTES = 32768,   /* a quarter of a second at 1 Mbit/s; see zmtp_enable_chunks */
+    ZMTP_STATE_BYTES = 8192,    /* see zmtp_detach */
 };
 
 struct zmtp_part {
@@ -137,6 +138,18 @@ void zmtp_disconnect(struct zmtp *z, const void *name, size_t name_size);
 /* While a connection of a ROUTER is paused, zmtp_take skips it. Its descriptor can stay readable, so the owner must not
  * expect to sleep meanwhile. */
 void zmtp_pause(struct zmtp *z, const void *name, size_t name_size, bool paused);
+
+/* Take a connection out of a ROUTER without ending it, so that another ROUTER can go on with it. The owner must have taken
+ * its first message, and no other may have arrived. Parts that were taken from it become invalid. `state` has room for
+ * ZMTP_STATE_BYTES, and gets `size` bytes, among them CURVE's session key: attach it once at most.
+ *
+ * Returns the descriptor, which then belongs to the caller; or -1 with errno, and nothing has changed. EHOSTUNREACH: the
+ * connection is gone or ending. EINVAL: it is local, has TLS or further messages, or its state does not fit. */
+int zmtp_detach(struct zmtp *z, const void *name, size_t name_size, unsigned char *state, size_t *size);
+/* Go on with a detached connection, which gets a new `name` of ZMTP_NAME_BYTES. It counts towards connections_max, so
+ * another may end, and parts that were taken become invalid. `fd` belongs to `z`, also after an error. Returns 0 or an
+ * errno: EACCES (its key is not allowed here), EINVAL (not a state, or only one of the ROUTERs has CURVE), ENOMEM. */
+int zmtp_attach(struct zmtp *z, int fd, const unsigned char *state, size_t size, unsigned char *name);
 
 /* A message that stays valid and unchanged until `release(owner)` is called. */
 struct zmtp_loan {

@@ -116,6 +116,10 @@ bool curve_allow(struct curve_keys *k, const byte *keys, uint32_t count) {
     return true;
 }
 
+bool curve_is_allowed(const struct curve_keys *k, const byte *key) {
+    return k->count && bsearch(key, k->allowed, k->count, KEY, compare);
+}
+
 /* ---- the handshake */
 
 struct curve {
@@ -139,6 +143,23 @@ void curve_free(struct curve *c) {
 
 const byte *curve_client(const struct curve *c) {
     return c->client;
+}
+
+void curve_save(const struct curve *c, struct curve_session *session) {
+    memcpy(session->shared, c->shared, KEY);
+    memcpy(session->client, c->client, KEY);
+    session->sent = c->sent;
+    session->received = c->received;
+}
+
+struct curve *curve_resume(const struct curve_session *session) {
+    struct curve *c = curve_new();
+    if (!c) return NULL;
+    memcpy(c->shared, session->shared, KEY);
+    memcpy(c->client, session->client, KEY);
+    c->sent = session->sent;
+    c->received = session->received;
+    return c;
 }
 
 static const byte *nonce(byte made[NONCE], const char *prefix, const byte *rest) {
@@ -202,7 +223,7 @@ static enum curve_step admit(const struct curve_keys *k, struct curve *c, byte *
         return CURVE_BROKEN;
     memcpy(c->client, initiate + INITIATE_KEY, KEY);
     if (!is_vouched(k, c, initiate)) return CURVE_BROKEN;
-    if (!k->count || !bsearch(c->client, k->allowed, k->count, KEY, compare)) {
+    if (!curve_is_allowed(k, c->client)) {
         *found = sizeof "\5ERROR\003400" - 1; /* what libzmq sends, and reports to the client's program */
         memcpy(answer, "\5ERROR\003400", *found);
         return CURVE_FORBIDDEN;

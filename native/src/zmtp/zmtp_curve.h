@@ -36,6 +36,7 @@ void curve_keys_free(struct curve_keys *k);
 /* Let in these clients, by their public keys, and no others. Open connections stay. False: no memory, and nothing has
  * changed. */
 bool curve_allow(struct curve_keys *k, const unsigned char *keys, uint32_t count);
+bool curve_is_allowed(const struct curve_keys *k, const unsigned char *key);
 
 /* A connection. NULL: no memory. */
 struct curve;
@@ -43,6 +44,15 @@ struct curve *curve_new(void);
 void curve_free(struct curve *c);
 /* The client's own public key, after CURVE_SHOWN or CURVE_FORBIDDEN. */
 const unsigned char *curve_client(const struct curve *c);
+
+/* All that an open connection needs to go on elsewhere. Only one copy may be used: two would repeat a nonce. */
+struct curve_session {
+    unsigned char shared[CURVE_KEY_BYTES], client[CURVE_KEY_BYTES];
+    uint64_t sent, received;
+};
+void curve_save(const struct curve *c, struct curve_session *session);
+/* NULL: no memory. */
+struct curve *curve_resume(const struct curve_session *session);
 
 enum curve_step {
     CURVE_BROKEN,    /* this is not CURVE, or for another server's key */

@@ -161,6 +161,13 @@ static void opened(struct zmtp *z, struct connection *c) {
     zmtp_flush(z, c);
 }
 
+void zmtp_refuse_key(struct zmtp *z, const struct connection *c, const unsigned char *key) {
+    char text[CURVE_TEXT_BYTES], reason[CURVE_TEXT_BYTES + 40];
+    curve_text(key, text);
+    snprintf(reason, sizeof reason, "its key is not allowed: %s", text);
+    zmtp_refuse(z, c, reason);
+}
+
 /* Handle a command of CURVE's handshake. False: the connection must end. */
 static bool shake_curve(struct zmtp *z, struct connection *c, unsigned char *body, size_t size) {
     unsigned char answer[2 + CURVE_ANSWER_BYTES] = {COMMAND};
@@ -173,12 +180,7 @@ static bool shake_curve(struct zmtp *z, struct connection *c, unsigned char *bod
     answer[1] = (unsigned char)found;
     struct iovec all = {answer, 2 + found};
     zmtp_push(z, c, &all, 1, false);
-    if (step == CURVE_FORBIDDEN) {
-        char key[CURVE_TEXT_BYTES], reason[CURVE_TEXT_BYTES + 40];
-        curve_text(curve_client(c->curve), key);
-        snprintf(reason, sizeof reason, "its key is not allowed: %s", key);
-        zmtp_refuse(z, c, reason);
-    }
+    if (step == CURVE_FORBIDDEN) zmtp_refuse_key(z, c, curve_client(c->curve));
     if (step == CURVE_SHOWN) opened(z, c);
     return step != CURVE_FORBIDDEN;
 }

@@ -5,7 +5,8 @@
  *   zmtp_read.c       finds messages in what arrives, and gives them to the owner
  *   zmtp_write.c      sends messages, and queues what the kernel does not take
  *   zmtp_chunks.c     sends large messages in chunks
- *   zmtp_heartbeat.c  PING and PONG, and the end of silent peers */
+ *   zmtp_heartbeat.c  PING and PONG, and the end of silent peers
+ *   zmtp_passing.c    moves a connection to another ROUTER */
 #ifndef KVORUM_ZMTP_INSIDE_H
 #define KVORUM_ZMTP_INSIDE_H
 
@@ -46,6 +47,7 @@ struct connection {
     int fd;
     uint32_t slot, serial; /* its name */
     bool greeted, open, writable_wanted;
+    bool is_attached;  /* see zmtp_attach; another process may still have a descriptor of it */
     bool room_wanted;  /* its full queue has refused a message */
     bool write_failed; /* nothing more is sent */
     bool refused;  /* nothing more is read */
@@ -65,6 +67,7 @@ struct connection {
     size_t size, from, whole, scanned, to;
     uint64_t message_bytes; /* of the frames in whole..scanned */
     uint32_t messages;
+    uint64_t arrived; /* messages since it was opened */
     TAILQ_ENTRY(connection) ready;    /* while messages > 0 */
     STAILQ_ENTRY(connection) emptied; /* until the next zmtp_serve */
     bool is_emptied;
@@ -124,7 +127,11 @@ struct zmtp {
 int64_t zmtp_milliseconds(void);
 /* Keep why there is no connection with a peer, for zmtp_refusal. */
 void zmtp_refuse(struct zmtp *z, const struct connection *c, const char *reason);
+/* A new connection, in no list. NULL: no memory, and `fd` is closed. */
+struct connection *zmtp_add(struct zmtp *z, int fd);
 void zmtp_end(struct zmtp *z, struct connection *c);
+/* End connections until there are no more than connections_max. */
+void zmtp_keep_limit(struct zmtp *z);
 /* Put the connection at the end of another list, or of the same; NULL: of none. */
 void zmtp_list(struct connection *c, struct list *list);
 
@@ -140,11 +147,15 @@ bool zmtp_greet(struct zmtp *z, struct connection *c);
 bool zmtp_shake(struct zmtp *z, struct connection *c, unsigned char *body, size_t size);
 /* Handle a message of a keyless connection. */
 void zmtp_send_advice(struct zmtp *z, struct connection *c, const unsigned char *batch, size_t size);
+/* Keep that this client key is not allowed. */
+void zmtp_refuse_key(struct zmtp *z, const struct connection *c, const unsigned char *key);
 /* Keep why TLS has just failed. */
 void zmtp_refuse_tls(struct zmtp *z, const struct connection *c);
 
 /* zmtp_read.c */
 void zmtp_read(struct zmtp *z, struct connection *c);
+/* Give a connection without input the beginning of a frame, at most ZMTP_STATE_BYTES. False: no memory. */
+bool zmtp_put_input(struct zmtp *z, struct connection *c, const unsigned char *data, size_t size);
 void zmtp_release_input(struct zmtp *z, struct connection *c);
 void zmtp_release_taken(struct zmtp *z);
 

@@ -79,6 +79,7 @@ static bool scan(struct zmtp *z, struct connection *c) {
             c->message_bytes += head + size; /* heads count, or a message of many empty frames would have no bound */
             if (is_command || flags & MORE) continue;
             if (!z->limits.discard_input && !c->messages++) TAILQ_INSERT_TAIL(&z->ready, c, ready);
+            c->arrived++;
             if (c->list) zmtp_list(c, &z->heard);
         }
         c->message_bytes = 0;
@@ -137,6 +138,14 @@ static bool make_room(struct zmtp *z, struct connection *c) {
     c->in = larger;
     z->input_bytes += c->size;
     c->size *= 2;
+    return true;
+}
+
+bool zmtp_put_input(struct zmtp *z, struct connection *c, const unsigned char *data, size_t size) {
+    _Static_assert((int)ZMTP_STATE_BYTES <= (int)READ_BYTES, "it fits into a new buffer");
+    if (!make_room(z, c)) return false;
+    memcpy(c->in, data, size);
+    c->to = size;
     return true;
 }
 

@@ -19,6 +19,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.conftest import environment
+from tests.system.api.passed import create_watch, passed_socket
 from tests.system.harness import zmtp
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
@@ -59,6 +60,15 @@ class CurveCluster(Cluster):
 
     def address(self, port: str) -> str:
         return self.places[0].url(PORTS[port] + STEP_RELAY)
+
+    def dealer(self, context: zmq.Context[zmq.Socket[bytes]], key: Path) -> zmq.Socket[bytes]:
+        """A socket of libzmq at the request port."""
+        socket = context.socket(zmq.DEALER)
+        socket.curve_serverkey = load_certificate(self.server)[0]
+        socket.curve_publickey, socket.curve_secretkey = load_certificate(f"{key}_secret")
+        socket.linger, socket.reconnect_ivl = 0, -1
+        socket.connect(self.address("native"))
+        return socket
 
     def client(self, key: Path, timeout: float = 20.0, **options: object) -> kvorum.Client:
         files = {"curve_server_key": self.server, "curve_client_key": f"{key}_secret"}
@@ -235,7 +245,11 @@ def test_a_key_names_a_user(cluster: CurveCluster) -> None:
             hers.put("a", "hers")
             assert hers.get("a")[0] == b"hers"
             events, cancel = hers.watch("b")
-            hers.put("b", "seen")
+            with zmq.Context() as context, passed_socket(lambda: cluster.dealer(context, ada))[0] as passed:
+                assert create_watch(passed, b"x", 1).cancel_reason.endswith(errors.PermissionDenied.text)
+                assert not create_watch(passed, b"b", 2).canceled
+                hers.put("b", "seen")
+                assert pb.WatchResponse.FromString(next_batch(passed)[0].payload).events[0].kv.value == b"seen"
             assert next(events).value == b"seen"
             cancel()
             for refused in (lambda: hers.put("x", "1"), lambda: hers.get("x"), lambda: hers.watch("x")):

@@ -1,0 +1,211 @@
+"""Passes connections from the request port to the watch process (docs/protocol.md, "Watches on the request port").
+
+    apply: Passer ── the descriptor, the Hello and the connection's state ──▶ Adopter: watch
+                  ◀────────────── a byte for each one that it has taken ─────
+
+The link is a SOCK_SEQPACKET socket in the run directory, and nothing on it blocks. Once a connection is detached, apply
+neither reads nor writes it. It only keeps the descriptor until the watch process has taken the connection, so that it
+can end one that waits for a hung process. If either process dies, the kernel closes the descriptors in between, and
+their clients connect again.
+"""
+
+from __future__ import annotations
+
+import array
+import contextlib
+import errno
+import os
+import socket
+import struct
+import time
+from collections import deque
+from collections.abc import Callable
+
+from google.protobuf.message import DecodeError
+
+from cluster.ipc import sockets
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Kind, Method
+from native.poller import STATE_BYTES, Poller
+
+HELLO_BYTES_MAX = 4096
+WAITING_MAX = 256
+"""Connections that the watch process has not taken yet. So many fit into the link's buffer."""
+WAIT_SECONDS = 1.0
+"""A connection that has not been taken by then is ended."""
+TURN_CONNECTIONS = 64
+_HELLO_SIZE = struct.Struct("<H")
+
+
+def asks_for_watches(batch: bytes) -> bool:
+    """Whether the batch is just a valid Hello that sets `watches`. Admission responds to all other Hellos."""
+    if len(batch) > HELLO_BYTES_MAX:
+        return False
+    try:
+        record = wire.decode(batch, 1)[0]
+        hello = pb.HelloRequest.FromString(record.payload)
+    except (wire.MalformedBatch, IndexError, DecodeError):
+        return False
+    return (record.method, record.kind, hello.protocol, hello.watches) == (Method.HELLO, Kind.CALL, wire.PROTOCOL, True)
+
+
+def acceptance(hello: bytes, header: pb.ResponseHeader) -> bytes:
+    """The watch process's response to a batch that `asks_for_watches`."""
+    response = pb.HelloResponse(header=header, protocol=wire.PROTOCOL, watches=True)
+    return wire.encode(Method.HELLO, Kind.REPLY, 0, wire.decode(hello)[0].id, response.SerializeToString())
+
+
+def refusal(hello: bytes) -> bytes:
+    """Apply's response to such a batch while the Passer is not ready."""
+    text = b"kvorum: the watch process is not accepting connections"
+    return wire.encode(Method.HELLO, Kind.REPLY, errors.Code.UNAVAILABLE, wire.decode(hello)[0].id, text)
+
+
+def _end(fd: int) -> None:
+    """End a connection, although the link or the watch process might have a descriptor of it too."""
+    with socket.socket(fileno=fd) as connection, contextlib.suppress(OSError):  # the client has ended it already
+        connection.shutdown(socket.SHUT_RDWR)
+
+
+class Passer:
+    """Sends connections of the Router `port` to the Adopter at `path`."""
+
+    def __init__(self, poller: Poller, port: int, path: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self._poller, self._port, self._path, self._clock = poller, port, path, clock
+        self._link: socket.socket | None = None
+        self._waiting: deque[tuple[float, int]] = deque()  # the deadline and descriptor of each, the oldest first
+        self._waiting_max = min(WAITING_MAX, sockets.client_connection_limit() // 4)
+        self._overdue = 0  # connections that were ended, and are still in the link before those that wait
+
+    def is_ready(self) -> bool:
+        """Whether the watch process is up and keeps up."""
+        self._read_receipts()
+        if self._link is None:
+            try:
+                self._link = sockets.passing_link(self._path)
+            except OSError:
+                return False
+        return not self._overdue and len(self._waiting) < self._waiting_max
+
+    def pass_on(self, client: bytes, hello: bytes) -> bool:
+        """Give up a connection; call it only if `is_ready`. Returns False if the connection stays, because it cannot be
+        detached. One that cannot be sent after all is ended."""
+        assert self._link is not None
+        detached = self._poller.detach(self._port, client)
+        if detached is None:
+            return False
+        fd, state = detached
+        rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [fd]))
+        try:
+            self._link.sendmsg([_HELLO_SIZE.pack(len(hello)), hello, state], [rights], socket.MSG_NOSIGNAL)
+        except OSError:  # the link is full or has just broken, or too many descriptors are in flight
+            os.close(fd)
+        else:
+            self._waiting.append((self._clock() + WAIT_SECONDS, fd))
+        return True
+
+    def tick(self) -> None:
+        if not self._waiting:
+            return
+        now = self._clock()  # before the receipts, so that a pause of this process ends no connection
+        self._read_receipts()
+        while self._waiting and self._waiting[0][0] <= now:
+            _end(self._waiting.popleft()[1])
+            self._overdue += 1
+
+    def _read_receipts(self) -> None:
+        while self._link is not None:
+            try:
+                taken = len(self._link.recv(TURN_CONNECTIONS))
+            except BlockingIOError:
+                return
+            except OSError:  # the process has ended with unread messages
+                taken = 0
+            if not taken:
+                self.close()
+            overdue = min(taken, self._overdue)
+            self._overdue -= overdue
+            for _ in range(taken - overdue):
+                os.close(self._waiting.popleft()[1])
+
+    def close(self) -> None:
+        """Close the link. `is_ready` opens another."""
+        if self._link is not None:
+            self._link.close()
+        self._link, self._overdue = None, 0
+        while self._waiting:
+            os.close(self._waiting.popleft()[1])
+
+
+class Adopter:
+    """Listens at `path`, and attaches the connections that arrive to the Router `port`. There is one apply process at a
+    time, so the next link is accepted when the previous one has ended.
+
+    Args:
+      wake_on: starts or stops waking the process when a descriptor is readable.
+
+    Raises:
+      OSError: it cannot listen.
+    """
+
+    def __init__(self, poller: Poller, port: int, path: str, wake_on: Callable[[int, bool], None]) -> None:
+        self._poller, self._port, self._wake_on = poller, port, wake_on
+        self._listener = sockets.passing_listener(path)
+        self._link: socket.socket | None = None
+        self.fd = self._listener.fileno()
+        """Call `take` when this descriptor is readable. It changes."""
+        wake_on(self.fd, True)
+
+    def take(self) -> list[tuple[bytes, bytes]]:
+        """Attach some connections. Returns the identity and the Hello of each."""
+        link = self._link or self._accept()
+        found: list[tuple[bytes, bytes]] = []
+        taken = 0
+        while link is not None and taken < TURN_CONNECTIONS:
+            try:
+                message, rights, _, _ = link.recvmsg(
+                    _HELLO_SIZE.size + HELLO_BYTES_MAX + STATE_BYTES, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC
+                )
+            except BlockingIOError:
+                break
+            except ConnectionResetError:  # apply has ended with unread receipts; its messages follow
+                continue
+            if not message:
+                self._use(None)
+                return found
+            taken += 1
+            end = _HELLO_SIZE.size + _HELLO_SIZE.unpack_from(message)[0]
+            for fd in array.array("i", rights[0][2] if rights else b""):  # none if this process has no descriptor left
+                if identity := self._poller.attach(self._port, fd, message[end:]):
+                    found.append((identity, message[_HELLO_SIZE.size : end]))
+        if link is not None and taken:
+            with contextlib.suppress(ConnectionError):  # apply has ended, which the next call finds
+                link.send(bytes(taken), socket.MSG_NOSIGNAL)
+        return found
+
+    def tick(self) -> None:
+        """Listen again after a lack of descriptors."""
+        self._wake_on(self.fd, True)
+
+    def _accept(self) -> socket.socket | None:
+        try:
+            link = self._listener.accept()[0]
+        except OSError as error:
+            self._wake_on(self.fd, error.errno == errno.EAGAIN)  # otherwise the process would spin
+            return None
+        link.setblocking(False)
+        self._use(link)
+        return link
+
+    def _use(self, link: socket.socket | None) -> None:
+        self._wake_on(self.fd, False)
+        if self._link is not None:
+            self._link.close()
+        self._link, self.fd = link, (link or self._listener).fileno()
+        self._wake_on(self.fd, True)
+
+    def close(self) -> None:
+        self._use(None)
+        self._wake_on(self.fd, False)
+        self._listener.close()
