@@ -31,7 +31,8 @@ from native.poller import STATE_BYTES, Poller
 
 HELLO_BYTES_MAX = 4096
 WAITING_MAX = 256
-"""Connections that the watch process has not taken yet. So many fit into the link's buffer."""
+"""Connections that the watch process has not taken yet. So many fit into the link's buffer, if their Hellos
+have the usual size."""
 WAIT_SECONDS = 1.0
 """A connection that has not been taken by then is ended."""
 TURN_CONNECTIONS = 64
@@ -117,7 +118,7 @@ class Passer:
     def _read_receipts(self) -> None:
         while self._link is not None:
             try:
-                taken = len(self._link.recv(TURN_CONNECTIONS))
+                taken = len(self._link.recv(WAITING_MAX))
             except BlockingIOError:
                 return
             except OSError:  # the process has ended with unread messages
@@ -153,6 +154,7 @@ class Adopter:
         self._poller, self._port, self._wake_on = poller, port, wake_on
         self._listener = sockets.passing_listener(path)
         self._link: socket.socket | None = None
+        self._owed = 0  # receipts
         self.fd = self._listener.fileno()
         """Call `take` when this descriptor is readable. It changes."""
         wake_on(self.fd, True)
@@ -161,8 +163,9 @@ class Adopter:
         """Attach some connections. Returns the identity and the Hello of each."""
         link = self._link or self._accept()
         found: list[tuple[bytes, bytes]] = []
-        taken = 0
-        while link is not None and taken < TURN_CONNECTIONS:
+        if link is None:
+            return found
+        for _ in range(TURN_CONNECTIONS):
             try:
                 message, rights, _, _ = link.recvmsg(
                     _HELLO_SIZE.size + HELLO_BYTES_MAX + STATE_BYTES, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC
@@ -173,20 +176,24 @@ class Adopter:
                 continue
             if not message:
                 self._use(None)
-                return found
-            taken += 1
+                break
+            self._owed += 1
             end = _HELLO_SIZE.size + _HELLO_SIZE.unpack_from(message)[0]
             for fd in array.array("i", rights[0][2] if rights else b""):  # none if this process has no descriptor left
                 if identity := self._poller.attach(self._port, fd, message[end:]):
                     found.append((identity, message[_HELLO_SIZE.size : end]))
-        if link is not None and taken:
-            with contextlib.suppress(ConnectionError):  # apply has ended, which the next call finds
-                link.send(bytes(taken), socket.MSG_NOSIGNAL)
+        self._send_receipts()
         return found
 
     def tick(self) -> None:
-        """Listen again after a lack of descriptors."""
+        """Listen again after a lack of descriptors, and send the receipts that found the link full."""
         self._wake_on(self.fd, True)
+        self._send_receipts()
+
+    def _send_receipts(self) -> None:
+        if self._link is not None and self._owed:
+            with contextlib.suppress(OSError):  # the link is full, or apply has ended, which `take` finds
+                self._owed -= self._link.send(bytes(self._owed), socket.MSG_NOSIGNAL)
 
     def _accept(self) -> socket.socket | None:
         try:
@@ -202,7 +209,7 @@ class Adopter:
         self._wake_on(self.fd, False)
         if self._link is not None:
             self._link.close()
-        self._link, self.fd = link, (link or self._listener).fileno()
+        self._link, self.fd, self._owed = link, (link or self._listener).fileno(), 0
         self._wake_on(self.fd, True)
 
     def close(self) -> None:

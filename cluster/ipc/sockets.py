@@ -217,6 +217,7 @@ def passing_link(path: str) -> system.socket:
     """Raises OSError if it cannot connect at once."""
     made = _passing_socket()
     try:
+        made.setsockopt(system.SOL_SOCKET, system.SO_SNDBUF, 1 << 20)  # Linux usually caps it at 416 KiB
         made.connect(path)
     except OSError:
         made.close()
