@@ -67,6 +67,12 @@ class Lone:
     def pause(self, name: bytes, paused: bool) -> None:
         self._ends.pause(self._end, name, paused)
 
+    def detach(self, name: bytes) -> tuple[int, bytes] | None:
+        return self._ends.detach(self._end, name)
+
+    def attach(self, fd: int, state: bytes) -> bytes:
+        return self._ends.attach(self._end, fd, state)
+
     def taken(self) -> list[list[bytes]]:
         """What is there already."""
         found, more = [], True

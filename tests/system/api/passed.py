@@ -19,9 +19,9 @@ def hello(protocol: int = wire.PROTOCOL, client: str = "") -> bytes:
     return wire.encode(Method.HELLO, Kind.CALL, 0, 77, request.SerializeToString())
 
 
-def say_hello(socket: zmq.Socket[bytes], seconds: float = 20.0) -> wire.Record:
+def say_hello(socket: zmq.Socket[bytes]) -> wire.Record:
     socket.send(hello())
-    (record,) = next_batch(socket, seconds)
+    (record,) = next_batch(socket)
     assert (record.method, record.kind, record.id) == (Method.HELLO, Kind.REPLY, 77)
     return record
 

@@ -16,9 +16,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from tests.system.api.passed import create_watch, hello, passed_socket, say_hello
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.api.passed import create_watch, hello, passed_socket, say_hello
 
 
 @pytest.fixture(scope="module")
@@ -30,7 +30,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture
 def context() -> Iterator[zmq.Context[zmq.Socket[bytes]]]:
     made = zmq.Context()
-    made.reconnect_ivl = -1
+    made.reconnect_ivl, made.sndtimeo = -1, 20_000
     yield made
     made.destroy(linger=0)
 
@@ -115,11 +115,17 @@ def test_a_thousand_connections_at_once_leave_no_descriptor(context, cluster: Cl
 
     before = {process: sockets(process) for process in ("apply", "watch")}
     context.max_sockets = 4096
-    clients = [connected(context, cluster) for _ in range(1000)]
+    clients = []
+    for _ in range(1000):  # one handshake at a time, because their number is limited
+        clients.append(context.socket(zmq.DEALER))
+        clients[-1].immediate = 1
+        clients[-1].connect(f"tcp://{cluster.endpoint(0)}")
+        assert clients[-1].poll(20_000, zmq.POLLOUT)
     for client in clients:
         client.send(hello())
     for number, client in enumerate(clients):
-        if not client.poll(2000) or next_batch(client)[0].status:
+        if status := next_batch(client)[0].status:
+            assert status == Code.UNAVAILABLE
             client.close(linger=0)
             clients[number] = passed_socket(lambda: connected(context, cluster))[0]
     assert not any(create_watch(client, b"many").canceled for client in clients)

@@ -19,7 +19,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.conftest import environment
-from tests.system.api.passed import create_watch, passed_socket
+from tests.system.api.passed import create_watch, passed_socket, say_hello
 from tests.system.harness import zmtp
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster, eventually
@@ -167,6 +167,13 @@ def test_clients_without_an_allowed_key_learn_why(cluster: CurveCluster) -> None
             client.get("a")
         eventually(lambda logged=logged: logged in cluster.log(0), what=logged)
     assert cluster.metric(0, refused) >= before + 3
+
+
+def test_a_client_without_curve_is_not_passed_to_the_watch_process(cluster: CurveCluster) -> None:
+    with zmq.Context() as context, context.socket(zmq.DEALER) as socket:
+        socket.linger = 0
+        socket.connect(cluster.address("native"))
+        assert say_hello(socket).status == errors.Code.PERMISSION_DENIED
 
 
 def test_a_removed_key_lets_in_no_new_connection(cluster: CurveCluster) -> None:
