@@ -9,6 +9,10 @@ export interface Command {
   target: number;
   timeout_ms?: number;
   endpoints: string[];
+  spread?: boolean;
+  namespace?: string;
+  lease_handle?: string;
+  listener?: "raise" | "fatal" | "block";
   discover?: boolean;
   exactly_once?: boolean;
   user?: string;

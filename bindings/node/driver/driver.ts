@@ -1,14 +1,16 @@
 /** The driver of the conformance suite: tests/bindings/DRIVER.md. */
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import {
   Client,
   ClosedError,
   type Leadership,
+  type Lease,
   type Lock,
-  LostError,
   op,
   type Operation,
   type OpResult,
+  type QueueOptions,
   type Txn,
 } from "../src";
 import {
@@ -26,6 +28,9 @@ import {
 } from "./commands";
 
 const clients = new Map<string, Client>();
+/** What the commands use: the client, or its view under a namespace. */
+const views = new Map<string, Client>();
+const leases = new Map<string, Lease>();
 const running = new Map<number, AbortController>();
 const locks = new Map<string, Lock>();
 /** The function that ends each handle. */
@@ -39,12 +44,51 @@ function notify(handle: string, notice: object): void {
   if (handles.has(handle)) print({ notice: handle, ...notice });
 }
 
-async function forward<T>(handle: string, source: AsyncIterable<T>, notice: (item: T) => object): Promise<void> {
+const LISTENER_FAULT = "the listener has failed";
+
+/** What a listener does after its notice. `ended` aborts when its handle ends. */
+async function misbehave({ listener }: Command, ended: AbortSignal): Promise<void> {
+  raise(listener);
+  if (listener === "block" && !ended.aborted) await once(ended, "abort");
+}
+
+function raise(listener: Command["listener"]): void {
+  if (listener === "raise") throw new Error(LISTENER_FAULT);
+  // eslint-disable-next-line @typescript-eslint/only-throw-error
+  if (listener === "fatal") throw LISTENER_FAULT;
+}
+
+// Node reports the exception of an abort listener as uncaught.
+process.on("uncaughtException", (error) => {
+  console.error(error);
+  if (!String(error).endsWith(LISTENER_FAULT)) process.exit(1);
+});
+
+async function forward<T>(
+  command: Command,
+  ended: AbortSignal,
+  source: AsyncIterable<T>,
+  notice: (item: T) => object,
+): Promise<void> {
   try {
-    for await (const item of source) notify(handle, notice(item));
+    for await (const item of source) {
+      notify(command.handle, notice(item));
+      await misbehave(command, ended);
+    }
   } catch (error) {
-    if (!(error instanceof ClosedError)) notify(handle, { error: failure(error) });
+    if (!(error instanceof ClosedError)) notify(command.handle, { error: failure(error) });
   }
+}
+
+/** A listener that awaits has returned as far as the signal is concerned, so `block` needs nothing here. */
+function reportLoss({ handle, listener }: Command, signal: AbortSignal): void {
+  const report = () => {
+    if (signal.reason instanceof ClosedError || !handles.has(handle)) return;
+    notify(handle, { lost: true });
+    raise(listener);
+  };
+  if (signal.aborted) report();
+  else signal.addEventListener("abort", report);
 }
 
 function lookUp<T>(map: Map<string, T>, name: string): T {
@@ -67,12 +111,17 @@ function transaction(client: Client, command: Command): Txn {
     .else(...(command.else ?? []).map(operation));
 }
 
+function queueOptions({ ttl, lease_handle }: Command): QueueOptions {
+  return { ttl: number(ttl), lease: lease_handle === undefined ? undefined : lookUp(leases, lease_handle) };
+}
+
 function open(command: Command): Client {
   const { endpoints, discover, user, password, curve_server_key: serverKey, curve_client_key: clientKey } = command;
   const curve = serverKey === undefined ? undefined : { serverKey, clientKey };
   return new Client({
     endpoints,
     discover,
+    spread: command.spread ?? false,
     user,
     password,
     curve,
@@ -83,15 +132,20 @@ function open(command: Command): Client {
 
 async function execute(command: Command, controller: AbortController): Promise<object | void> {
   if (command.op === "cancel") return running.get(command.target)?.abort();
-  if (command.op === "open") return void clients.set(command.client, open(command));
-  const client = lookUp(clients, command.client);
+  if (command.op === "open") {
+    const opened = open(command);
+    clients.set(command.client, opened);
+    views.set(command.client, command.namespace === undefined ? opened : opened.namespace(bytes(command.namespace)));
+    return;
+  }
+  const client = lookUp(views, command.client);
   const { handle, prev_kv: prevKv } = command;
   const { signal } = controller;
   const call = { signal, timeout: command.timeout_ms };
   const withRevision = (of: OpResult) => ({ revision: String(of.revision), ...result(of) });
   switch (command.op) {
     case "close":
-      return client.close();
+      return lookUp(clients, command.client).close();
     case "get":
       return withRevision({
         type: "range",
@@ -131,7 +185,8 @@ async function execute(command: Command, controller: AbortController): Promise<o
     case "lease": {
       const lease = await client.lease(Number(command.ttl), call);
       handles.set(handle, () => lease.revoke());
-      lease.signal.onabort = () => lease.signal.reason instanceof LostError && notify(handle, { lost: true });
+      leases.set(handle, lease);
+      reportLoss(command, lease.signal);
       return { lease: String(lease.id), ttl: String(lease.ttl) };
     }
     case "watch": {
@@ -142,21 +197,39 @@ async function execute(command: Command, controller: AbortController): Promise<o
         only,
         ...call,
       });
-      handles.set(handle, () => watch.close());
-      return void forward(handle, watch.batches(), (events) => ({
+      handles.set(handle, () => {
+        watch.close();
+        controller.abort();
+      });
+      return void forward(command, signal, watch.batches(), (events) => ({
         events: events.map((event) => ({ type: event.type, pair: pair(event.kv), prev: pair(event.prevKv) })),
       }));
     }
+    case "abandon": {
+      // A promise cannot tell that nobody awaits it any more, so the application's timeout is a signal.
+      const timeout = AbortSignal.timeout(command.timeout_ms!);
+      try {
+        await (await client.lock(bytes(command.name), { ...queueOptions(command), signal: timeout })).release();
+      } catch (error) {
+        if (error !== timeout.reason) throw error;
+      }
+      return;
+    }
+    case "held":
+      return { held: !lookUp(locks, handle).signal.aborted };
     case "lock":
+    case "try_lock":
     case "campaign": {
       if (call.timeout !== undefined) setTimeout(() => controller.abort(new Error("timed out")), call.timeout).unref();
       const name = bytes(command.name);
-      const options = { ttl: number(command.ttl), signal };
-      const lock = await (command.op === "lock"
-        ? client.lock(name, options)
-        : client.election(name).campaign(bytes(command.value), options));
+      const options = { ...queueOptions(command), signal };
+      const lock = await (command.op === "campaign"
+        ? client.election(name).campaign(bytes(command.value), options)
+        : client[command.op === "lock" ? "lock" : "tryLock"](name, options));
+      if (!lock) return;
       locks.set(handle, lock);
       handles.set(handle, () => lock.release());
+      reportLoss(command, lock.signal);
       return { token: String(lock.token), key: lock.key.toString("hex") };
     }
     case "proclaim":
@@ -165,7 +238,7 @@ async function execute(command: Command, controller: AbortController): Promise<o
       return { leader: leader(await client.election(bytes(command.name)).leader(call)) };
     case "observe":
       handles.set(handle, () => controller.abort());
-      return void forward(handle, client.election(bytes(command.name)).observe({ signal }), (each) => ({
+      return void forward(command, signal, client.election(bytes(command.name)).observe({ signal }), (each) => ({
         leader: leader(each),
       }));
     case "end": {

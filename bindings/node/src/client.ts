@@ -2,22 +2,21 @@ import { type Bytes, bytes, checkOptions, integer, invalid, milliseconds, text }
 import { Auth, checkPassword } from "./auth";
 import { CALL_OPTIONS, type CallOptions } from "./deadline";
 import { Election } from "./election";
-import { ClosedError, hasText, Text } from "./errors";
 import { EMPTY, type Keys } from "./keys";
 import { Lease, Leases } from "./lease";
 import { Lock } from "./lock";
-import { QUEUE_OPTIONS, QueueEntry, type QueueOptions } from "./queue";
+import { Namespace } from "./namespace";
+import { QUEUE_OPTIONS, QueueEntry, type QueueOptions, type QueueScope } from "./queue";
 import { RangeStream } from "./range-stream";
 import * as requests from "./requests";
 import * as results from "./results";
 import { parseAddress } from "./transport/addresses";
-import { Channel } from "./transport/channel";
-import { Cluster } from "./transport/cluster";
+import type { Caller } from "./transport/channel";
 import { type CurveOptions, loadCurveKeys } from "./transport/curve";
-import { Failover } from "./transport/failover";
 import { methods } from "./transport/methods";
+import { Transport } from "./transport/transport";
 import { Txn } from "./txn";
-import { Watch, type WatchConnections, type WatchOptions } from "./watch";
+import { Watch, type WatchOptions } from "./watch";
 
 export interface ClientOptions {
   /** Request ports as `host:port`, in an array or separated by commas. The default is `127.0.0.1:2381`. */
@@ -26,6 +25,8 @@ export interface ClientOptions {
   timeout?: number;
   /** Also use the members that the endpoints name. The default is true. */
   discover?: boolean;
+  /** Start at a random endpoint, and fail over to a random member. The default is true; false keeps the order. */
+  spread?: boolean;
   /** Resend interrupted writes in a session. The default is true. */
   exactlyOnce?: boolean;
   user?: string;
@@ -56,40 +57,58 @@ const RANGE_OPTIONS = [...requests.RANGE_OPTIONS, ...CALL_OPTIONS];
 const PUT_OPTIONS = [...requests.PUT_OPTIONS, ...CALL_OPTIONS];
 const DELETE_OPTIONS = [...requests.DELETE_OPTIONS, ...CALL_OPTIONS];
 
+/** What `namespace()` passes to the constructor in place of options. */
+class View {
+  constructor(
+    readonly transport: Transport,
+    readonly prefix: Buffer,
+  ) {}
+}
+
+function transportFor(options: ClientOptions): Transport {
+  checkOptions(options, ["endpoints", "timeout", "discover", "spread", "exactlyOnce", "user", "password", "curve"]);
+  const { endpoints = "127.0.0.1:2381", timeout = 10_000, user, password, curve } = options;
+  const { discover = true, spread = true, exactlyOnce = true } = options;
+  const seeds = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+  if (!seeds?.length) throw invalid("endpoints", "a string or a nonempty array", endpoints);
+  const anonymous = user === undefined && password === undefined;
+  return new Transport({
+    credentials: anonymous ? undefined : { name: text("user", user!), password: checkPassword(password!) },
+    seeds: seeds.map(parseAddress),
+    curve: curve && loadCurveKeys(curve),
+    timeout: milliseconds("timeout", timeout),
+    discover,
+    spread,
+    exactlyOnce,
+  });
+}
+
 /** A client of one cluster. It connects on first use, and keeps the process alive until `close()`. */
 export class Client {
   readonly auth: Auth;
   readonly leases: Leases;
-  readonly #closed = new AbortController();
-  readonly #channel: Channel;
-  readonly #watchConnections: WatchConnections;
-  #closing?: Promise<void>;
+  readonly #transport: Transport;
+  readonly #isView: boolean;
+  readonly #namespace?: Namespace;
+  readonly #channel: Caller;
+  readonly #scope: QueueScope;
 
   constructor(options: ClientOptions = {}) {
-    checkOptions(options, ["endpoints", "timeout", "discover", "exactlyOnce", "user", "password", "curve"]);
-    const {
-      endpoints = "127.0.0.1:2381",
-      timeout = 10_000,
-      discover = true,
-      exactlyOnce = true,
-      user,
-      password,
-      curve,
-    } = options;
-    const seeds = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    if (!seeds?.length) throw invalid("endpoints", "a string or a nonempty array", endpoints);
-    const anonymous = user === undefined && password === undefined;
-    const credentials = anonymous ? undefined : { name: text("user", user!), password: checkPassword(password!) };
-    const cluster = new Cluster(seeds.map(parseAddress), discover, curve && loadCurveKeys(curve), this.#closed.signal);
-    this.#channel = new Channel(cluster, { timeout: milliseconds("timeout", timeout), exactlyOnce, credentials });
-    this.#watchConnections = new Failover(cluster, async (address, deadline) => ({
-      connection: await cluster.connectForWatches(address, deadline),
-    }));
-    this.#watchConnections.onFailure = (name, error) => {
-      if (hasText(error, Text.noLeader)) this.#channel.avoid(name, error);
-    };
-    this.auth = new Auth(this.#channel);
-    this.leases = new Leases(this.#channel);
+    const view = options instanceof View ? options : undefined;
+    this.#isView = view !== undefined;
+    this.#transport = view?.transport ?? transportFor(options);
+    const { calls, renewals } = this.#transport;
+    this.#namespace = view?.prefix.length ? new Namespace(calls, view.prefix) : undefined;
+    this.#channel = this.#namespace ?? calls;
+    this.#scope = { client: this, namespace: view?.prefix ?? EMPTY, timeout: calls.options.timeout };
+    this.auth = new Auth(calls);
+    this.leases = new Leases(this.#channel, renewals);
+  }
+
+  /** A view of this client in which all keys and names are under `prefix`. It shares the client's connections. */
+  namespace(prefix: Bytes): Client {
+    const whole = Buffer.concat([this.#scope.namespace, bytes("prefix", prefix)]);
+    return new Client(new View(this.#transport, whole) as ClientOptions);
   }
 
   /** Reads one key. Resolves with undefined if it does not exist. */
@@ -113,9 +132,11 @@ export class Client {
     checkOptions(options, ["limit", ...GET_OPTIONS]);
     const request = requests.rangeRequest(keys, options);
     // A stream reports its revision only at its end, which is too late to resume it after a failover.
-    const probe = { ...request, rangeEnd: EMPTY, countOnly: true };
-    request.revision ||= BigInt(results.revisionOf(await this.#channel.call(methods.range, probe, options)));
-    return new RangeStream(this.#channel, request, options);
+    const whole = this.#namespace?.enter(request) ?? request;
+    const probe = { ...whole, rangeEnd: EMPTY, countOnly: true };
+    const { calls } = this.#transport;
+    whole.revision ||= BigInt(results.revisionOf(await calls.call(methods.range, probe, options)));
+    return new RangeStream(calls, whole, options, this.#namespace);
   }
 
   async put(key: Bytes, value: Bytes, options: requests.PutOptions & CallOptions = {}): Promise<results.PutResult> {
@@ -142,42 +163,44 @@ export class Client {
 
   /** Resolves once the watch is created, so it sees every later change. */
   watch(keys: Keys, options: WatchOptions = {}): Promise<Watch> {
-    return Watch.create(this.#channel, this.#watchConnections, keys, options);
+    return Watch.create(this.#transport.calls, this.#transport.watches, keys, options, this.#namespace);
   }
 
   /** Grants a lease of `ttl` seconds and keeps it alive. */
   async lease(ttl: number, options: CallOptions = {}): Promise<Lease> {
     checkOptions(options, CALL_OPTIONS);
-    return Lease.grant(this.leases, this.#closed.signal, ttl, options);
+    return Lease.grant(this.leases, this.#transport.renewals, ttl, options);
   }
 
   /** Waits for the lock. Rejects with a LostError if the waiter's lease ends first. */
   async lock(name: Bytes, options: QueueOptions = {}): Promise<Lock> {
     checkOptions(options, QUEUE_OPTIONS);
-    return new Lock((await QueueEntry.acquire(this, name, "", options, Infinity))!);
+    return new Lock((await QueueEntry.acquire(this.#scope, name, "", options, Infinity))!);
   }
 
   /** Like `lock`, but resolves with undefined if the lock is still taken after `wait` milliseconds (default 0). */
   async tryLock(name: Bytes, options: QueueOptions & { wait?: number } = {}): Promise<Lock | undefined> {
     checkOptions(options, ["wait", ...QUEUE_OPTIONS]);
-    const entry = await QueueEntry.acquire(this, name, "", options, options.wait ?? 0);
+    const entry = await QueueEntry.acquire(this.#scope, name, "", options, options.wait ?? 0);
     return entry && new Lock(entry);
   }
 
   election(name: Bytes): Election {
-    return new Election(this, name);
+    return new Election(this.#scope, name);
   }
 
   async members(options: CallOptions = {}): Promise<Member[]> {
     checkOptions(options, CALL_OPTIONS);
     const { members } = await this.#channel.call(methods.memberList, { linearizable: true }, options);
-    return members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
-      id: ID,
-      name,
-      peerUrls: peerURLs,
-      clientUrls: clientURLs,
-      isLearner,
-    }));
+    return members.map(({ ID, name, peerURLs, clientURLs, isLearner }) =>
+      results.serializable({
+        id: ID,
+        name,
+        peerUrls: peerURLs,
+        clientUrls: clientURLs,
+        isLearner,
+      }),
+    );
   }
 
   /** The status of the member that the client is connected to. */
@@ -185,12 +208,15 @@ export class Client {
     checkOptions(options, CALL_OPTIONS);
     const response = await this.#channel.call(methods.status, methods.status.request.create(), options);
     const { header, leader, version, errors } = response;
-    return { memberId: header?.memberId ?? 0n, leader, version, revision: results.revisionOf(response), errors };
+    const revision = results.revisionOf(response);
+    return results.serializable({ memberId: header?.memberId ?? 0n, leader, version, revision, errors });
   }
 
-  /** Ends all calls, watches and renewals. Leases and locks that were not given up expire after their TTL. */
+  /**
+   * Ends all calls, watches and renewals. Leases and locks that were not given up expire after their TTL.
+   * On a view, it does nothing.
+   */
   close(): Promise<void> {
-    const reason = new ClosedError("the client is closed");
-    return (this.#closing ??= this.#channel.close(reason).then(() => this.#closed.abort(reason)));
+    return this.#isView ? Promise.resolve() : this.#transport.close();
   }
 }

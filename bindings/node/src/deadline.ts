@@ -1,6 +1,6 @@
 /** Timeouts and cancellation. */
 import { invalid, milliseconds } from "./arguments";
-import { Code, messageOf, UnavailableError } from "./errors";
+import { AmbiguousError, Code, isOutage, messageOf, UnavailableError } from "./errors";
 
 export interface CallOptions {
   /** Milliseconds for the call, including its retries. The default is the client's `timeout`. */
@@ -45,6 +45,19 @@ export function linkedController(...signals: (AbortSignal | undefined)[]): Abort
   return controller;
 }
 
+/** Makes each look at the signal call `refresh` first, which may abort it. A timer would be late after a pause. */
+export function refreshOnRead(signal: AbortSignal, refresh: () => void): void {
+  for (const name of ["aborted", "reason", "throwIfAborted"]) {
+    Object.defineProperty(signal, name, {
+      configurable: true,
+      get(): unknown {
+        refresh();
+        return Reflect.get(AbortSignal.prototype, name, signal);
+      },
+    });
+  }
+}
+
 /** Resolves after `delay` milliseconds, or rejects with the signal's reason. */
 export function sleep(delay: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -64,6 +77,24 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal): Promise<
 /** Milliseconds to wait after so many failures in a row: exponential with jitter, up to a second. */
 export function backoff(failures: number): number {
   return Math.min(1000, 10 * 2 ** failures) * (0.5 + Math.random() / 2);
+}
+
+/** Whether an idempotent request can still succeed after this error. */
+export function isPassing(error: unknown): boolean {
+  return isOutage(error) || error instanceof AmbiguousError;
+}
+
+/** Repeats an idempotent request until the signal aborts, by default only through outages. */
+export async function persist<T>(signal: AbortSignal, request: () => Promise<T>, retries = isPassing): Promise<T> {
+  for (let failures = 1; ; failures++) {
+    try {
+      return await request();
+    } catch (error) {
+      signal.throwIfAborted();
+      if (!retries(error)) throw error;
+      await sleep(backoff(failures), signal);
+    }
+  }
 }
 
 export function ignore(): void {}

@@ -1,10 +1,10 @@
 import { type Bytes, checkOptions } from "./arguments";
 import type { Client } from "./client";
-import { CALL_OPTIONS, type CallOptions } from "./deadline";
+import { CALL_OPTIONS, type CallOptions, persist } from "./deadline";
 import { CompactedError } from "./errors";
 import { type KeyRange, prefix } from "./keys";
 import { Lock } from "./lock";
-import { persist, QUEUE_OPTIONS, QueueEntry, type QueueOptions, queuePrefix } from "./queue";
+import { QUEUE_OPTIONS, QueueEntry, type QueueOptions, queuePrefix, type QueueScope } from "./queue";
 import type { KeyValue } from "./results";
 import { op } from "./txn";
 
@@ -40,12 +40,14 @@ export class Leadership extends Lock {
 
 export class Election {
   readonly #client: Client;
+  readonly #scope: QueueScope;
   readonly #name: Bytes;
   readonly #keys: KeyRange;
 
   /** @internal */
-  constructor(client: Client, name: Bytes) {
-    this.#client = client;
+  constructor(scope: QueueScope, name: Bytes) {
+    this.#client = scope.client;
+    this.#scope = scope;
     this.#name = name;
     this.#keys = prefix(queuePrefix(name));
   }
@@ -53,7 +55,7 @@ export class Election {
   /** Becomes a candidate with this value, and resolves once it leads. */
   async campaign(value: Bytes, options: QueueOptions = {}): Promise<Leadership> {
     checkOptions(options, QUEUE_OPTIONS);
-    return new Leadership((await QueueEntry.acquire(this.#client, this.#name, value, options, Infinity))!);
+    return new Leadership((await QueueEntry.acquire(this.#scope, this.#name, value, options, Infinity))!);
   }
 
   async leader(options: CallOptions = {}): Promise<Leader | undefined> {

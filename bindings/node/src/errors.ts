@@ -28,6 +28,11 @@ export abstract class KvorumError extends Error {
     super(message, options);
     this.name = new.target.name;
   }
+
+  /** @internal */
+  toJSON(): object {
+    return { ...this, message: this.message };
+  }
 }
 
 /** The request had no effect, and a retry would be refused too. */

@@ -22,7 +22,7 @@ export class Lock {
     this.#entry = entry;
   }
 
-  /** Resolves with false if the lock had been lost. After an error, the lock ends with its lease. */
+  /** Resolves with false if the lock had been lost. After an error, the release continues in the background. */
   release(): Promise<boolean> {
     return this.#entry.leave();
   }

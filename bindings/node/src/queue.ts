@@ -4,12 +4,31 @@
  */
 import { type Bytes, bytes, invalid, milliseconds } from "./arguments";
 import type { Client } from "./client";
-import { abortable, backoff, ignore, linkedController, MAX_TIMER, onAbort, sleep } from "./deadline";
-import { AmbiguousError, CompactedError, hasText, isOutage, LostError, Text } from "./errors";
+import { abortable, ignore, linkedController, MAX_TIMER, onAbort, persist, refreshOnRead, sleep } from "./deadline";
+import {
+  AmbiguousError,
+  ClosedError,
+  Code,
+  CompactedError,
+  hasText,
+  isOutage,
+  LostError,
+  Text,
+  UnavailableError,
+} from "./errors";
 import { prefix } from "./keys";
 import { Lease } from "./lease";
 import type { KeyValue } from "./results";
-import { compare, type Comparison, op } from "./txn";
+import { compare, Comparison, op } from "./txn";
+
+/** The client or view in which a queue lives. */
+export interface QueueScope {
+  client: Client;
+  /** The prefix of the view's keys. */
+  namespace: Buffer;
+  /** The client's timeout for a call. */
+  timeout: number;
+}
 
 export interface QueueOptions {
   /** The TTL in seconds of a new lease for this holder. The default is 60. */
@@ -24,10 +43,17 @@ export const QUEUE_OPTIONS = ["ttl", "lease", "signal"] as const;
 
 const DEFAULT_TTL = 60;
 const CLEANUP_MILLISECONDS = 1000;
+const POLL_MILLISECONDS = 1000;
 const TIME_UP = Symbol("time is up");
 
-/** The keys that each lease has in queues. Two contenders with the same key would both be first. */
-const keysInUse = new WeakMap<Lease, Set<string>>();
+/** The entries of each lease, by their complete keys. Two contenders with the same key would both be first. */
+const entriesOf = new WeakMap<Lease, Map<string, QueueEntry>>();
+
+class SharedLeaseError extends TypeError {
+  constructor() {
+    super("this lease already holds or awaits this name");
+  }
+}
 
 export function queuePrefix(name: Bytes): Buffer {
   const start = bytes("name", name);
@@ -35,43 +61,36 @@ export function queuePrefix(name: Bytes): Buffer {
   return Buffer.concat([start, Buffer.from("/")]);
 }
 
-/** Repeats an idempotent request through outages, until the signal aborts. */
-export async function persist<T>(signal: AbortSignal, request: () => Promise<T>): Promise<T> {
-  for (let failures = 1; ; failures++) {
-    try {
-      return await request();
-    } catch (error) {
-      signal.throwIfAborted();
-      if (!isOutage(error) && !(error instanceof AmbiguousError)) throw error;
-      await sleep(backoff(failures), signal);
-    }
-  }
-}
-
 export class QueueEntry {
+  readonly client: Client;
   readonly key: Buffer;
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
+  readonly #completeKey: Buffer;
   readonly #ended: AbortController;
+  /** Whether an attempt to join may have created the key without telling so. */
+  #inDoubt = false;
   #joined?: Promise<void>;
   #left?: Promise<boolean>;
+  /** Resolves when the entry can no longer create or delete its key. */
+  #gone?: Promise<void>;
 
   private constructor(
-    readonly client: Client,
+    scope: QueueScope,
     private readonly queue: Buffer,
     readonly lease: Lease,
     private readonly ownsLease: boolean,
   ) {
+    this.client = scope.client;
     this.key = Buffer.concat([queue, Buffer.from(BigInt.asUintN(64, lease.id).toString(16))]);
-    const used = keysInUse.get(lease) ?? new Set();
-    if (used.has(this.key.toString("hex"))) throw new TypeError("this lease already holds or awaits this name");
-    keysInUse.set(lease, used.add(this.key.toString("hex")));
+    this.#completeKey = Buffer.concat([scope.namespace, this.key]);
     this.#ended = linkedController(lease.signal);
+    refreshOnRead(this.signal, () => lease.checkExpiry());
   }
 
   /** Joins the queue and waits to be first. Leaves it on failure, or with undefined after `wait` milliseconds. */
   static async acquire(
-    client: Client,
+    scope: QueueScope,
     name: Bytes,
     value: Bytes,
     options: QueueOptions,
@@ -85,33 +104,41 @@ export class QueueEntry {
     const waiting = linkedController(options.signal);
     let entry: QueueEntry | undefined;
     let timer: NodeJS.Timeout | undefined;
+    // An outage must not turn a limited wait into one that lasts as long as the lease.
+    const giveUp = () =>
+      waiting.abort(new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"));
+    const limit = wait + scope.timeout <= MAX_TIMER ? setTimeout(giveUp, wait + scope.timeout) : undefined;
     try {
       const { signal } = waiting;
       signal.throwIfAborted();
-      const grant = () => client.lease(options.ttl ?? DEFAULT_TTL, { signal });
+      const grant = () => scope.client.lease(options.ttl ?? DEFAULT_TTL, { signal });
       const lease = options.lease ?? (await (wait === Infinity ? persist(signal, grant) : grant()));
-      entry = new QueueEntry(client, queue, lease, !options.lease);
+      entry = new QueueEntry(scope, queue, lease, !options.lease);
       onAbort(
         signal,
         onAbort(entry.signal, (reason) => waiting.abort(reason)),
       );
+      await entry.#reserve(signal);
       await abortable((entry.#joined = entry.#join(content)), signal);
       void entry.#guard();
       for (let ahead; (ahead = await entry.#predecessor(signal));) {
         const left = until - performance.now();
-        if (left <= MAX_TIMER) timer ??= setTimeout(() => waiting.abort(TIME_UP), Math.max(left, 0));
+        if (left <= 0) waiting.abort(TIME_UP);
+        else if (left <= MAX_TIMER) timer ??= setTimeout(() => waiting.abort(TIME_UP), left);
+        signal.throwIfAborted();
         await entry.#awaitDeletion(ahead.kv.key, ahead.revision, signal);
       }
       lease.checkExpiry();
       signal.throwIfAborted();
       return entry;
     } catch (error) {
-      // During an outage, leaving continues in the background. If it fails, the key ends with its lease.
+      // During an outage, leaving continues in the background.
       if (entry) await abortable(entry.leave(), AbortSignal.timeout(CLEANUP_MILLISECONDS)).catch(ignore);
-      if (error === TIME_UP) return undefined;
+      if (error === TIME_UP || (wait === 0 && error instanceof SharedLeaseError)) return undefined;
       throw error;
     } finally {
       clearTimeout(timer);
+      clearTimeout(limit);
       waiting.abort();
     }
   }
@@ -122,7 +149,7 @@ export class QueueEntry {
   }
 
   get exists(): Comparison {
-    return compare.createRevision(this.key, "=", this.revision);
+    return new Comparison(this.#completeKey, "=", 1, { createRevision: BigInt(this.revision), absolute: true });
   }
 
   /** Marks the entry as removed, and returns the error that says so. */
@@ -134,39 +161,82 @@ export class QueueEntry {
 
   /** Deletes the key. Resolves with false if the entry had been lost. */
   leave(): Promise<boolean> {
-    return (this.#left ??= this.#leave());
+    if (!this.#left) {
+      this.#left = this.#leave();
+      this.#ended.abort(new LostError(`the key ${this.key.toString()} was released`));
+    }
+    return this.#left;
   }
 
   async #leave(): Promise<boolean> {
     const lost = this.signal.aborted;
-    this.#ended.abort(new LostError(`the key ${this.key.toString()} was released`));
     const { signal } = this.lease;
+    const removal = this.#remove();
+    // Nothing else ends a key on the application's lease, so every error is worth another attempt.
+    const retry = () =>
+      persist(
+        signal,
+        () => this.#remove(),
+        (error) => !(error instanceof ClosedError),
+      );
+    this.#gone = (this.ownsLease ? removal : removal.catch(retry)).then(ignore, ignore).then(() => {
+      const entries = entriesOf.get(this.lease);
+      if (entries?.get(this.#id) === this) entries.delete(this.#id);
+    });
     try {
-      // A join that is still in flight would create the key after its deletion.
-      if (!this.ownsLease) await this.#joined?.catch(ignore);
-      if (signal.aborted) return false;
-      const remove = this.client.txn().do(op.delete(this.key));
-      if (this.revision) remove.if(this.exists);
-      if (!this.ownsLease) return (await persist(signal, () => remove.commit({ signal }))).succeeded && !lost;
-      return this.revision > 0 && (await remove.commit()).succeeded && !lost;
+      return (await removal) && !lost;
     } catch (error) {
-      if (error === signal.reason) return false;
+      if (lost || error === signal.reason) return false;
       throw error;
     } finally {
-      keysInUse.get(this.lease)?.delete(this.key.toString("hex"));
       if (this.ownsLease) await this.lease.discard();
     }
   }
 
+  /** Resolves with whether it has deleted the key. The key of a lease that is not renewed needs no deletion. */
+  async #remove(): Promise<boolean> {
+    const { signal } = this.lease;
+    // A join that is still in flight would create the key after its deletion.
+    if (!this.ownsLease) await this.#joined?.catch(ignore);
+    if (signal.aborted || !(this.revision || (this.#inDoubt && !this.ownsLease))) return false;
+    const remove = this.client.txn().do(op.delete(this.key));
+    if (this.revision) remove.if(this.exists);
+    return (await remove.commit({ signal })).succeeded;
+  }
+
+  get #id(): string {
+    return this.#completeKey.toString("hex");
+  }
+
+  /** Becomes the only entry with this key, after one that is still leaving. */
+  async #reserve(signal: AbortSignal): Promise<void> {
+    const entries = entriesOf.get(this.lease) ?? new Map<string, QueueEntry>();
+    entriesOf.set(this.lease, entries);
+    for (let other; (other = entries.get(this.#id));) {
+      if (!other.#gone) throw new SharedLeaseError();
+      await abortable(other.#gone, signal);
+    }
+    signal.throwIfAborted();
+    entries.set(this.#id, this);
+  }
+
+  /** A key that exists already belongs to another process with the same lease, unless an earlier attempt made it. */
   async #join(value: Buffer): Promise<void> {
     const { signal } = this.lease;
-    const join = this.client.txn().do(op.put(this.key, value, { lease: this.lease }), op.range(this.key));
-    try {
-      const [, found] = (await persist(signal, () => join.commit({ signal }))).results;
-      if (found.type === "range") this.revision = found.kvs[0].createRevision;
-    } catch (error) {
-      throw hasText(error, Text.leaseNotFound) ? this.lose() : error;
-    }
+    const join = this.client
+      .txn()
+      .if(compare.createRevision(this.key, "=", 0))
+      .do(op.put(this.key, value, { lease: this.lease }), op.range(this.key))
+      .else(op.range(this.key));
+    const { succeeded, results } = await persist(signal, () =>
+      join.commit({ signal }).catch((error) => {
+        this.#inDoubt ||= error instanceof AmbiguousError;
+        throw hasText(error, Text.leaseNotFound) ? this.lose() : error;
+      }),
+    );
+    if (!succeeded && !this.#inDoubt) throw new SharedLeaseError();
+    const found = results.at(-1);
+    if (found?.type === "range") this.revision = found.kvs[0].createRevision;
   }
 
   /** The entry before this one. The same transaction checks that this one still exists. */
@@ -186,16 +256,14 @@ export class QueueEntry {
     return found.kvs[0] && { kv: found.kvs[0], revision };
   }
 
-  /** Returns when the key is deleted after `revision`, or when a compaction hides whether it was. */
+  /** Returns when the key is deleted after `revision`, or when a compaction or an outage hides whether it was. */
   async #awaitDeletion(key: Buffer, revision: number, signal: AbortSignal): Promise<void> {
     try {
-      const watch = await persist(signal, () =>
-        this.client.watch(key, { startRevision: revision + 1, only: "delete", signal }),
-      );
+      const watch = await this.client.watch(key, { startRevision: revision + 1, only: "delete", signal });
       await watch.batches().next();
       watch.close();
     } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
+      if (!(error instanceof CompactedError) && !isOutage(error)) throw error;
     }
   }
 
@@ -204,13 +272,16 @@ export class QueueEntry {
     const { signal } = this;
     try {
       for (let { revision } = this; ;) {
-        await this.#awaitDeletion(this.key, revision, signal);
+        // If the watch fails, the read decides: the key may still exist, and then it is polled.
+        await this.#awaitDeletion(this.key, revision, signal).catch(() => sleep(POLL_MILLISECONDS, signal));
         const found = await persist(signal, () => this.client.range(this.key, { signal }));
         if (found.kvs[0]?.createRevision !== this.revision) throw this.lose();
         revision = found.revision;
       }
     } catch (error) {
       this.#ended.abort(error);
+      // A holder that is told of its loss need not release.
+      await this.leave().catch(ignore);
     }
   }
 }

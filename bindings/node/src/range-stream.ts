@@ -2,6 +2,7 @@
 import { backoff, type CallOptions } from "./deadline";
 import { AmbiguousError, isTransient, UnavailableError } from "./errors";
 import * as pb from "./generated/etcd";
+import type { Namespace } from "./namespace";
 import { keyValue, type KeyValue } from "./results";
 import type { Channel } from "./transport/channel";
 import type { Connection, Exchange } from "./transport/connection";
@@ -17,12 +18,14 @@ export class RangeStream implements AsyncIterable<KeyValue> {
   readonly #channel: Channel;
   readonly #request: pb.RangeRequest;
   readonly #options: CallOptions;
+  readonly #namespace?: Namespace;
 
   /** @internal */
-  constructor(channel: Channel, request: pb.RangeRequest, options: CallOptions) {
+  constructor(channel: Channel, request: pb.RangeRequest, options: CallOptions, namespace?: Namespace) {
     this.revision = Number(request.revision);
     this.#channel = channel;
     this.#request = request;
+    this.#namespace = namespace;
     this.#options = options;
   }
 
@@ -34,6 +37,7 @@ export class RangeStream implements AsyncIterable<KeyValue> {
         for (const kv of kvs) {
           request.key = Buffer.concat([kv.key, Buffer.of(0)]);
           this.#options.signal?.throwIfAborted();
+          this.#namespace?.strip([kv]);
           yield keyValue(kv);
           if (!request.rangeEnd.length || (request.limit && --request.limit === 0n)) return;
         }

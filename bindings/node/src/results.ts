@@ -49,19 +49,34 @@ export type OpResult =
   | ({ type: "delete" } & DeleteResult)
   | ({ type: "txn" } & TxnResult);
 
+const TO_JSON: PropertyDescriptor = {
+  configurable: true,
+  writable: true,
+  value(this: object): unknown {
+    const plain = (value: unknown) => (typeof value === "bigint" ? String(value) : value);
+    if (Array.isArray(this)) return this.map(plain);
+    return Object.fromEntries(Object.entries(this).map(([name, value]) => [name, plain(value)]));
+  },
+};
+
+/** Lets JSON.stringify write the result's bigints, as decimal strings. The result stays equal to a plain object. */
+export function serializable<T extends object>(result: T): T {
+  return Object.defineProperty(result, "toJSON", TO_JSON);
+}
+
 export function revisionOf({ header }: { header: pb.ResponseHeader | undefined }): number {
   return Number(header?.revision ?? 0);
 }
 
 export function keyValue({ key, value, createRevision, modRevision, version, lease }: pb.KeyValue): KeyValue {
-  return {
+  return serializable({
     key,
     value,
     createRevision: Number(createRevision),
     modRevision: Number(modRevision),
     version: Number(version),
     lease,
-  };
+  });
 }
 
 export function rangeResult(response: pb.RangeResponse, revision = revisionOf(response)): RangeResult {

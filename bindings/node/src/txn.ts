@@ -3,9 +3,10 @@ import { type Bytes, bytes, checkOptions, choice, integer, invalid, leaseId, typ
 import { CALL_OPTIONS, type CallOptions } from "./deadline";
 import type * as pb from "./generated/etcd";
 import { type Keys, selection } from "./keys";
+import type { AbsoluteCompare } from "./namespace";
 import * as requests from "./requests";
 import { txnResult, type TxnResult } from "./results";
-import type { Channel } from "./transport/channel";
+import type { Caller } from "./transport/channel";
 import { methods } from "./transport/methods";
 
 export type Operator = "=" | "!=" | "<" | ">";
@@ -17,7 +18,7 @@ export class Comparison {
   readonly #message: pb.Compare;
 
   /** @internal */
-  constructor(keys: Keys, operator: Operator, target: pb.Compare_CompareTarget, operand: Partial<pb.Compare>) {
+  constructor(keys: Keys, operator: Operator, target: pb.Compare_CompareTarget, operand: Partial<AbsoluteCompare>) {
     this.#message = { ...selection(keys), result: choice("operator", operator, OPERATORS), target, ...operand };
   }
 
@@ -80,12 +81,12 @@ export const op = {
 
 /** Builds a transaction. Each method adds to it. There is no `then`, because `await` would call it. */
 export class Txn {
-  readonly #channel: Channel;
+  readonly #channel: Caller;
   /** @internal */
   request: pb.TxnRequest = { compare: [], success: [], failure: [] };
 
   /** @internal */
-  constructor(channel: Channel) {
+  constructor(channel: Caller) {
     this.#channel = channel;
   }
 

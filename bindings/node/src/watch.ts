@@ -1,15 +1,26 @@
 /** A watch that resumes at another member, or after its consumer has caught up, and misses nothing. */
 import { checkOptions, choice } from "./arguments";
-import { backoff, CALL_OPTIONS, type CallOptions, Deadline, linkedController, onAbort } from "./deadline";
-import { Code, CompactedError, fromWire, isOutage, type KvorumError, RefusedError, UnavailableError } from "./errors";
+import { backoff, CALL_OPTIONS, type CallOptions, Deadline, linkedController, onAbort, persist } from "./deadline";
+import {
+  Code,
+  CompactedError,
+  fromWire,
+  isOutage,
+  type KvorumError,
+  messageOf,
+  RefusedError,
+  UnavailableError,
+} from "./errors";
 import * as pb from "./generated/etcd";
 import { type Keys, selection } from "./keys";
-import { optional } from "./requests";
+import type { Namespace } from "./namespace";
+import { optional, rangeRequest } from "./requests";
 import { keyValue, type KeyValue, revisionOf } from "./results";
 import type { Channel } from "./transport/channel";
-import type { Connection, Exchange } from "./transport/connection";
+import type { Exchange } from "./transport/connection";
 import type { Failover } from "./transport/failover";
-import { WATCH } from "./transport/methods";
+import { methods, WATCH } from "./transport/methods";
+import type { WatchLink } from "./transport/watch-ports";
 import { Kind } from "./transport/wire";
 
 /** `timeout` limits only the creation of the watch. `signal` ends it at any time. */
@@ -30,13 +41,13 @@ export interface WatchEvent {
 }
 
 /** @internal */
-export type WatchConnections = Failover<{ connection: Connection }>;
+export type WatchConnections = Failover<WatchLink>;
 
 const BUFFER_BYTES = 4 << 20;
 /** Roughly the memory of an event's objects. */
 const EVENT_BYTES = 400;
 /** Progress keeps the resume point of an idle watch ahead of compactions. */
-const PROGRESS_MILLISECONDS = 5000;
+const PROGRESS_MILLISECONDS = 1500;
 const FILTERS: Record<string, pb.WatchCreateRequest_FilterType[]> = { put: [1], delete: [0] };
 const STREAM_OPTIONS = pb.WatchStreamOptions.encode({ requireLeader: true, chunks: true }).finish();
 const PROGRESS_REQUEST = pb.WatchRequest.encode({ progressRequest: {} }).finish();
@@ -52,9 +63,12 @@ export class Watch implements AsyncIterable<WatchEvent> {
   readonly #channel: Channel;
   readonly #connections: WatchConnections;
   readonly #request: pb.WatchCreateRequest;
+  readonly #namespace?: Namespace;
   readonly #stop: AbortController;
   /** The first revision that is neither delivered nor buffered, or 0 until the node has chosen it. */
   #next: number;
+  /** The highest revision that a member has reported to this watch. */
+  #reached = 0;
   #buffer: Batch[] = [];
   #buffered = 0;
   #consumed = false;
@@ -64,14 +78,22 @@ export class Watch implements AsyncIterable<WatchEvent> {
   #onDrained?: () => void;
   #wakeConsumer?: () => void;
 
-  private constructor(channel: Channel, connections: WatchConnections, keys: Keys, options: WatchOptions) {
+  private constructor(
+    channel: Channel,
+    connections: WatchConnections,
+    keys: Keys,
+    options: WatchOptions,
+    namespace?: Namespace,
+  ) {
     checkOptions(options, ["startRevision", "prevKv", "only", ...CALL_OPTIONS]);
     this.#channel = channel;
     this.#connections = connections;
     this.#next = Number(optional("startRevision", options.startRevision));
     const filters = options.only === undefined ? [] : choice("only", options.only, FILTERS);
+    const selected = selection(keys);
+    this.#namespace = namespace;
     this.#request = pb.WatchCreateRequest.create({
-      ...selection(keys),
+      ...(namespace?.enter(selected) ?? selected),
       filters,
       prevKv: !!options.prevKv,
       fragment: true,
@@ -89,8 +111,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
     connections: WatchConnections,
     keys: Keys,
     options: WatchOptions,
+    namespace?: Namespace,
   ): Promise<Watch> {
-    const watch = new Watch(channel, connections, keys, options);
+    const watch = new Watch(channel, connections, keys, options, namespace);
     let deadline: Deadline | undefined;
     try {
       deadline = channel.deadline(options);
@@ -106,7 +129,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
       return watch;
     } catch (error) {
       watch.close();
-      throw error;
+      const cause = deadline?.timedOut && !deadline.cause && !connections.current && connections.lastError;
+      if (!cause) throw error;
+      throw new UnavailableError(Code.DeadlineExceeded, `${messageOf(error)}: ${messageOf(cause)}`, { cause });
     } finally {
       deadline?.clear();
     }
@@ -157,8 +182,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
         let token = "";
         try {
           token = await login.obtain(deadline);
-          const { connection } = await this.#connections.connect(deadline);
-          await this.#follow(connection, token, deadline);
+          await this.#follow(await this.#connections.connect(deadline), token, deadline);
           while (this.#buffered > BUFFER_BYTES / 2)
             await deadline.promise<void>((resolve) => (this.#onDrained = resolve));
         } catch (error) {
@@ -173,7 +197,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 
   /** Buffers the events of one stream. Resolves when the buffer is full. */
-  async #follow(connection: Connection, token: string, deadline: Deadline): Promise<void> {
+  async #follow(link: WatchLink, token: string, deadline: Deadline): Promise<void> {
+    const { connection } = link;
+    let checking: AbortController | undefined;
     const createRequest = { ...this.#request, startRevision: BigInt(this.#next) };
     let close: (() => void) | undefined;
     try {
@@ -189,7 +215,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
           movable: true,
           receive: (payload) => {
             const response = pb.WatchResponse.decode(payload);
-            this.#channel.cluster.checkId(response.header);
+            link.checkId(response.header);
+            if (response.created && !response.canceled && revisionOf(response) < this.#reached) {
+              checking ??= new AbortController();
+              this.#checkHistory(checking.signal).catch(reject);
+            }
             // Progress from before the creation is that of an empty stream, and would skip the history.
             created ||= response.created;
             if (response.canceled) reject(cancellation(response));
@@ -212,10 +242,23 @@ export class Watch implements AsyncIterable<WatchEvent> {
       });
     } finally {
       close?.();
+      checking?.abort();
     }
   }
 
+  /** The member is behind this watch. A linearizable read tells whether it lags, or the cluster has gone back. */
+  async #checkHistory(signal: AbortSignal): Promise<void> {
+    const reached = this.#reached;
+    const { key } = this.#request;
+    const probe = rangeRequest(key.length ? key : "\0", { countOnly: true });
+    const revision = revisionOf(await persist(signal, () => this.#channel.call(methods.range, probe, { signal })));
+    if (revision >= reached) return;
+    const message = `the cluster has gone back from revision ${reached} to ${revision}, as after a restore`;
+    throw new RefusedError(Code.FailedPrecondition, message);
+  }
+
   #accept(response: pb.WatchResponse, size: number, fragments: Batch): void {
+    this.#reached = Math.max(this.#reached, revisionOf(response));
     if (response.created) {
       this.#next ||= revisionOf(response) + 1;
       this.#onCreated?.();
@@ -223,6 +266,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
     }
     for (const { type, kv, prevKv } of response.events) {
       if (!kv) throw new Error("an event without a key");
+      this.#reached = Math.max(this.#reached, Number(kv.modRevision));
+      this.#namespace?.strip([kv, prevKv]);
       fragments.events.push({ type: type ? "delete" : "put", kv: keyValue(kv), prevKv: prevKv && keyValue(prevKv) });
     }
     fragments.size += size + response.events.length * EVENT_BYTES;

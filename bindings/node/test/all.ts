@@ -2,7 +2,10 @@
 import "./arguments.test";
 import "./cancel.test";
 import "./curve.test";
+import "./endpoints.test";
 import "./lease.test";
+import "./namespace.test";
 import "./protocol.test";
 import "./resend.test";
+import "./runtime.test";
 import "./watch.test";

@@ -11,6 +11,8 @@ export class Received {
   constructor(
     readonly record: WireRecord,
     readonly batch: number,
+    /** The same for all records of one connection. */
+    readonly peer: string,
     readonly token: string,
     readonly session: { secret: string; acknowledgement: number } | undefined,
     readonly sendFrames: (...frames: Buffer[]) => void,
@@ -30,15 +32,23 @@ export class Received {
 }
 
 export class FakeNode {
+  static #count = 0n;
+  readonly memberId = ++FakeNode.#count;
   sessions = true;
   cancellation = true;
   clusterId = 1n;
+  /** Whether it serves watches on the request port. */
+  handOver = true;
+  /** The addresses that it advertises in place of its own. */
+  advertised: { native?: string; watch?: string } = {};
+  /** The connections that have asked for watches. */
+  readonly handedOver: string[] = [];
   others: FakeNode[] = [];
   sessionsOpened = 0;
   logins = 0;
   /** Methods that the node answers by itself. */
   readonly automatic = new Map<number, (request: Received) => void>([
-    [methods.hello.number, (request) => request.reply(pb.HelloResponse, this.#hello())],
+    [methods.hello.number, (request) => request.reply(pb.HelloResponse, this.#hello(request))],
     [
       methods.sessionOpen.number,
       (request) => request.reply(pb.SessionOpenResponse, { session: Buffer.from(`s${++this.sessionsOpened}`) }),
@@ -50,9 +60,9 @@ export class FakeNode {
   readonly #router = new Router({ linger: 0, sendTimeout: 0 });
   #wake?: () => void;
 
-  static async start(t: TestContext): Promise<FakeNode> {
+  static async start(t: TestContext, address = "127.0.0.1:*"): Promise<FakeNode> {
     const node = new FakeNode();
-    await node.#router.bind("tcp://127.0.0.1:*");
+    await node.#router.bind(`tcp://${address}`);
     node.endpoint = node.#router.lastEndpoint!;
     void node.#serve();
     t.after(() => node.stop());
@@ -76,14 +86,19 @@ export class FakeNode {
     }
   }
 
-  #hello(): pb.DeepPartial<pb.HelloResponse> {
-    const members = [this, ...this.others].map(({ endpoint }, index) => ({
-      memberId: index + 1,
+  #hello({ record, peer }: Received): pb.DeepPartial<pb.HelloResponse> {
+    if (this.handOver && pb.HelloRequest.decode(record.payload).watches) {
+      this.handedOver.push(peer);
+      return { header: { clusterId: this.clusterId }, watches: true };
+    }
+    const members = [this, ...this.others].map(({ endpoint, advertised, memberId }) => ({
+      memberId,
       native: endpoint,
       watch: endpoint,
+      ...advertised,
     }));
     return {
-      header: { clusterId: this.clusterId, memberId: 1 },
+      header: { clusterId: this.clusterId, memberId: this.memberId },
       members,
       sessions: this.sessions,
       cancellation: this.cancellation,
@@ -108,6 +123,7 @@ export class FakeNode {
           const received = new Received(
             record,
             batch,
+            peer.toString("hex"),
             token,
             session,
             (...frames) => void this.#router.send([peer, ...frames]),
@@ -120,6 +136,12 @@ export class FakeNode {
       this.#wake?.();
     }
   }
+}
+
+/** Moves the monotonic clock ahead without running a timer, like a pause of the process. */
+export function skipTime(t: TestContext, milliseconds: number): void {
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + milliseconds);
 }
 
 /** Two members, and a client that knows only the first. */

@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
-import { LostError } from "../src";
+import { type Client, LostError, type QueueOptions } from "../src";
+import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
-import { type FakeNode, setUp } from "./fake-node";
+import { Kind } from "../src/transport/wire";
+import { type FakeNode, setUp, skipTime } from "./fake-node";
 
 const JOINED = {
   succeeded: true,
@@ -63,8 +65,104 @@ test("a waiter that was paused for its TTL does not get the lock", async (t) => 
   const lock = client.lock("name");
   (await a.next(methods.txn)).reply(pb.TxnResponse, JOINED);
   const check = await a.next(methods.txn);
-  const now = performance.now.bind(performance);
-  t.mock.method(performance, "now", () => now() + 600_000);
+  skipTime(t, 600_000);
   check.reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
   await assert.rejects(lock, /LostError: .* the process was paused/);
+});
+
+async function hold(node: FakeNode, client: Client, options: QueueOptions = {}) {
+  const lock = client.lock("name", options);
+  (await node.next(methods.txn)).reply(pb.TxnResponse, JOINED);
+  (await node.next(methods.txn)).reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
+  return lock;
+}
+
+for (const [name, look] of Object.entries<(signal: AbortSignal) => void>({
+  aborted: (signal) => assert.ok(signal.aborted),
+  reason: (signal) => assert.ok(signal.reason instanceof LostError),
+  throwIfAborted: (signal) => assert.throws(() => signal.throwIfAborted(), LostError),
+})) {
+  test(`after a pause, ${name} shows the loss before any timer fires`, async (t) => {
+    const { a, client } = await setUp(t);
+    grantLeases(a, 600);
+    const { signal } = await hold(a, client);
+    const listener = t.mock.fn();
+    signal.addEventListener("abort", listener);
+    assert.equal(signal.aborted, false);
+    skipTime(t, 600_000);
+    look(signal);
+    assert.equal(listener.mock.callCount(), 1);
+  });
+}
+
+test("renewals have their own connection, and borrow the token until it is rejected", async (t) => {
+  const { a, client } = await setUp(t, { user: "ada", password: "secret" });
+  const granting = client.leases.grant(5);
+  const grant = await a.next();
+  grant.reply(pb.LeaseGrantResponse, { ID: 1n, TTL: 5 });
+  const renewing = client.leases.renew(await granting);
+  const first = await a.next();
+  first.fail(16, Text.invalidToken);
+  const second = await a.next();
+  second.reply(pb.LeaseKeepAliveResponse, { TTL: 5 });
+  assert.equal(await renewing, 5);
+  assert.notEqual(first.peer, grant.peer);
+  assert.deepEqual([first.token, second.token, second.peer], ["t1", "t2", first.peer]);
+});
+
+test("a contender whose lease has the key in another process is refused, and leaves the key", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lock = client.lock("name", { lease: await client.lease(600) });
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false, responses: JOINED.responses.slice(1) });
+  await assert.rejects(lock, /already holds/);
+  assert.deepEqual(a.inbox, []);
+});
+
+test("a contender takes the key that its own ambiguous attempt has made", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lock = client.lock("name");
+  (await a.next(methods.txn)).fail(10, "kvorum: the result of the write is no longer kept");
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false, responses: JOINED.responses.slice(1) });
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
+  assert.equal((await lock).token, 5);
+});
+
+test("a refused release is repeated, and the next contender of its lease waits for that", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lease = await client.lease(600);
+  const lock = await hold(a, client, { lease });
+  assert.equal(await client.tryLock("name", { lease }), undefined);
+  const release = lock.release();
+  (await a.next(methods.txn)).fail(7, "etcdserver: permission denied");
+  await assert.rejects(release, { code: 7 });
+  const again = await a.next(methods.txn);
+  assert.ok(pb.TxnRequest.decode(again.record.payload).success[0].requestDeleteRange);
+  const next = hold(a, client, { lease });
+  again.reply(pb.TxnResponse, { succeeded: true });
+  assert.equal((await next).signal.aborted, false);
+});
+
+test("a holder whose watch is refused keeps its lock, reads its key, and ends its lease after a loss", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  a.automatic.delete(methods.leaseRevoke.number);
+  const lock = await hold(a, client);
+  (await a.next(undefined, Kind.StreamOpen)).fail(12, "unknown method", Kind.StreamClose);
+  const read = await a.next(methods.range);
+  assert.equal(lock.signal.aborted, false);
+  read.send({});
+  (await a.next(methods.txn)).send({});
+  (await a.next(methods.leaseRevoke)).send({});
+  assert.ok(lock.signal.reason instanceof LostError);
+  assert.equal(await lock.release(), false);
+});
+
+test("a try-lock does not outwait an outage", async (t) => {
+  const { a, client } = await setUp(t, { timeout: 50 });
+  grantLeases(a, 600);
+  await client.lease(600, { timeout: 60_000 });
+  await assert.rejects(client.tryLock("name"), { name: "UnavailableError" });
 });

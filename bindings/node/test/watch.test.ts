@@ -1,14 +1,15 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import type { ClientOptions, WatchOptions } from "../src";
 import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { Kind } from "../src/transport/wire";
-import { type FakeNode, setUp } from "./fake-node";
+import { FakeNode, setUp, skipTime } from "./fake-node";
 
 /** Accepts the next watch at revision 10, after a progress notification that is not the watch's. */
-async function accept(node: FakeNode) {
+async function accept(node: FakeNode, header: pb.DeepPartial<pb.ResponseHeader> = { revision: 10 }) {
   const open = await node.next(undefined, Kind.StreamOpen);
   assert.deepEqual(pb.WatchStreamOptions.decode(open.record.payload), { requireLeader: true, chunks: true });
   let request: pb.WatchCreateRequest | undefined;
@@ -17,9 +18,9 @@ async function accept(node: FakeNode) {
   const send = (response: pb.DeepPartial<pb.WatchResponse>) =>
     open.reply(pb.WatchResponse, response, Kind.StreamMessage);
   send({ watchId: -1, header: { revision: 99 } });
-  send({ created: true, header: { revision: 10 } });
+  send({ created: true, header });
   const noLeader = () => open.fail(14, Text.noLeader, Kind.StreamClose);
-  return { start: Number(request.startRevision), token: open.token, send, noLeader };
+  return { start: Number(request.startRevision), token: open.token, peer: open.peer, send, noLeader };
 }
 
 async function startWatch(t: TestContext, options: WatchOptions = {}, clientOptions: ClientOptions = {}) {
@@ -106,4 +107,62 @@ test("calls leave a member that a watch has found without a leader", async (t) =
   stream.noLeader();
   (await b.next(methods.range)).send({});
   assert.equal(await get, undefined);
+});
+
+for (const revision of [11, 12]) {
+  test(`behind its last revision 12, a watch ${revision < 12 ? "fails" : "waits"} if the cluster is at ${revision}`, async (t) => {
+    const { a, b, stream, revisions } = await startWatch(t);
+    stream.send({ events: events(12) });
+    stream.send({ canceled: true, cancelReason: "rpc error: code = Unavailable desc = etcdserver: server stopped" });
+    const second = await accept(a);
+    const read = await a.next(methods.range);
+    assert.equal(pb.RangeRequest.decode(read.record.payload).serializable, false);
+    read.reply(pb.RangeResponse, { header: { revision } });
+    assert.deepEqual([await revisions(), b.inbox], [[12], []]);
+    if (revision < 12) return assert.rejects(revisions(), /gone back from revision 12 to 11/);
+    await setTimeout(20);
+    second.send({ events: events(13) });
+    assert.deepEqual(await revisions(), [13]);
+  });
+}
+
+test("a watch fails if its endpoint leads to another cluster, although old members are only silent", async (t) => {
+  const { a, b, stream, revisions } = await startWatch(t);
+  b.stop();
+  a.clusterId = 2n;
+  stream.noLeader();
+  await assert.rejects(revisions(), { name: "RefusedError", message: /another cluster/ });
+});
+
+test("a watch uses the watch port if it can, and otherwise the request port", async (t) => {
+  const stopped = await FakeNode.start(t);
+  stopped.stop();
+  for (const advertised of [{}, { native: stopped.endpoint }, { watch: stopped.endpoint }]) {
+    const { a, client } = await setUp(t);
+    a.advertised = advertised;
+    const [, { peer }] = await Promise.all([client.watch("k"), accept(a)]);
+    assert.deepEqual(a.handedOver, Object.keys(advertised).length ? [peer] : []);
+  }
+});
+
+test("a watch port of another cluster is replaced by the request port", async (t) => {
+  const { a, b, client } = await setUp(t, { discover: false });
+  a.advertised = { watch: b.endpoint };
+  const [, , { peer }] = await Promise.all([client.watch("k"), accept(b, { clusterId: 2n }), accept(a)]);
+  assert.deepEqual(a.handedOver, [peer]);
+});
+
+test("at an older node, a watch uses the watch port, or fails with its address", async (t) => {
+  const { a, b, client } = await setUp(t, { discover: false });
+  a.handOver = false;
+  a.advertised = { native: b.endpoint, watch: b.endpoint };
+  const [watch] = await Promise.all([client.watch("k"), accept(b)]);
+  const hello = a.automatic.get(methods.hello.number)!;
+  let attempts = 0;
+  a.automatic.set(methods.hello.number, (request) => {
+    if (++attempts === 2) skipTime(t, 5000);
+    hello(request);
+  });
+  b.stop();
+  await assert.rejects(watch.batches().next(), { name: "RefusedError", message: new RegExp(b.endpoint.slice(6)) });
 });

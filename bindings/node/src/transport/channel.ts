@@ -41,28 +41,42 @@ interface Call {
   recorded: boolean;
 }
 
+/** A channel, or a view of it under a namespace. */
+export type Caller = Pick<Channel, "call">;
+
 export class Channel {
   readonly login: Login;
   readonly #links: Failover<Link>;
   #closing?: ClosedError;
   readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {})).session);
 
+  /** @param main The channel whose token this one borrows, and which refreshes the list of members for both. */
   constructor(
     readonly cluster: Cluster,
-    private readonly options: ChannelOptions,
+    readonly options: ChannelOptions,
+    main?: Channel,
   ) {
     const { credentials } = options;
-    this.#links = new Failover(cluster, (address, deadline) => cluster.connectForCalls(address, deadline));
+    this.#links = new Failover(cluster, (target) => cluster.link(target));
+    let borrowed: string | undefined;
     this.login = new Login(
       credentials &&
         (async () => {
+          if (main?.login.token && main.login.token !== borrowed) return (borrowed = main.login.token);
           const { token } = await this.call(methods.authenticate, credentials);
           await this.#discover(token);
           return token;
         }),
     );
+    if (main) return;
     const timer = setInterval(() => void this.#discover(this.login.token ?? ""), DISCOVERY_MILLISECONDS).unref();
     onAbort(cluster.closed, () => clearInterval(timer));
+  }
+
+  /** Starts to connect. If that fails, the next call tries again and reports the cause. */
+  prepare(): void {
+    if (this.#links.current) return;
+    this.cluster.within(this.options.timeout, (deadline) => this.#links.connect(deadline)).catch(ignore);
   }
 
   deadline({ timeout = this.options.timeout, signal }: CallOptions): Deadline {

@@ -2,14 +2,13 @@
 import { Deadline, ignore, onAbort } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import * as pb from "../generated/etcd";
-import { type Address, formatAddress, reachable } from "./addresses";
+import { type Address, formatAddress, parseAddress, reachable, resolve, shuffled, type Target } from "./addresses";
 import { Connection } from "./connection";
-import type { CurveKeys } from "./curve";
 import { methods } from "./methods";
-import { dial } from "./socket";
+import type { Dialer } from "./socket";
 import { Kind } from "./wire";
 
-const HELLO: pb.HelloRequest = { protocol: 1, client: "kvorum-node", chunks: true };
+export const CONNECT_MILLISECONDS = 2000;
 
 /** A connection to a request port, and the node's response to Hello. */
 export interface Link {
@@ -22,14 +21,21 @@ export class Cluster {
   #id?: bigint;
   #lastRequestId = 0;
   #discovered: Address[] = [];
-  readonly #watchAddresses = new Map<string, Address>();
+  readonly #memberIds = new Map<string, bigint>();
+  /** The endpoints whose port is not the one that their member advertises. */
+  readonly forwarded = new Set<string>();
+  /** Where a new connection goes, unless it has failed there: at first to a given endpoint, then to the last one used. */
+  preferred: Address & { ip?: string };
 
   constructor(
-    private readonly seeds: Address[],
+    readonly seeds: Address[],
     private readonly discover: boolean,
-    private readonly curve: CurveKeys | undefined,
+    readonly spread: boolean,
+    private readonly dialer: Dialer,
     readonly closed: AbortSignal,
-  ) {}
+  ) {
+    [this.preferred] = spread ? shuffled(seeds) : seeds;
+  }
 
   /** The request ports by name, the configured ones first. */
   get addresses(): Map<string, Address> {
@@ -38,10 +44,7 @@ export class Cluster {
 
   /** All names of the member with this name. A configured address can differ from the advertised one. */
   aliases(name: string): string[] {
-    const identity = (each: string) => {
-      const watch = this.#watchAddresses.get(each);
-      return watch ? formatAddress(watch) : each;
-    };
+    const identity = (each: string) => this.#memberIds.get(each) ?? each;
     return [...this.addresses.keys()].filter((each) => identity(each) === identity(name));
   }
 
@@ -49,25 +52,55 @@ export class Cluster {
     return ++this.#lastRequestId;
   }
 
-  async connectForCalls(address: Address, deadline: Deadline): Promise<Link> {
-    const connection = await this.#connect(address, deadline);
+  /** Runs one step of making a connection. */
+  async within<T>(timeout: number, step: (deadline: Deadline) => Promise<T>): Promise<T> {
+    const deadline = new Deadline(timeout, this.closed);
     try {
-      return { connection, address, hello: await this.greet(connection, address, "", deadline) };
-    } catch (error) {
-      connection.close("Hello failed");
-      if (error instanceof RefusedError) throw error;
-      throw new UnavailableError(Code.Unavailable, `cannot use ${connection.name}: ${messageOf(error)}`);
+      return await step(deadline);
+    } finally {
+      deadline.clear();
     }
   }
 
+  resolve(address: Address, deadline: Deadline): Promise<Target[]> {
+    return deadline
+      .wait(() => resolve(address, this.spread))
+      .catch((error) => {
+        throw new UnavailableError(
+          Code.Unavailable,
+          `cannot connect to ${formatAddress(address)}: ${messageOf(error)}`,
+        );
+      });
+  }
+
+  /** Connects to a request port. With `watches`, it asks the node to pass the connection to its watch process. */
+  link(target: Target, watches = false): Promise<Link> {
+    return this.within(CONNECT_MILLISECONDS, async (deadline) => {
+      const connection = await this.connect(target, deadline);
+      try {
+        return { connection, address: target, hello: await this.greet(connection, target, "", deadline, watches) };
+      } catch (error) {
+        connection.close("Hello failed");
+        if (error instanceof RefusedError) throw error;
+        throw new UnavailableError(Code.Unavailable, `cannot use ${connection.name}: ${messageOf(error)}`);
+      }
+    });
+  }
+
   /** Sends Hello, and learns the members from the response. */
-  async greet(connection: Connection, address: Address, token: string, deadline: Deadline): Promise<pb.HelloResponse> {
+  async greet(
+    connection: Connection,
+    address: Address,
+    token: string,
+    deadline: Deadline,
+    watches = false,
+  ): Promise<pb.HelloResponse> {
     const hello = await deadline.promise<pb.HelloResponse>((resolve, fail) =>
       connection.start({
         method: methods.hello.number,
         kind: Kind.Call,
         id: this.nextId(),
-        payload: pb.HelloRequest.encode(HELLO).finish(),
+        payload: pb.HelloRequest.encode({ protocol: 1, client: "kvorum-node", chunks: true, watches }).finish(),
         token,
         movable: true,
         receive: (payload) => resolve(pb.HelloResponse.decode(payload)),
@@ -78,48 +111,44 @@ export class Cluster {
     return hello;
   }
 
-  /** Connects to the watch port of the node whose request port is at `address`. */
-  async connectForWatches(address: Address, deadline: Deadline): Promise<Connection> {
-    const name = formatAddress(address);
-    if (!this.#watchAddresses.has(name)) (await this.connectForCalls(address, deadline)).connection.close("done");
-    const watch = this.#watchAddresses.get(name);
-    if (!watch) throw new UnavailableError(Code.Unavailable, `${name} has not published its watch port`);
-    try {
-      return await this.#connect(watch, deadline);
-    } catch (error) {
-      this.#watchAddresses.delete(name); // The node may have restarted with another port.
-      throw error;
-    }
-  }
-
-  /** Throws if a response comes from another cluster than the first one did. */
-  checkId(header: pb.ResponseHeader | undefined): void {
+  /** Throws if a response from `source` comes from another cluster than the first one did. */
+  checkId(source: string, header: pb.ResponseHeader | undefined): void {
     if (!header?.clusterId) return;
     this.#id ??= header.clusterId;
-    if (header.clusterId !== this.#id) {
-      throw new Error(`it belongs to cluster ${header.clusterId.toString(16)}, not ${this.#id.toString(16)}`);
-    }
+    if (header.clusterId === this.#id) return;
+    const ids = `its cluster ID is ${header.clusterId.toString(16)}, not ${this.#id.toString(16)}`;
+    throw new RefusedError(Code.FailedPrecondition, `${source} belongs to another cluster: ${ids}`);
+  }
+
+  async connect(target: Target, deadline: Deadline): Promise<Connection> {
+    const socket = await this.dialer.dial(target, deadline);
+    let unsubscribe = ignore;
+    const connection = new Connection(socket, formatAddress(target), () => unsubscribe());
+    unsubscribe = onAbort(this.closed, () => connection.close("the client was closed"));
+    return connection;
   }
 
   #learn(source: Address, hello: pb.HelloResponse): void {
-    this.checkId(hello.header);
+    const name = formatAddress(source);
+    this.checkId(name, hello.header);
     const members: Address[] = [];
     for (const member of hello.members.filter((each) => each.native && each.watch)) {
       const address = reachable(member.native, source);
-      const watch = reachable(member.watch, source);
-      if (member.memberId === hello.header?.memberId) this.#watchAddresses.set(formatAddress(source), watch);
-      this.#watchAddresses.set(formatAddress(address), watch);
+      this.#memberIds.set(formatAddress(address), member.memberId);
       members.push(address);
+    }
+    const own = ownEndpoints(hello);
+    if (own) {
+      this.#memberIds.set(name, own.memberId);
+      if (parseAddress(own.native).port === source.port) this.forwarded.delete(name);
+      else this.forwarded.add(name);
     }
     // A node shows only itself to a client that has not logged in, which says nothing about the others.
     if (this.discover && members.length > 1) this.#discovered = members;
   }
+}
 
-  async #connect(address: Address, deadline: Deadline): Promise<Connection> {
-    const socket = await dial(address, this.curve, deadline);
-    let unsubscribe = ignore;
-    const connection = new Connection(socket, formatAddress(address), () => unsubscribe());
-    unsubscribe = onAbort(this.closed, () => connection.close("the client was closed"));
-    return connection;
-  }
+/** The endpoints of the member that has responded, if it has published them. */
+export function ownEndpoints({ members, header }: pb.HelloResponse): pb.Endpoint | undefined {
+  return members.find((each) => each.memberId === header?.memberId && each.native && each.watch);
 }

@@ -1,15 +1,16 @@
 /** Keeps one connection to some member, and chooses the next member when it fails. */
-import { backoff, Deadline, shared, sleep } from "../deadline";
-import { type KvorumError, RefusedError } from "../errors";
-import type { Address } from "./addresses";
-import type { Cluster } from "./cluster";
+import { backoff, type Deadline, shared, sleep } from "../deadline";
+import { Code, type KvorumError, RefusedError } from "../errors";
+import { type Address, formatAddress, shuffled, type Target } from "./addresses";
+import { type Cluster, CONNECT_MILLISECONDS } from "./cluster";
 import type { Connection } from "./connection";
 
-const CONNECT_MILLISECONDS = 2000;
 const HEALTHY_MILLISECONDS = 5000;
 
 interface Failure {
   error: unknown;
+  /** Whether no connection was made, as opposed to one that has failed later. */
+  unreached: boolean;
   count: number;
   at: number;
   retryAt: number;
@@ -20,22 +21,24 @@ export class Failover<T extends { connection: Connection }> {
   onFailure?: (name: string, error: KvorumError) => void;
   #current?: T;
   #currentName = "";
-  #lastError: unknown;
+  lastError: unknown;
   readonly #failures = new Map<string, Failure>();
+  /** For each endpoint, when its IP addresses were last tried. */
+  readonly #tried = new Map<string, Map<string, number>>();
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly open: (address: Address, deadline: Deadline) => Promise<T>,
+    private readonly open: (target: Target) => Promise<T>,
   ) {}
 
   get current(): T | undefined {
     return this.#current?.connection.usable ? this.#current : undefined;
   }
 
-  /** Tries members until one accepts, all refuse, or the deadline passes. */
+  /** Tries members until one accepts, none ever will, or the deadline passes. */
   async connect(deadline: Deadline): Promise<T> {
     while (!this.current) {
-      deadline.cause = this.#lastError ?? deadline.cause;
+      deadline.cause = this.lastError ?? deadline.cause;
       await deadline.wait(this.#tryNext);
     }
     return this.current;
@@ -50,35 +53,74 @@ export class Failover<T extends { connection: Connection }> {
   }
 
   readonly #tryNext = shared(async () => {
-    const failedAt = (name: string) => this.#failures.get(name)?.at ?? 0;
-    const [name, address] = [...this.cluster.addresses].reduce((a, b) => (failedAt(b[0]) < failedAt(a[0]) ? b : a));
+    const [name, address] = this.#choose();
     const failure = this.#failures.get(name);
     if (failure) await sleep(failure.retryAt - performance.now(), this.cluster.closed);
-    const deadline = new Deadline(CONNECT_MILLISECONDS, this.cluster.closed);
     try {
-      const opened = await this.open(address, deadline);
+      const opened = await this.#openAny(name, address);
       const since = performance.now();
       opened.connection.onFailure = (error) => {
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
         this.#fail(name, error);
         this.onFailure?.(name, error);
       };
-      if (!opened.connection.usable) this.#fail(name, this.#lastError);
+      if (!opened.connection.usable) this.#fail(name, this.lastError);
       this.#current = opened;
       this.#currentName = name;
     } catch (error) {
-      this.#fail(name, error);
-      const names = [...this.cluster.addresses.keys()];
-      if (names.every((each) => this.#failures.get(each)?.error instanceof RefusedError)) throw error;
-    } finally {
-      deadline.clear();
+      this.#fail(name, error, true);
+      const refusal = this.#refusal();
+      if (refusal) throw refusal;
     }
   });
 
-  #fail(name: string, error: unknown): void {
+  /** An endpoint that has not failed, or else the one whose failure is oldest. */
+  #choose(): [string, Address] {
+    const { addresses, preferred, spread } = this.cluster;
+    const rank = (name: string) => this.#failures.get(name)?.at ?? (name === formatAddress(preferred) ? -1 : 0);
+    return (spread ? shuffled([...addresses]) : [...addresses]).reduce((a, b) => (rank(b[0]) < rank(a[0]) ? b : a));
+  }
+
+  /** Tries each IP address of an endpoint. The one that was used last, and so has failed, comes last. */
+  async #openAny(name: string, address: Address): Promise<T> {
+    const { cluster } = this;
+    const targets = await cluster.within(CONNECT_MILLISECONDS, (deadline) => cluster.resolve(address, deadline));
+    const before = this.#tried.get(name);
+    const tried = new Map(targets.map(({ ip }) => [ip, before?.get(ip) ?? 0]));
+    this.#tried.set(name, tried);
+    const rank = ({ ip }: Target) => tried.get(ip) || (ip === cluster.preferred.ip ? -1 : 0);
+    const errors: unknown[] = [];
+    for (const target of targets.sort((a, b) => rank(a) - rank(b))) {
+      tried.set(target.ip, performance.now());
+      try {
+        const opened = await this.open(target);
+        cluster.preferred = target;
+        return opened;
+      } catch (error) {
+        errors.push(error);
+      }
+    }
+    // An address at which nothing listens, as is common for IPv6, must not hide the answer of another.
+    throw errors.find((error) => error instanceof RefusedError) ?? errors[0];
+  }
+
+  /**
+   * The error to give up with, once no endpoint can be used: all refuse, or a given one is unsuitable, like that of
+   * another cluster. The discovered members of a replaced or forwarded cluster never answer, so they are not awaited.
+   */
+  #refusal(): RefusedError | undefined {
+    const failures = [...this.cluster.addresses.keys()].map((name) => this.#failures.get(name));
+    if (!failures.every((each) => each?.unreached)) return undefined;
+    if (failures.every((each) => each?.error instanceof RefusedError)) return this.lastError as RefusedError;
+    return this.cluster.seeds
+      .map((seed) => this.#failures.get(formatAddress(seed))?.error)
+      .find((error): error is RefusedError => error instanceof RefusedError && error.code === Code.FailedPrecondition);
+  }
+
+  #fail(name: string, error: unknown, unreached = false): void {
     const count = (this.#failures.get(name)?.count ?? 0) + 1;
     const at = performance.now();
-    this.#failures.set(name, { error, count, at, retryAt: at + backoff(count) });
-    this.#lastError = error;
+    this.#failures.set(name, { error, unreached, count, at, retryAt: at + backoff(count) });
+    this.lastError = error;
   }
 }

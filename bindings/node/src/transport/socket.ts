@@ -1,10 +1,13 @@
 /** Connects ZeroMQ sockets. */
-import { lookup } from "node:dns/promises";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { Dealer } from "zeromq";
 import { Deadline } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
-import { type Address, formatAddress } from "./addresses";
+import { formatAddress, type Target } from "./addresses";
 import type { CurveKeys } from "./curve";
+
+/** ZeroMQ cannot drop the calls that it has taken, so a slow link must not let it collect many. */
+const QUEUED_BATCHES = 32;
 
 export interface Socket {
   dealer: Dealer;
@@ -12,61 +15,78 @@ export interface Socket {
   ended: Promise<Error>;
 }
 
-/** Resolves once the ZMTP handshake has succeeded. The socket never reconnects. */
-export async function dial(address: Address, curve: CurveKeys | undefined, deadline: Deadline): Promise<Socket> {
-  let dealer: Dealer | undefined;
-  try {
-    // libzmq would resolve the name on its only I/O thread, and delay the heartbeats of all connections.
-    const found = await deadline.wait(() => lookup(address.host, { all: true }));
-    const { address: host, family } = found.find((each) => each.family === 4) ?? found[0];
-    dealer = new Dealer({
+/** Makes the sockets of one client. */
+export class Dialer {
+  readonly #monitors = new Set<Promise<void>>();
+
+  constructor(private readonly curve: CurveKeys | undefined) {}
+
+  /** Resolves once the ZMTP handshake has succeeded. The socket never reconnects. */
+  async dial(target: Target, deadline: Deadline): Promise<Socket> {
+    let dealer: Dealer | undefined;
+    try {
+      return await deadline.promise((resolve, reject) => {
+        const socket = (dealer = this.#dealer(target));
+        const ended = new Promise<Error>((end) => {
+          const reading = monitor(socket, () => resolve({ dealer: socket, ended }), end).catch(end);
+          this.#monitors.add(reading);
+          void reading.then(() => this.#monitors.delete(reading));
+        });
+        void ended.then(reject);
+        socket.connect(`tcp://${formatAddress({ host: target.ip, port: target.port })}`);
+      });
+    } catch (error) {
+      dealer?.close();
+      const message = `cannot connect to ${formatAddress(target)}: ${messageOf(error)}`;
+      if (error instanceof RefusedError) throw new RefusedError(error.code, message);
+      throw new UnavailableError(Code.Unavailable, message);
+    }
+  }
+
+  /**
+   * Resolves when all sockets are closed and no read is pending. zeromq.js aborts the process if a worker thread ends
+   * before that. A monitor must end by itself, because libzmq blocks on an event that nobody can receive.
+   */
+  async released(): Promise<void> {
+    await Promise.all(this.#monitors);
+    await nextTurn();
+  }
+
+  #dealer({ ip }: Target): Dealer {
+    const { curve } = this;
+    return new Dealer({
       reconnectInterval: -1,
       immediate: true,
       linger: 0,
+      sendHighWaterMark: QUEUED_BATCHES,
       receiveHighWaterMark: 0,
       heartbeatInterval: 500,
       heartbeatTimeout: 2000,
       heartbeatTimeToLive: 10_000,
-      ipv6: family === 6,
+      ipv6: ip.includes(":"),
       ...(curve && {
         curveServerKey: curve.serverKey,
         curvePublicKey: curve.publicKey,
         curveSecretKey: curve.secretKey,
       }),
     });
-    const socket = dealer;
-    return await deadline.promise((resolve, reject) => {
-      const ended = monitor(socket, () => resolve({ dealer: socket, ended }));
-      void ended.then(reject);
-      socket.connect(`tcp://${formatAddress({ host, port: address.port })}`);
-    });
-  } catch (error) {
-    dealer?.close();
-    const message = `cannot connect to ${formatAddress(address)}: ${messageOf(error)}`;
-    if (error instanceof RefusedError) throw new RefusedError(error.code, message);
-    throw new UnavailableError(Code.Unavailable, message);
   }
 }
 
 /** Reads the socket's events until it is closed. */
-function monitor(dealer: Dealer, onHandshake: () => void): Promise<Error> {
-  const { events } = dealer;
-  return new Promise((end) => {
-    const read = async () => {
-      for await (const event of events) {
-        if (event.type === "handshake") {
-          onHandshake();
-        } else if (event.type === "handshake:error:auth" && event.error.status === 400) {
-          end(new RefusedError(Code.PermissionDenied, "the node does not allow this client's CURVE key"));
-        } else if (event.type.startsWith("handshake:error")) {
-          end(new Error("the handshake failed; check the port and the CURVE keys"));
-        } else if (event.type === "disconnect") {
-          end(new Error("the connection ended"));
-        } else if (event.type === "close") {
-          end(new Error("the connection was refused"));
-        }
-      }
-    };
-    read().then(() => end(new Error("the socket was closed")), end);
-  });
+async function monitor(dealer: Dealer, onHandshake: () => void, end: (reason: Error) => void): Promise<void> {
+  for await (const event of dealer.events) {
+    if (event.type === "handshake") {
+      onHandshake();
+    } else if (event.type === "handshake:error:auth" && event.error.status === 400) {
+      end(new RefusedError(Code.PermissionDenied, "the node does not allow this client's CURVE key"));
+    } else if (event.type.startsWith("handshake:error")) {
+      end(new Error("the handshake failed; check the port and the CURVE keys"));
+    } else if (event.type === "disconnect") {
+      end(new Error("the connection ended"));
+    } else if (event.type === "close") {
+      end(new Error("the connection was refused"));
+    }
+  }
+  end(new Error("the socket was closed"));
 }

@@ -1,0 +1,84 @@
+/** Chooses the way to a member's watch process: docs/protocol.md, "Watches on the request port". */
+import { ignore } from "../deadline";
+import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
+import type * as pb from "../generated/etcd";
+import { formatAddress, reachable, type Target } from "./addresses";
+import { type Cluster, CONNECT_MILLISECONDS, ownEndpoints } from "./cluster";
+import type { Connection } from "./connection";
+
+const WATCH_PORT_MILLISECONDS = 1000;
+/** A watch port that is unreachable for less than this may belong to a node that is starting. */
+const GRACE_MILLISECONDS = 5000;
+
+export interface WatchLink {
+  connection: Connection;
+  /** Throws if a response comes from another cluster. A watch port has no Hello that would show it earlier. */
+  checkId(header: pb.ResponseHeader | undefined): void;
+}
+
+export class WatchPorts {
+  /** The watch addresses that have led to another cluster, with the error. */
+  readonly #misleading = new Map<string, unknown>();
+  /** For an endpoint without the hand-over: since when each attempt has failed at its watch port. */
+  readonly #unreachableSince = new Map<string, number>();
+
+  constructor(private readonly cluster: Cluster) {}
+
+  /** Asks for the watch address every time, because a balancer can lead to another member every time. */
+  async connect(target: Target): Promise<WatchLink> {
+    const { cluster } = this;
+    const name = formatAddress(target);
+    const unreachableSince = this.#unreachableSince.get(name);
+    this.#unreachableSince.delete(name);
+    if (!cluster.forwarded.has(name)) {
+      const { connection, hello } = await cluster.link(target);
+      connection.close("done");
+      if (!cluster.forwarded.has(name)) {
+        const direct = await this.#watchPort(target, hello, WATCH_PORT_MILLISECONDS).catch(ignore);
+        if (direct) return direct;
+      }
+    }
+    const { connection, hello } = await cluster.link(target, true);
+    if (hello.watches) return { connection, checkId: ignore };
+    connection.close("done");
+    try {
+      return await this.#watchPort(target, hello, CONNECT_MILLISECONDS);
+    } catch (error) {
+      const since = unreachableSince ?? performance.now();
+      this.#unreachableSince.set(name, since);
+      const message = `${name} serves watches only on its watch port: ${messageOf(error)}`;
+      if (performance.now() - since < GRACE_MILLISECONDS) throw new UnavailableError(Code.Unavailable, message);
+      throw new RefusedError(Code.FailedPrecondition, message);
+    }
+  }
+
+  async #watchPort(source: Target, hello: pb.HelloResponse, timeout: number): Promise<WatchLink> {
+    const { cluster } = this;
+    const own = ownEndpoints(hello);
+    if (!own) throw new Error("it has not published the address");
+    const address = reachable(own.watch, source);
+    const name = formatAddress(address);
+    if (this.#misleading.has(name)) throw this.#misleading.get(name);
+    const checkId = (header: pb.ResponseHeader | undefined) => {
+      try {
+        cluster.checkId(name, header);
+      } catch (error) {
+        this.#misleading.set(name, error);
+        throw error;
+      }
+    };
+    return cluster.within(timeout, async (deadline) => {
+      const targets =
+        address.host === source.host ? [{ ...address, ip: source.ip }] : await cluster.resolve(address, deadline);
+      let failure: unknown;
+      for (const target of targets) {
+        try {
+          return { connection: await cluster.connect(target, deadline), checkId };
+        } catch (error) {
+          failure = error;
+        }
+      }
+      throw failure;
+    });
+  }
+}
