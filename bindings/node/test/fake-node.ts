@@ -37,6 +37,7 @@ export class FakeNode {
   sessions = true;
   cancellation = true;
   clusterId = 1n;
+  leader = 1n;
   /** Whether it serves watches on the request port. */
   handOver = true;
   /** The addresses that it advertises in place of its own. */
@@ -53,6 +54,7 @@ export class FakeNode {
       methods.sessionOpen.number,
       (request) => request.reply(pb.SessionOpenResponse, { session: Buffer.from(`s${++this.sessionsOpened}`) }),
     ],
+    [methods.status.number, (request) => request.reply(pb.StatusResponse, { leader: this.leader })],
     [methods.sessionClose.number, (request) => request.send({})],
     [methods.authenticate.number, (request) => request.reply(pb.AuthenticateResponse, { token: `t${++this.logins}` })],
   ]);

@@ -81,6 +81,16 @@ test("a silent node is left when a deadline passes", async (t) => {
   await patient;
 });
 
+test("a node without a leader is left when a deadline passes, although it answers other calls", async (t) => {
+  const { a, b, client } = await setUp(t);
+  a.leader = 0n;
+  const patient = client.get("k");
+  await a.next();
+  await assert.rejects(client.get("k", { timeout: 1 }));
+  (await b.next()).send({});
+  await patient;
+});
+
 test("an unsupported version, a wrong password and a large request are refused at once", async (t) => {
   const { a, client } = await setUp(t, { user: "ada", password: "wrong" });
   const hello = a.automatic.get(methods.hello.number)!;

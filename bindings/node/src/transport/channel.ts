@@ -1,5 +1,5 @@
 /** Makes calls, and decides after each failed attempt whether to resend: the table in docs/protocol.md. */
-import { backoff, type CallOptions, Deadline, ignore, onAbort } from "../deadline";
+import { backoff, type CallOptions, Deadline, ignore, onAbort, shared } from "../deadline";
 import {
   AmbiguousError,
   type ClosedError,
@@ -112,7 +112,7 @@ export class Channel {
         }
       }
     } catch (error) {
-      if (deadline.timedOut) this.#leaveIfStalled();
+      if (deadline.timedOut) this.#leaveIfUseless();
       throw this.#classify(call, error, options.signal);
     } finally {
       deadline.clear();
@@ -217,10 +217,18 @@ export class Channel {
     });
   }
 
-  #leaveIfStalled(): void {
+  #leaveIfUseless(): void {
     const connection = this.#links.current?.connection;
     if (connection?.stalled) connection.abandon(new UnavailableError(Code.Unavailable, "the node does not respond"));
+    else if (connection) this.#leaveIfLeaderless().catch(ignore);
   }
+
+  /** Such a member still answers serializable reads, and fails the others only after the deadline of many callers. */
+  readonly #leaveIfLeaderless = shared(async () => {
+    const connection = this.#links.current?.connection;
+    const { leader } = await this.call(methods.status, methods.status.request.create());
+    if (!leader) connection?.abandon(new UnavailableError(Code.Unavailable, Text.noLeader));
+  });
 
   /** Refreshes the list of members. After a failure the old list stays, until the next refresh. */
   async #discover(token: string): Promise<void> {
