@@ -55,3 +55,19 @@ test("a worker can end at once after close(), also while it connects", async (t)
   const [error] = (await once(new Worker(source, { eval: true }), "error")) as [Error];
   assert.equal(error.message, "the task has failed");
 });
+
+test("a worker with an open client can be terminated", async (t) => {
+  const { a } = await setUp(t);
+  const kvs = [0, 255, 256, 3 << 20].map((size) => ({ key: Buffer.from("k"), value: Buffer.alloc(size, size) }));
+  let calls = 0;
+  a.automatic.set(methods.range.number, (request) => request.reply(methods.range.response, { kvs: [kvs[calls++]] }));
+  const source = `
+    const { Client } = require(${JSON.stringify(require.resolve("../src"))});
+    const client = new Client({ endpoints: "${a.endpoint}" });
+    Promise.all([1, 2, 3, 4].map((size) => client.get("k".repeat(100 * size)))).then((found) =>
+      require("node:worker_threads").parentPort.postMessage(found.map((kv) => kv.value)));`;
+  const worker = new Worker(source, { eval: true });
+  const [values] = (await once(worker, "message")) as [Uint8Array[]];
+  assert.ok(kvs.every((kv, at) => kv.value.equals(values[at])));
+  assert.equal(await worker.terminate(), 1);
+});

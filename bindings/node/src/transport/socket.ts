@@ -1,16 +1,18 @@
 /** Connects ZeroMQ sockets. */
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { isMainThread } from "node:worker_threads";
 import { Dealer } from "zeromq";
 import { Deadline } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import { formatAddress, type Target } from "./addresses";
 import type { CurveKeys } from "./curve";
+import { PlainDealer } from "./plain-dealer";
 
 /** ZeroMQ cannot drop the calls that it has taken, so a slow link must not let it collect many. */
 const QUEUED_BATCHES = 32;
 
 export interface Socket {
-  dealer: Dealer;
+  dealer: Dealer | PlainDealer;
   /** Resolves with the reason when the connection has ended. */
   ended: Promise<Error>;
 }
@@ -23,16 +25,21 @@ export class Dialer {
 
   /** Resolves once the ZMTP handshake has succeeded. The socket never reconnects. */
   async dial(target: Target, deadline: Deadline): Promise<Socket> {
-    let dealer: Dealer | undefined;
+    let dealer: Socket["dealer"] | undefined;
     try {
       return await deadline.promise((resolve, reject) => {
-        const socket = (dealer = this.#dealer(target));
-        const ended = new Promise<Error>((end) => {
-          const reading = monitor(socket, () => resolve({ dealer: socket, ended }), end).catch(end);
-          this.#monitors.add(reading);
-          void reading.then(() => this.#monitors.delete(reading));
-        });
+        let end: (reason: Error) => void = reject;
+        const ended = new Promise<Error>((settle) => (end = settle));
         void ended.then(reject);
+        const onHandshake = () => resolve({ dealer: socket, ended });
+        const socket: Socket["dealer"] = (dealer =
+          isMainThread || this.curve
+            ? this.#dealer(target)
+            : new PlainDealer(target.ip, target.port, onHandshake, end));
+        if (socket instanceof PlainDealer) return;
+        const reading = monitor(socket, onHandshake, end).catch(end);
+        this.#monitors.add(reading);
+        void reading.then(() => this.#monitors.delete(reading));
         socket.connect(`tcp://${formatAddress({ host: target.ip, port: target.port })}`);
       });
     } catch (error) {
