@@ -86,17 +86,18 @@ class Client(BrowseMethods):
     (kvorum.core.api). If a task is cancelled while it waits for a write, the write may or may not have been applied.
 
     Args:
-      endpoints, timeout, discover, shuffle, dial_timeout, user, password, curve_server_key, curve_client_key,
+      endpoints, timeout, discover, spread, dial_timeout, user, password, curve_server_key, curve_client_key,
         exactly_once: as for kvorum.sync.Client.
     """
 
+    @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
         endpoints: str | Iterable[str] = "127.0.0.1:2381",
         *,
         timeout: float = TIMEOUT_SECONDS,
         discover: bool = True,
-        shuffle: bool = True,
+        spread: bool = True,
         dial_timeout: float = DIAL_SECONDS,
         user: str | None = None,
         password: str | None = None,
@@ -109,7 +110,7 @@ class Client(BrowseMethods):
             endpoints,
             Random(),
             discover=discover,
-            shuffle=shuffle,
+            spread=spread,
             dial_seconds=positive(dial_timeout),
             login=Login.of(user, password),
             exactly_once=exactly_once,

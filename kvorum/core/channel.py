@@ -119,13 +119,13 @@ class Channel:
         rng: Random,
         *,
         discover: bool,
-        shuffle: bool,
+        spread: bool,
         dial_seconds: float,
         login: Login | None,
         exactly_once: bool,
     ) -> Channel:
         """Create a channel from endpoint strings. Raises ValueError if one is malformed."""
-        listed = Endpoints(parse(endpoints), rng, shuffle=shuffle)
+        listed = Endpoints(parse(endpoints), rng, spread=spread)
         return cls(listed, rng, discover=discover, dial_seconds=dial_seconds, login=login, exactly_once=exactly_once)
 
     # ---- the caller's side

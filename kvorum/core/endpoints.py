@@ -113,11 +113,11 @@ class _Endpoint:
 class Endpoints:
     """The endpoint list, with the round-robin position and each endpoint's backoff."""
 
-    def __init__(self, addresses: Iterable[str], rng: Random, *, shuffle: bool = True) -> None:
+    def __init__(self, addresses: Iterable[str], rng: Random, *, spread: bool = True) -> None:
         self._rng = rng
         self._list = [_Endpoint(address) for address in addresses]
         self._turn = 0
-        self._shuffle = shuffle
+        self._spread = spread
         self._draw()
 
     def __len__(self) -> int:
@@ -178,7 +178,7 @@ class Endpoints:
         return "; ".join(f"{e.address}: {e.reason}" for e in self._list if e.reason)
 
     def _draw(self) -> None:
-        if self._shuffle and self._list:
+        if self._spread and self._list:
             self._turn = self._rng.randrange(len(self._list))
 
     def _find(self, address: str) -> _Endpoint:

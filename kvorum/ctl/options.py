@@ -106,7 +106,7 @@ class Settings:
                 endpoints,
                 timeout=self.command_timeout,
                 discover=False,
-                shuffle=False,
+                spread=False,
                 dial_timeout=self.dial_timeout,
                 user=login.name if login else None,
                 password=login.password if login else None,

@@ -106,7 +106,7 @@ class Client(WatchMethods, BrowseMethods):
         A node's etcd client port also works, as "host:port" or "http://host:port", unless it requires TLS.
       timeout: the default timeout of a call, in seconds.
       discover: also use the other members of the cluster. False: use the listed endpoints only.
-      shuffle: start with a random endpoint, so that clients spread over the cluster. False: start with the first.
+      spread: start with a random endpoint, so that clients spread over the cluster. False: start with the first.
       dial_timeout: seconds to wait for an endpoint before the next one is tried.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
         token is refused. With a wrong password, every call fails with AuthFailed.
@@ -119,13 +119,14 @@ class Client(WatchMethods, BrowseMethods):
       OSError: a key file cannot be read.
     """
 
+    @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
         endpoints: str | Iterable[str] = "127.0.0.1:2381",
         *,
         timeout: float = TIMEOUT_SECONDS,
         discover: bool = True,
-        shuffle: bool = True,
+        spread: bool = True,
         dial_timeout: float = DIAL_SECONDS,
         user: str | None = None,
         password: str | None = None,
@@ -138,7 +139,7 @@ class Client(WatchMethods, BrowseMethods):
             endpoints,
             Random(),
             discover=discover,
-            shuffle=shuffle,
+            spread=spread,
             dial_seconds=positive(dial_timeout),
             login=Login.of(user, password),
             exactly_once=exactly_once,

@@ -21,7 +21,7 @@ class Harness:
 
     def __init__(self, *addresses: str, seed: int = 0, login: Login | None = None, **options: bool) -> None:
         rng = Random(seed)
-        self.core = Channel(Endpoints(parse(addresses or [A]), rng, shuffle=False), rng, login=login, **options)
+        self.core = Channel(Endpoints(parse(addresses or [A]), rng, spread=False), rng, login=login, **options)
         self.now = 100.0
 
     # ---- the user

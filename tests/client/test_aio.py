@@ -80,7 +80,7 @@ def test_a_client_switches_to_another_node(start: Start) -> None:
     first, second = start(lambda _: None), start(store)
 
     async def main() -> None:
-        async with kvorum.aio.client([first.address, second.address], shuffle=False) as client:
+        async with kvorum.aio.client([first.address, second.address], spread=False) as client:
             write = asyncio.create_task(client.put("k", "v"))
             read = asyncio.create_task(client.get("k"))
             while sum(len(batch) for batch in first.batches) < 2:
@@ -112,7 +112,7 @@ def test_an_idle_client_notices_a_lost_connection(start: Start) -> None:
     first, second = start(store), start(store)
 
     async def main() -> None:
-        async with kvorum.aio.client([first.address, second.address], shuffle=False) as client:
+        async with kvorum.aio.client([first.address, second.address], spread=False) as client:
             await client.put("k", "1")
             first.close()
             await asyncio.sleep(0.05)
@@ -225,7 +225,7 @@ async def _put(client: kvorum.aio.Client) -> None:
 
 def test_clients_leave_no_file_descriptor_behind(node: FakeNode) -> None:
     async def use() -> None:
-        async with kvorum.aio.client(["127.0.0.1:1", node.address], shuffle=False) as client:
+        async with kvorum.aio.client(["127.0.0.1:1", node.address], spread=False) as client:
             await client.put("k", "v")
             async with client.watch("k") as events:
                 await client.put("k", "w")

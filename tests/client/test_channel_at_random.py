@@ -35,7 +35,7 @@ class Judge:
         self.dice = Random(seed)
         addresses = [f"tcp://n{i}:1" for i in range(self.dice.randint(1, 3))]
         login = Login("ada", "pw") if seed % 2 else None
-        self.core = Channel(Endpoints(addresses, Random(seed), shuffle=True), Random(seed + 1), login=login)
+        self.core = Channel(Endpoints(addresses, Random(seed), spread=True), Random(seed + 1), login=login)
         self.now = 0.0
         self.calls: list[Call] = []
         self.sessions: dict[Connection, list[Record]] = {}

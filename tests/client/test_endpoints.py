@@ -51,7 +51,7 @@ def test_clients_spread_over_the_list() -> None:
 
 
 def test_a_failed_endpoint_backs_off_and_the_next_is_tried() -> None:
-    endpoints = Endpoints(ABC, Random(0), shuffle=False)
+    endpoints = Endpoints(ABC, Random(0), spread=False)
     for address in ABC:
         assert endpoints.choose(0) == address
         endpoints.failed(address, 0, "refused")

@@ -317,7 +317,7 @@ def test_a_token_that_one_member_gave_is_used_at_the_next(start: Start) -> None:
     first, second = start(store), start(store)
     first.users = second.users = {"ada": "pw"}
     second.tokens = first.tokens
-    with kvorum.client([first.address, second.address], shuffle=False, user="ada", password="pw") as client:
+    with kvorum.client([first.address, second.address], spread=False, user="ada", password="pw") as client:
         client.put("k", "1")
         first.close()
         assert client.get("k")[0] == b"1"

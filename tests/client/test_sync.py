@@ -149,7 +149,7 @@ def test_a_malformed_answer_is_ambiguous(start: Start) -> None:
 
 
 def test_a_client_skips_an_unreachable_endpoint(node: FakeNode) -> None:
-    with kvorum.client(["127.0.0.1:1", node.address], shuffle=False) as client:
+    with kvorum.client(["127.0.0.1:1", node.address], spread=False) as client:
         client.put("k", "v")
 
 
@@ -183,7 +183,7 @@ def test_a_port_with_another_protocol_is_reported() -> None:
 def test_a_client_switches_to_another_node_when_its_own_goes(start: Start) -> None:
     store = Store()
     first, second = start(store), start(store)
-    with kvorum.client([first.address, second.address], shuffle=False) as client:
+    with kvorum.client([first.address, second.address], spread=False) as client:
         client.put("k", "1")
         first.close()
         time.sleep(0.05)
@@ -207,7 +207,7 @@ def test_a_client_discovers_the_other_nodes(start: Start) -> None:
 def test_when_a_node_goes_a_pending_write_is_ambiguous_and_a_pending_read_is_retried(start: Start) -> None:
     store = Store()
     first, second = start(silent), start(store)
-    with kvorum.client([first.address, second.address], shuffle=False, timeout=5) as client:
+    with kvorum.client([first.address, second.address], spread=False, timeout=5) as client:
         with client.pipeline() as pipe:
             write, read = pipe.put("k", "v"), pipe.get("k")
             client.drive(0.2)
@@ -243,7 +243,7 @@ def test_a_client_leaves_a_stopped_node() -> None:
         try:
             assert process.stdout is not None
             address = process.stdout.readline().strip()
-            with FakeNode() as other, kvorum.client([address, other.address], shuffle=False, timeout=20) as client:
+            with FakeNode() as other, kvorum.client([address, other.address], spread=False, timeout=20) as client:
                 client.put("k", "v")
                 process.send_signal(signal.SIGSTOP)
                 os.waitpid(process.pid, os.WUNTRACED)  # each of its threads runs on until it notices
@@ -525,7 +525,7 @@ def test_a_closed_client_raises(node: FakeNode) -> None:
 
 def test_clients_leave_no_file_descriptor_behind(node: FakeNode) -> None:
     def use() -> None:
-        with kvorum.client(["127.0.0.1:1", node.address], shuffle=False) as client:
+        with kvorum.client(["127.0.0.1:1", node.address], spread=False) as client:
             client.put("k", "v")
             events, cancel = client.watch("k")
             client.put("k", "w")

@@ -247,7 +247,7 @@ def test_a_client_continues_when_whole_nodes_stop_and_restart(cluster: Cluster, 
 def test_a_client_leaves_a_node_that_stands_still(cluster: Cluster) -> None:
     """SIGSTOP closes no connection. The client notices missing heartbeats and sends a read to another node."""
     first, *others = cluster.endpoints
-    with kvorum.client([first, *others], shuffle=False) as client:
+    with kvorum.client([first, *others], spread=False) as client:
         client.put("k", "v")
         cluster.pause(0, "apply")
         try:

@@ -29,7 +29,7 @@ class Adders:
         self.values: list[int] = []
 
     def add(self, first: int) -> None:
-        with kvorum.client(self.endpoints[first:] + self.endpoints[:first], shuffle=False, timeout=TIMEOUT) as client:
+        with kvorum.client(self.endpoints[first:] + self.endpoints[:first], spread=False, timeout=TIMEOUT) as client:
             while not self.stop.is_set():
                 self.values.append(Counter(client, "count").add())
 

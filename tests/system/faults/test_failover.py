@@ -30,7 +30,7 @@ def cluster(tmp_path: Path) -> Iterator[PartitionedCluster]:
 
 def starting_at(cluster: Cluster, node: int, *, discover: bool = True) -> kvorum.Client:
     endpoints = [cluster.endpoint((node + step) % 3) for step in range(3)]
-    return kvorum.client(",".join(endpoints), shuffle=False, discover=discover, timeout=SECONDS)
+    return kvorum.client(",".join(endpoints), spread=False, discover=discover, timeout=SECONDS)
 
 
 @pytest.mark.parametrize(

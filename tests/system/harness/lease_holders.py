@@ -79,7 +79,7 @@ class LeaseHolder:
         self.ended = self.renewed = 0
         self._name, self._clock = name, clock
         self._dice = random.Random(name)
-        self._client = kvorum.client(endpoints, shuffle=False, timeout=5.0)
+        self._client = kvorum.client(endpoints, spread=False, timeout=5.0)
         self._over = threading.Event()
         self._broken: BaseException | None = None
         self._thread = threading.Thread(target=self._run, daemon=True)

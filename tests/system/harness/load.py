@@ -137,7 +137,7 @@ class Load:
         where = [self.endpoints[member]] if tied else self.endpoints[member:] + self.endpoints[:member]
         sessions = (number + self._seed) % 3 != 0
         with kvorum.client(
-            where, discover=not tied, shuffle=False, timeout=self._timeout, exactly_once=sessions
+            where, discover=not tied, spread=False, timeout=self._timeout, exactly_once=sessions
         ) as client:
             while not self._over.wait(rng.expovariate(1 / self._pause) if self._pause else 0.0):
                 request = habits.request()

@@ -103,7 +103,7 @@ class ManyWatchers:
         self._add(IteratorWatcher(self._client(turned), **self._kind(start, start)))
 
     def _client(self, endpoints: list[str]) -> kvorum.Client:
-        self._sync.append(kvorum.client(endpoints, shuffle=False, timeout=60.0))
+        self._sync.append(kvorum.client(endpoints, spread=False, timeout=60.0))
         return self._sync[-1]
 
     def _kind(self, start: int, since: int) -> dict[str, object]:
@@ -142,7 +142,7 @@ class ManyWatchers:
 
 
 async def _aio_client(endpoints: list[str]) -> aio.Client:
-    return aio.client(endpoints, shuffle=False, timeout=60.0)
+    return aio.client(endpoints, spread=False, timeout=60.0)
 
 
 class Compactor:

@@ -303,7 +303,7 @@ class Watcher(IteratorWatcher):
     def __init__(
         self, endpoints: list[str], key: Key, end: Key | None, *, discover: bool = True, **options: Any
     ) -> None:
-        client = kvorum.client(endpoints, discover=discover, shuffle=False, timeout=30.0)
+        client = kvorum.client(endpoints, discover=discover, spread=False, timeout=30.0)
         super().__init__(client, key, end, **options)
         try:
             self.start_watching()
