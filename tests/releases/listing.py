@@ -143,7 +143,8 @@ def _facts(name: str, thing: object) -> Iterator[str]:
         awaited = inspect.iscoroutinefunction(thing) or "Coroutine" in _annotations(thing).get("return", "")[:9]
         line = f"{name}{_signature(thing)}{' async' * awaited}"
         yield line
-        for old, new in getattr(thing, "renamed_arguments", {}).items():
+        function = thing.__init__ if inspect.isclass(thing) else thing
+        for old, new in getattr(function, "renamed_arguments", {}).items():
             yield re.sub(rf"(?<=[( ]){new}(?=[=,)])", old, line)
 
 
