@@ -14,11 +14,9 @@ to the native port. The transport then dials again, once, and the channel never 
 from __future__ import annotations
 
 import json
-import os
-import socket
-import threading
 from collections.abc import Callable
 
+from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import of_same_host, usable
@@ -31,10 +29,6 @@ SECONDS_MAX = 10.0
 """The timeout of each step of a lookup. Usually the dial that waits for it gives up sooner."""
 ANSWER_BYTES_MAX = 1 << 20
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
-
-
-class NotFound(Exception):
-    """The lookup failed. The message gives the reason."""
 
 
 def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
@@ -70,22 +64,12 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
     raise NotFound(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
 
 
-class _Lookup:
-    """Runs look_up() in a thread. `done` becomes readable when `result` is set. `before` is the reason why the
-    preceding dial failed, or ""."""
+class _Lookup(Lookup[tuple[str, tuple[int, int]]]):
+    """Runs look_up(). `before` is the reason why the preceding dial failed, or ""."""
 
     def __init__(self, endpoint: str, before: str) -> None:
+        super().__init__(look_up, endpoint)
         self.before = before
-        self.result: tuple[str, tuple[int, int]] | NotFound | None = None
-        self.done, theirs = socket.socketpair()
-        threading.Thread(target=self._run, args=(endpoint, theirs), name="kvorum-lookup", daemon=True).start()
-
-    def _run(self, endpoint: str, theirs: socket.socket) -> None:
-        with theirs:
-            try:
-                self.result = look_up(endpoint)
-            except NotFound as failure:
-                self.result = failure
 
 
 class CallTransport(Transport[Connection]):
@@ -104,7 +88,6 @@ class CallTransport(Transport[Connection]):
         self._referrals: dict[Connection, tuple[str, Curve | None]] = {}  # the address and keys to dial next
         self._referred: set[Connection] = set()
         self._lookups: dict[Connection, _Lookup] = {}
-        self._pid = os.getpid()
 
     def pump(self, now: float) -> None:
         if self._lookups:
@@ -124,10 +107,11 @@ class CallTransport(Transport[Connection]):
 
     def close(self) -> None:
         """Also sends SessionClose, without waiting: ZeroMQ's I/O thread writes it before it learns of the close. If it
-        is lost, the session expires. A forked child must not close its parent's session."""
+        is lost, the session expires."""
         for connection, open_socket in self._sockets.items():
-            if connection.farewell and self._pid == os.getpid():
-                open_socket.send(connection.farewell)
+            if connection.farewell:
+                farewell, connection.farewell = connection.farewell, b""
+                open_socket.send(farewell)
         super().close()
         for connection in tuple(self._lookups):
             self._forget(connection)

@@ -27,14 +27,15 @@ from __future__ import annotations
 import itertools
 import os
 import struct
-import threading
 import weakref
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 import zmq
 
+from kvorum._resolver import Lookup, NotFound, Resolver, has_name
 from kvorum.core.chunks import BrokenChunks, Chunks
+from kvorum.core.endpoints import Endpoints
 from kvorum.core.publications import joined
 from kvorum.keys import Curve, Keyring
 
@@ -47,6 +48,7 @@ BROADCAST_TIMEOUT_MS = 30_000
 is noticed on the watch port."""
 RECEIVE_BYTES_MAX = 1 << 30
 """A larger batch of responses ends the connection, before more than this is allocated for it."""
+FORKED = "this client was used before the process forked, so the forked child cannot use it: make a new one there"
 
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)
@@ -58,20 +60,20 @@ _MONITORED |= zmq.EVENT_HANDSHAKE_FAILED_AUTH
 
 _serial = itertools.count()
 _contexts: dict[int, zmq.Context[zmq.Socket[bytes]]] = {}
-_contexts_lock = threading.Lock()
 
 
 def _context() -> zmq.Context[zmq.Socket[bytes]]:
     """One context, with one I/O thread, for all clients of a process. A forked child gets its own."""
-    with _contexts_lock:
-        pid = os.getpid()
-        if pid not in _contexts:
-            _contexts[pid] = zmq.Context()
-        return _contexts[pid]
+    pid = os.getpid()
+    if pid not in _contexts:  # no lock, which a signal handler or a forked child could find taken
+        context = zmq.Context()
+        if _contexts.setdefault(pid, context) is not context:
+            context.term()
+    return _contexts[pid]
 
 
 def _close(socket: zmq.Socket[bytes], monitor: zmq.Socket[bytes], pid: int) -> None:
-    if os.getpid() == pid:  # a forked child must not touch its parent's sockets
+    if os.getpid() == pid and not socket.closed:  # a forked child must not touch its parent's sockets
         socket.disable_monitor()
         monitor.close(0)
         socket.close(0)
@@ -107,7 +109,8 @@ class Socket:
         self.socket.monitor(monitor_address, int(_MONITORED))
         self.monitor = context.socket(zmq.PAIR)
         self.monitor.connect(monitor_address)
-        self._finalizer = weakref.finalize(self, _close, self.socket, self.monitor, os.getpid())
+        self._pid = os.getpid()
+        self._finalizer = weakref.finalize(self, _close, self.socket, self.monitor, self._pid)
         for option, value in (
             (zmq.LINGER, 0),
             (zmq.RECONNECT_IVL, -1),
@@ -187,7 +190,8 @@ class Socket:
                 self.reason = "does not use CURVE" if self._encrypted else "needs CURVE keys"
 
     def close(self) -> None:
-        self._finalizer()
+        _close(self.socket, self.monitor, self._pid)
+        self._finalizer.detach()  # only now: it finishes a close that an exception has interrupted
 
 
 class SubSocket(Socket):
@@ -213,17 +217,28 @@ C = TypeVar("C", bound=AnyConnection)
 class AnyChannel(Protocol[C]):
     """What the transport needs of a channel: Channel and WatchChannel of kvorum.core."""
 
+    endpoints: Endpoints
     opening: list[C]
     closing: list[C]
     current: C | None
     wake_at: float
 
+    def reseed(self, seed: bytes) -> None: ...
     def tick(self, now: float) -> None: ...
     def connected(self, connection: C, now: float) -> None: ...
     def lost(self, connection: C, now: float, reason: str) -> None: ...
     def next_batch(self) -> bytes: ...
     def requeue(self, batch: bytes) -> None: ...
     def received(self, connection: C, batch: bytes, now: float) -> None: ...
+
+
+class _NamedDial(NamedTuple):
+    """The dial of a host name. `untried` are its remaining addresses, once `lookup` has found them."""
+
+    name: str
+    curve: Curve | None
+    lookup: Lookup[list[str]]
+    untried: list[str]
 
 
 class Transport(Generic[C]):
@@ -248,6 +263,9 @@ class Transport(Generic[C]):
         self._sockets: dict[C, Socket] = {}
         self._by_fd: dict[int, Socket] = {}
         self._blocked = False
+        self._resolver = Resolver(channel.endpoints.spread)
+        self._resolving: dict[C, _NamedDial] = {}
+        self._resolved: dict[C, _NamedDial] = {}
 
     def readable(self, fd: int) -> None:
         """`fd` polled readable: the next pump() reads it."""
@@ -261,6 +279,8 @@ class Transport(Generic[C]):
     def pump(self, now: float) -> None:
         """Do all that can be done without waiting. Then poll for at most `wait(now)` seconds, and pump again."""
         channel = self._channel
+        if self._resolving:
+            self._collect_addresses(now)
         again = True
         while again:
             again = False
@@ -306,6 +326,9 @@ class Transport(Generic[C]):
         for socket in self._sockets.values():
             self._close_socket(socket)
         self._sockets.clear()
+        for connection in tuple(self._resolving):
+            self._forget_name(connection)
+        self._resolver.close()
 
     def _send(self, socket: Socket) -> bool:
         """Returns whether something was sent: then there may be something to receive."""
@@ -336,7 +359,12 @@ class Transport(Generic[C]):
                 while (batch := socket.receive()) is not None:
                     self._received(connection, socket, batch, now)
         if socket.reason:
-            self._ended(connection, now, socket.reason, foreign=socket.foreign)
+            dial = self._resolved.get(connection)
+            if dial is not None and dial.untried and not (socket.up or socket.foreign):
+                self._close_socket(self._sockets.pop(connection))
+                self._dial_next(connection, dial, now)
+            else:
+                self._ended(connection, now, socket.reason, foreign=socket.foreign)
             received = True
         return received
 
@@ -347,15 +375,49 @@ class Transport(Generic[C]):
             socket = self._sockets.pop(connection, None)
             if socket is not None:
                 self._close_socket(socket)
+            self._forget_name(connection)
             self._forget(connection)
         while channel.opening:
             connection = channel.opening.pop()
-            self._open(connection, connection.endpoint, now)
+            if connection is channel.current:
+                self._open(connection, connection.endpoint, now)
 
     def _open(self, connection: C, address: str, now: float) -> None:
         self._dial(connection, address, self._keys.current, now)
 
     def _dial(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
+        self._forget_name(connection)
+        if has_name(address):
+            lookup = self._resolver.start(address)
+            self._resolving[connection] = _NamedDial(address, curve, lookup, [])
+            self._watch(lookup.done.fileno())
+        else:
+            self._connect(connection, address, curve, now)
+
+    def _collect_addresses(self, now: float) -> None:
+        for connection, dial in tuple(self._resolving.items()):
+            if dial.lookup.result is None:
+                continue
+            self._forget_name(connection)
+            try:
+                dial.untried.extend(self._resolver.take(dial.name))
+            except NotFound as failure:
+                self._channel.lost(connection, now, str(failure))
+            else:
+                self._resolved[connection] = dial
+                self._dial_next(connection, dial, now)
+
+    def _dial_next(self, connection: C, dial: _NamedDial, now: float) -> None:
+        address = dial.untried.pop(0)
+        self._resolver.dialed(dial.name, address)
+        self._connect(connection, address, dial.curve, now)
+
+    def _forget_name(self, connection: C) -> None:
+        self._resolved.pop(connection, None)
+        if dial := self._resolving.pop(connection, None):
+            self._unwatch(dial.lookup.done.fileno())
+
+    def _connect(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         try:
             socket = Socket(address, curve)
         except zmq.ZMQError as error:
@@ -368,8 +430,8 @@ class Transport(Generic[C]):
 
     def _close_socket(self, socket: Socket) -> None:
         for fd in socket.fds:
-            del self._by_fd[fd]
-            self._unwatch(fd)
+            if self._by_fd.pop(fd, None) is not None:
+                self._unwatch(fd)
         socket.close()
 
 

@@ -1,7 +1,8 @@
 """The asyncio client. It drives the same channel as the synchronous client, but from the event loop.
 
 All calls that tasks make in one iteration of the loop are sent as one batch. The loop itself polls ZeroMQ's file
-descriptors, so the client starts no thread. A client belongs to the loop in which it was first used.
+descriptors, so only the lookup of an address needs a thread.
+A client belongs to the loop in which it was first used.
 """
 
 from __future__ import annotations
@@ -116,8 +117,11 @@ class Client(BrowseMethods):
             exactly_once=exactly_once,
         )
         keys = Keyring(Curve.of(curve_server_key, curve_client_key))
-        self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._run_callbacks, keys, CallTransport)
-        self._watcher = Watcher(self, self._channel.login, discover, keys, on_leaderless=self._channel.avoid)
+        self._driver: ChannelDriver[Connection] = ChannelDriver(
+            self._channel, self._run_callbacks, self._restart, keys, CallTransport
+        )
+        self._calls: dict[Call, None] = {}  # those that a task waits for
+        self._watcher = Watcher(self, self._channel, discover, keys)
         self._keeper = LeaseKeeper(self.call)
         self._closed = False
 
@@ -139,15 +143,18 @@ class Client(BrowseMethods):
         future: asyncio.Future[None] = loop.create_future()
         wake = functools.partial(_wake, future)
         call = Call(request.method, request.payload, now + timeout, wake, idempotent=idempotent, stream=stream)
-        self._channel.submit(call, now)
-        self._driver.schedule()
         try:
+            self._calls[call] = None
+            self._driver.schedule()
+            self._channel.submit(call, now)
             await future
-        except asyncio.CancelledError:
+        except BaseException:
             self._channel.cancel(call)
-            if not self._closed:
+            if not (self._closed or loop.is_closed()):
                 self._driver.schedule()
             raise
+        finally:
+            self._calls.pop(call, None)
         if call.error is not None:
             raise call.error
         return call.reply
@@ -365,6 +372,8 @@ class Client(BrowseMethods):
         if self._closed:
             return
         self._closed = True
+        if self._driver.forked or self._watcher.forked:  # a forked child leaves its parent's connections alone
+            return
         self._keeper.close()
         self._watcher.close()
         self._channel.end(asyncio.get_running_loop().time(), "the client was closed")
@@ -376,6 +385,9 @@ class Client(BrowseMethods):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    def _restart(self) -> None:
+        self._channel.restart(self._calls, self._driver.loop().time())
 
     def _run_callbacks(self) -> None:
         finished = self._channel.finished

@@ -6,11 +6,12 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from kvorum.keys import Keyring
-from kvorum.transport import AnyChannel, AnyConnection, Transport
+from kvorum.transport import FORKED, AnyChannel, AnyConnection, Transport
 
 __all__: list[str] = []
 
@@ -22,6 +23,8 @@ class ChannelDriver(Generic[C]):
 
     Args:
       deliver: called after each pump, to hand over what the channel has received.
+      restart: called if an exception such as KeyboardInterrupt has interrupted a pump. It must make the channel sound
+        again, and without connections.
       keys: the client's keys.
       transport: the class of the transport.
     """
@@ -30,30 +33,47 @@ class ChannelDriver(Generic[C]):
         self,
         channel: AnyChannel[C],
         deliver: Callable[[], None],
+        restart: Callable[[], None],
         keys: Keyring,
         transport: type[Transport[C]] = Transport,
     ) -> None:
         self._deliver = deliver
+        self._restart = restart
+        self._channel, self._keys = channel, keys
         self._transport: Transport[C] = transport(channel, self._watch, self._unwatch, keys)
+        self._fds: set[int] = set()
+        self._pid = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._scheduled = False
         self._closed = False
         self._timer: asyncio.TimerHandle | None = None
 
+    @property
+    def forked(self) -> bool:
+        """Whether it was used in another process."""
+        return self._loop is not None and self._pid != os.getpid()
+
     def loop(self) -> asyncio.AbstractEventLoop:
         """The running loop. Raises RuntimeError if the client was first used in another one."""
         running = asyncio.get_running_loop()
         if self._loop is None:
+            if self._pid != os.getpid():
+                self._pid = os.getpid()
+                self._channel.reseed(os.urandom(16))
             self._loop = running
         elif self._loop is not running:
+            if self.forked:
+                raise RuntimeError(FORKED)
             raise RuntimeError("this client was first used in another event loop: make one for each")
         return running
 
     def schedule(self) -> None:
         """Pump once before the loop waits again, however often schedule() is called until then."""
         if not self._scheduled:
+            if self.forked:
+                raise RuntimeError(FORKED)
+            (self._loop or self.loop()).call_soon(self._turn)
             self._scheduled = True
-            self.loop().call_soon(self._turn)
 
     def close(self) -> None:
         self._closed = True
@@ -62,34 +82,47 @@ class ChannelDriver(Generic[C]):
             self._timer.cancel()
 
     def _watch(self, fd: int) -> None:
-        self.loop().add_reader(fd, self._readable, fd)
+        self._fds.add(fd)
+        self.loop().add_reader(fd, self._turn, fd)
 
     def _unwatch(self, fd: int) -> None:
         assert self._loop is not None
         if not self._loop.is_closed():
             self._loop.remove_reader(fd)
+        self._fds.discard(fd)
 
-    def _readable(self, fd: int) -> None:
-        self._transport.readable(fd)
-        self._turn()
+    def _turn(self, readable: int | None = None, timer_due: bool = False) -> None:
+        try:
+            self._scheduled = False
+            if timer_due:
+                self._timer = None
+            if self._closed:
+                return
+            if readable is not None:
+                self._transport.readable(readable)
+            loop = self.loop()
+            now = loop.time()
+            self._transport.pump(now)
+            self._deliver()
+            at = now + self._transport.wait(now)
+            if at != float("inf") and (self._timer is None or at < self._timer.when()):
+                if self._timer is not None:
+                    self._timer.cancel()
+                self._timer = loop.call_at(at, self._turn, None, True)
+        except BaseException:
+            self._start_afresh()
+            raise
 
-    def _turn(self) -> None:
-        self._scheduled = False
-        if self._closed:
-            return
-        loop = self.loop()
-        now = loop.time()
-        self._transport.pump(now)
-        self._deliver()
-        wait = self._transport.wait(now)
-        if wait == float("inf"):
-            return
-        at = now + wait
-        if self._timer is None or at < self._timer.when():
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer = loop.call_at(at, self._timer_due)
-
-    def _timer_due(self) -> None:
-        self._timer = None
-        self._turn()
+    def _start_afresh(self) -> None:
+        """Replace the sockets and restart the channel, whose states are unknown after an exception."""
+        old = self._transport
+        self._transport = type(old)(self._channel, self._watch, self._unwatch, self._keys)
+        old.close()
+        for fd in tuple(self._fds):
+            self._unwatch(fd)
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._scheduled = None, False
+        if not self._closed:
+            self._restart()
+            self.schedule()

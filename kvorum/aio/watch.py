@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
 
 from kvorum import errors
 from kvorum.aio.event_loop import ChannelDriver
+from kvorum.core.channel import Channel
 from kvorum.core.interfaces import AsyncClient
-from kvorum.core.login import Login
+from kvorum.core.recovery import INTERRUPTED
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
@@ -25,29 +27,34 @@ HELLO_SECONDS = 1.0
 
 
 class Watcher:
-    """All watches of one client."""
+    """All watches of one client. `calls` is the channel of its calls."""
 
-    def __init__(
-        self,
-        client: AsyncClient,
-        login: Login | None,
-        discover: bool,
-        keys: Keyring,
-        on_leaderless: Callable[[int], None] | None = None,
-    ) -> None:
+    def __init__(self, client: AsyncClient, calls: Channel, discover: bool, keys: Keyring) -> None:
         self._client = client
-        self._login = login
+        self._calls = calls
+        self._login = calls.login
         self._discover = discover
-        self._channel = WatchChannel(Random(), has_user=login is not None, on_leaderless=on_leaderless)
-        self._driver: ChannelDriver[Connection] = ChannelDriver(self._channel, self._deliver, keys, WatchTransport)
+        self._channel = WatchChannel(Random(), has_user=calls.login is not None, on_leaderless=calls.avoid)
+        self._driver: ChannelDriver[Connection] = ChannelDriver(
+            self._channel, self._deliver, self._abort, keys, WatchTransport
+        )
+        self._closed = False
         self._receivers: dict[Watch, Callable[[Delivery], None]] = {}
         self._discovery: asyncio.Task[None] | None = None
+
+    @property
+    def forked(self) -> bool:
+        return self._driver.forked
 
     async def add(self, watch: Watch, receive: Callable[[Delivery], None]) -> None:
         """Start a watch and wait until a node has created it. `receive` gets everything that happens afterwards."""
         loop = self._driver.loop()
+        timeout = self._client.timeout
+        until = loop.time() + timeout
         if self._channel.needs_hello:
             await self._learn()
+        if self._closed:
+            raise RuntimeError("this client is closed")
         created: asyncio.Future[None] = loop.create_future()
 
         def receive_first(first: Delivery) -> None:
@@ -63,9 +70,8 @@ class Watcher:
         self._receivers[watch] = receive_first
         self._channel.add(watch, loop.time())
         self._driver.schedule()
-        timeout = self._client.timeout
         try:
-            async with asyncio.timeout(timeout):  # wait_for() would lose a cancellation that comes with the response
+            async with asyncio.timeout_at(until):  # wait_for() would lose a cancellation that comes with the response
                 await created
         except TimeoutError:
             self.cancel(watch)
@@ -77,7 +83,10 @@ class Watcher:
             raise
 
     def cancel(self, watch: Watch) -> None:
-        self._receivers.pop(watch, None)
+        receive = self._receivers.pop(watch, None)
+        if receive is not None:
+            receive(Delivery(watch, None, 0))  # ends an add() that waits
+            self._receivers.pop(watch, None)
         self._channel.cancel(watch, self._driver.loop().time())
         self._driver.schedule()
 
@@ -90,11 +99,21 @@ class Watcher:
         self._driver.schedule()
 
     def close(self) -> None:
+        self._closed = True
         if self._discovery is not None:
             self._discovery.cancel()
         self._driver.close()
+        self._end_all(CLOSED)
+
+    def _abort(self) -> None:
+        """Events may have been lost, so no watch can go on."""
+        self._channel.abort()
+        self._channel.deliveries.clear()
+        self._end_all(errors.Unavailable(f"kvorum: the watch has ended: {INTERRUPTED}"))
+
+    def _end_all(self, error: KvorumError) -> None:
         for watch, receive in list(self._receivers.items()):
-            receive(Delivery(watch, CLOSED, 0))
+            receive(Delivery(watch, error, 0))
         self._receivers.clear()
 
     async def _learn(self, timeout: float | None = None) -> None:
@@ -103,7 +122,7 @@ class Watcher:
             self._login.refused(refused)
         hello = await self._client.hello(timeout=timeout)
         token = self._login.token if self._login is not None else b""
-        self._channel.learn(hello, self._client.via, others=self._discover, token=token)
+        self._channel.learn(hello, self._calls.address, others=self._discover, token=token)
 
     def _deliver(self) -> None:
         deliveries = self._channel.deliveries
@@ -114,23 +133,38 @@ class Watcher:
                 self._receivers.pop(delivery.watch, None)
             if receive is not None:
                 receive(delivery)
-        if self._channel.needs_hello and self._receivers and self._discovery is None:
-            self._discovery = self._driver.loop().create_task(self._discover_endpoints())
+        if self._discovery is None and self._must_ask():
+            self._discovery = self._driver.loop().create_task(self._keep_asking())
 
-    async def _discover_endpoints(self) -> None:
-        """Repeat Hello to get the current members and a new token, after all endpoints failed or the token was
-        refused."""
+    def _must_ask(self) -> bool:
+        return bool(self._receivers and (self._channel.needs_hello or self._channel.doubts))
+
+    async def _keep_asking(self) -> None:
         try:
-            while self._channel.needs_hello:
-                try:
-                    await self._learn(HELLO_SECONDS)
-                except errors.AuthFailed as error:
-                    self._channel.refuse(error)
-                except KvorumError:  # the watches keep waiting until the next attempt
+            while self._must_ask():
+                with contextlib.suppress(errors.Unavailable, errors.Ambiguous):  # the watches wait for the next attempt
+                    await self._ask()
+                self._driver.schedule()
+                if self._must_ask():
                     await asyncio.sleep(HELLO_SECONDS)
         finally:
             self._discovery = None
-        self._driver.schedule()
+
+    async def _ask(self) -> None:
+        """Make the calls that the channel needs: Hello for the current members and a new token, and the read that
+        settles its doubts."""
+        channel = self._channel
+        if channel.needs_hello:
+            try:
+                await self._learn(HELLO_SECONDS)
+            except errors.Refused as refusal:
+                channel.refuse(refusal)
+        if channel.doubts:
+            check = channel.check()
+            try:
+                channel.checked(check, await self._client.call(check.request(self._client.timeout)))
+            except errors.Refused as refusal:
+                channel.checked(check, refusal)
 
 
 class Responses(AsyncIterator[WatchResponse]):
@@ -146,7 +180,7 @@ class Responses(AsyncIterator[WatchResponse]):
         self._watch = watch
         self._started = False
         self._arrived: deque[Delivery] = deque()
-        self._waiter: asyncio.Future[None] | None = None
+        self._changed = asyncio.Event()
         self._end: KvorumError | None = None
         self._cancelled = False
 
@@ -157,9 +191,17 @@ class Responses(AsyncIterator[WatchResponse]):
           Unreachable: no node created the watch within the client's timeout.
           Refused: a node refused it.
         """
-        if not self._started:
-            self._started = True
+        if self._started or self._cancelled:
+            return
+        self._started = True
+        try:
             await self._watcher.add(self._watch, self._receive)
+        except BaseException:
+            self._started = False  # the next start() or iteration tries again, and does not wait for ever
+            self._changed.set()
+            raise
+        if self._cancelled:
+            self._watcher.cancel(self._watch)
 
     def cancel(self) -> None:
         """End the watch. Unread responses are dropped."""
@@ -167,7 +209,7 @@ class Responses(AsyncIterator[WatchResponse]):
             self._cancelled = True
             if self._started:
                 self._watcher.cancel(self._watch)
-            self._wake()
+            self._changed.set()
 
     async def __aenter__(self) -> Responses:
         await self.start()
@@ -179,8 +221,9 @@ class Responses(AsyncIterator[WatchResponse]):
     async def __anext__(self) -> WatchResponse:
         await self.start()
         while not self._arrived and not self._cancelled and self._end is None:
-            self._waiter = asyncio.get_running_loop().create_future()
-            await self._waiter
+            self._changed.clear()
+            await self._changed.wait()
+            await self.start()
         if self._cancelled or self._end is CLOSED:
             raise StopAsyncIteration
         if not self._arrived:
@@ -198,11 +241,7 @@ class Responses(AsyncIterator[WatchResponse]):
             self._end = delivery.what
         elif delivery.what is not None:
             self._arrived.append(delivery)
-        self._wake()
-
-    def _wake(self) -> None:
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+        self._changed.set()
 
 
 class Events(AsyncIterator[Event]):

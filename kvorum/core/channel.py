@@ -19,8 +19,8 @@ A *connection* goes through these phases:
     dialing ──▶ connected ──▶ Hello sent ──▶ ready ──▶ draining ──▶ closed
 
 New calls go to the current connection only. If a node responds but cannot serve (no leader, timed out), or does not
-respond within the deadlines, and there is another endpoint, its connection is drained: it gets no new calls. The
-pending calls that are safe to repeat move on (kvorum.core.probe), and the others keep waiting for their responses.
+respond within the deadlines, and a new connection may lead to another node, its connection is drained: it gets no new
+calls. The pending calls that are safe to repeat move on (kvorum.core.probe), and the others wait for their responses.
 
 A pending read that times out, is cancelled or moves on is cancelled at its node, which then sends no response.
 
@@ -46,15 +46,17 @@ from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import read_hello
+from kvorum.core.hello import is_direct, read_hello
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
+from kvorum.core.recovery import INTERRUPTED, carry_over
 from kvorum.core.retry import RetryPolicy
 from kvorum.core.sender import Sender
 from kvorum.core.session import SESSION_BYTES_MAX, Session
+from kvorum.core.stream_calls import StreamCalls, ended_early
 from kvorum.errors import Code, KvorumError
-from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
+from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind
 
 __all__ = ["DIAL_SECONDS"]
 
@@ -89,28 +91,54 @@ class Channel:
         login: Login | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self._backlog = Backlog(rng)
-        self.outbox = self._backlog.outbox
-        self.finished = self._backlog.finished
-        self.opening: list[Connection] = []
-        self.closing: list[Connection] = []
-        self.current: Connection | None = None
         self.login = login
-        self.wake_at = NEVER
-        """When tick() is due."""
+        self.cluster = 0
+        """The ID of the cluster, from the first response to Hello."""
         self._rng = rng
         self._discover = discover
         self._dial_seconds = dial_seconds
-        self._cluster = 0
+        self._exactly_once = exactly_once
         self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
+        self._session = Session()
+        self._clear(None)
+
+    def _clear(self, earlier: Sender | None) -> None:
+        """Set up the state without calls and connections."""
+        backlog = self._backlog = Backlog(self._rng)
+        self.outbox = backlog.outbox
+        self.finished = backlog.finished
+        self.opening: list[Connection] = []
+        self.closing: list[Connection] = []
+        self.current: Connection | None = None
+        self.wake_at = NEVER
+        """When tick() is due."""
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
         self._cancelled: deque[Call] = deque()  # reads, since the last cancelling()
         self._streams = Streams()
-        self._session = Session()
-        self._policy = RetryPolicy(self._backlog, self._session, login)
-        self._sender = Sender(self._backlog, self._streams, login, self._session if exactly_once else None, discover)
+        self._parts = StreamCalls(self._streams, backlog)
+        self._policy = RetryPolicy(backlog, self._session, self.login)
+        session = self._session if self._exactly_once else None
+        sender = Sender(backlog, self._streams, self.login, session, self._discover)
+        if earlier is not None:
+            sender.follow(earlier)
+        self._sender = sender
+
+    def restart(self, calls: Iterable[Call], now: float) -> None:
+        """Forget all connections, and go on with these calls (kvorum.core.recovery). The caller closes the sockets."""
+        for stream in self._streams.all_open():
+            stream.error, stream.over, stream.id = ended_early(INTERRUPTED), True, 0
+        self._clear(self._sender)
+        if self.login is not None:
+            self.login.lost()
+        carry_over(calls, self._session, self._backlog)
+        self.wake_at = self._sweep_at = now
+
+    def reseed(self, seed: bytes) -> None:
+        """Make other random choices than the process from which this unused channel was inherited."""
+        self._rng.seed(seed)
+        self.endpoints.draw()
 
     @classmethod
     def to(
@@ -157,7 +185,7 @@ class Channel:
         if stream is None or not (stream.id or stream.parts or stream.over):
             self.outbox.append(call)
         elif stream.parts or stream.over:
-            self._finish_part(call, stream)
+            self._parts.finish_part(call, stream)
             return
         else:
             assert self.current is not None
@@ -176,14 +204,20 @@ class Channel:
         """The connected endpoint, or the one to be tried next."""
         return self.current.endpoint if self.current is not None else self.endpoints.next()
 
+    @property
+    def address(self) -> str:
+        """Like `via`, but the node's request port if the endpoint is another of its ports."""
+        current = self.current
+        return self.via if current is None else current.found or current.endpoint
+
     def avoid(self, member_id: int) -> None:
         """A watch has found this member without a leader: leave it before the next call. Any thread may call this."""
         self._avoided = member_id
 
-    def cancel(self, call: Call) -> None:
+    def cancel(self, call: Call, error: KvorumError | None = None) -> None:
         """Stop waiting for a call. If it was sent, the node can still execute it. Any thread may call this."""
         if not call.finished:
-            call.error = errors.Ambiguous("kvorum: cancelled before the answer came", Code.CANCELLED)
+            call.error = error or errors.Ambiguous("kvorum: cancelled before the answer came", Code.CANCELLED)
             call.finished = True
             if call.idempotent and call.stream is None:
                 self._cancelled.append(call)
@@ -323,7 +357,8 @@ class Channel:
         if connection is None:
             return b""
         batch = self._sender.next_batch(connection, self._now)
-        if batch and connection.probe_at == NEVER and connection.phase is Phase.READY and len(self.endpoints) > 1:
+        unprobed = batch and connection.probe_at == NEVER and connection.phase is Phase.READY
+        if unprobed and (len(self.endpoints) > 1 or not connection.direct):
             connection.probe_at = self._now + PROBE_SECONDS
             self._set_wake()
         elif connection.unfit:
@@ -351,7 +386,9 @@ class Channel:
                 if end > size:
                     raise struct.error
                 if kind != _REPLY and not (kind == _RECORDED_ERROR and status):
-                    self._stream_received(connection, (method, kind, status, id), batch[at:end], now)
+                    current = connection if connection is self.current else None
+                    if failed := self._parts.received(current, (method, kind, status, id), batch[at:end]):
+                        self._call_failed(connection, *failed, now)
                     at = end
                     continue
                 call = pending.pop(id, None)
@@ -399,68 +436,11 @@ class Channel:
             if not status and not pb.StatusResponse.FromString(payload).leader:
                 self._suspect(connection, now, errors.NoLeader.text)
 
-    # ---- streams
-
-    def _stream_received(
-        self, connection: Connection, head: tuple[int, int, int, int], payload: bytes, now: float
-    ) -> None:
-        """Process a stream record. It is dropped if the client has closed the stream.
-
-        Raises:
-          struct.error: a node never sends a record of this method or kind.
-        """
-        method, kind, status, id = head
-        if method != Method.RANGE_STREAM or kind not in (Kind.STREAM_MESSAGE, Kind.STREAM_CLOSE):
-            raise struct.error
-        stream = self._streams[id]
-        if stream is None or connection is not self.current:
-            return
-        call = connection.pending.pop(id, None)
-        if call is not None and call.finished:  # cancelled
-            call = None
-        connection.timeouts = 0
-        if kind == Kind.STREAM_MESSAGE:
-            stream.parts.append(payload)
-        elif not status:
-            self._streams.closed(stream, None)
-        elif call is not None:
-            self._streams.unopened(stream)
-            self._call_failed(connection, call, _error(status, payload), now)
-            return
-        else:
-            self._streams.closed(stream, _error(status, payload))
-        if call is not None:
-            self._finish_part(call, stream)
-
-    def _finish_part(self, call: Call, stream: Stream) -> None:
-        """Finish a waiting call with the stream's next part, or with its end."""
-        if stream.parts:
-            call.reply, call.error = self._streams.read(stream), None
-        else:
-            call.error, stream.ended = stream.error, True
-        call.finished = True
-        self.finished.append(call)
-
-    def _break_streams(self, connection: Connection, reason: str) -> None:
-        """The connection is no longer current: reopen the streams that have received nothing, and fail the others."""
-        connection.cancellations += self._streams.abandon()
-        for stream in self._streams.all_open():
-            call = connection.pending.get(stream.id)
-            if call is not None and call.idempotent and not call.finished:
-                del connection.pending[stream.id]
-                self.outbox.append(call)
-                self._streams.unopened(stream)
-                continue
-            connection.pending.pop(stream.id, None)
-            self._streams.closed(stream, errors.Unavailable(f"kvorum: the stream of the range ended early: {reason}"))
-            if call is not None and not call.finished:
-                self._finish_part(call, stream)
-
     # ---- Hello
 
     def _hello_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         try:
-            hello = read_hello(connection, status, payload, self._cluster)
+            hello = read_hello(connection, status, payload, self.cluster)
         except DecodeError:
             self.lost(connection, now, "sent a malformed answer to Hello")
             return
@@ -471,7 +451,8 @@ class Channel:
             self._set_wake()
             return
         connection.phase, connection.sessions, connection.cancels = Phase.READY, hello.sessions, hello.cancellation
-        self._cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
+        connection.direct = is_direct(connection.found or connection.endpoint, hello)
+        self.cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         self.endpoints.succeeded(connection.endpoint)
@@ -531,15 +512,15 @@ class Channel:
         self._set_wake()
 
     def _suspect(self, connection: Connection, now: float, reason: str, *, move: bool = True) -> None:
-        """The node is connected but does not serve. Send new calls to another endpoint, if there is one. With `move`,
+        """The node is connected but does not serve. Send new calls to another node, if there may be one. With `move`,
         also the pending calls that are safe to repeat."""
         if connection is not self.current or connection.phase is not Phase.READY:
             return
         self.endpoints.failed(connection.endpoint, now, reason)
-        if not self.endpoints.others(connection.endpoint, now):
+        if connection.direct and not self.endpoints.others(connection.endpoint, now):
             return
         connection.phase = Phase.DRAINING
-        self._break_streams(connection, reason)
+        self._parts.interrupt(connection, reason)
         self._leave_current()
         if move:
             # A node that has a leader may only be slow. Moving a call from there again and again would starve it.
@@ -580,7 +561,7 @@ class Channel:
             self._draining.remove(connection)
         else:
             assert connection is self.current
-            self._break_streams(connection, reason)
+            self._parts.interrupt(connection, reason)
             self._leave_current()
             self.endpoints.failed(connection.endpoint, now, reason, refusal)
         connection.phase = Phase.CLOSED

@@ -23,6 +23,7 @@ class Connection:
     __slots__ = (
         "cancellations",
         "cancels",
+        "direct",
         "endpoint",
         "expected",
         "farewell",
@@ -48,6 +49,7 @@ class Connection:
         self.endpoint = endpoint
         self.found = ""  # the native address that was looked up, if the endpoint is another port
         self.expected: tuple[int, int] | None = None  # the cluster ID (0: unknown) and member ID from that lookup
+        self.direct = True  # another connection to the endpoint would lead to the same member
         self.give_up_at = give_up_at
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}

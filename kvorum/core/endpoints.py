@@ -4,9 +4,10 @@
 
 An endpoint's backoff doubles with each consecutive failure, up to BACKOFF_MAX. A success resets that.
 
-Endpoints are tried round-robin. The first is chosen at random, so a thousand clients with the same list spread over its
-nodes. The endpoints that the user listed come before discovered ones. Pure: the caller passes in the time
-and a `random.Random`.
+A client starts at a random one of the endpoints that the user has given, so a thousand clients with the same list
+spread over its nodes. After a failure it moves to a random endpoint that has not failed, given or discovered, or else
+to the one that failed longest ago. Without `spread`, it follows the list, in which the given endpoints come first.
+Pure: the caller passes in the time and a `random.Random`.
 """
 
 from __future__ import annotations
@@ -100,25 +101,27 @@ def of_same_host(address: str, via: str) -> str:
 
 
 class _Endpoint:
-    __slots__ = ("address", "failures", "reason", "refusal", "retry_at")
+    __slots__ = ("address", "failed_at", "failures", "reason", "refusal", "retry_at")
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.failures = 0
+        self.failed_at = 0.0
         self.retry_at = 0.0
         self.reason = ""
         self.refusal: KvorumError | None = None
 
 
 class Endpoints:
-    """The endpoint list, with the round-robin position and each endpoint's backoff."""
+    """The endpoint list, with the position of the next one to try, and each endpoint's backoff."""
 
     def __init__(self, addresses: Iterable[str], rng: Random, *, spread: bool = True) -> None:
         self._rng = rng
         self._list = [_Endpoint(address) for address in addresses]
         self._turn = 0
-        self._spread = spread
-        self._draw()
+        self._given = len(self._list)
+        self.spread = spread
+        self.draw()
 
     def __len__(self) -> int:
         return len(self._list)
@@ -131,10 +134,15 @@ class Endpoints:
         known = {e.address for e in self._list}
         self._list += [_Endpoint(address) for address in addresses if address not in known]
         if not known:
-            self._draw()
+            self.draw()
+
+    def prefer(self, address: str) -> None:
+        """Try this endpoint next, unless it is backing off. It is added if it is new."""
+        self.learn([address])
+        self._turn = self._list.index(self._find(address))
 
     def choose(self, now: float) -> str | None:
-        """The next endpoint that is usable now, or None. Advances the round-robin position to it."""
+        """The next endpoint that is usable now, or None. Advances the position to it."""
         for step in range(len(self._list)):
             at = (self._turn + step) % len(self._list)
             if self._list[at].retry_at <= now:
@@ -143,7 +151,7 @@ class Endpoints:
         return None
 
     def next(self) -> str:
-        """The endpoint at the round-robin position, even if it is backing off."""
+        """The endpoint at the position, even if it is backing off."""
         return self._list[self._turn].address
 
     def usable_at(self) -> float:
@@ -165,11 +173,23 @@ class Endpoints:
         e.failures = min(e.failures + 1, 16)
         e.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
         e.reason, e.refusal = reason, refusal
-        self._turn = (self._list.index(e) + 1) % len(self._list)
+        e.failed_at = now
+        fresh = [one for one in self._list if not one.failures]
+        if not self.spread:
+            self._turn = (self._list.index(e) + 1) % len(self._list)
+        elif fresh:
+            self._turn = self._list.index(self._rng.choice(fresh))
+        else:
+            self._turn = self._list.index(min(self._list, key=lambda one: (one.failed_at, one is e)))
+
+    def all_failed(self) -> bool:
+        """Whether the last attempt at each endpoint has failed."""
+        return all(e.failures for e in self._list)
 
     def refusal(self) -> KvorumError | None:
-        """The error for the callers if every endpoint has refused this client, else None."""
-        if self._list and all(e.refusal for e in self._list):
+        """The error for the callers if every given endpoint has refused this client and no other one works. Discovered
+        ones need not refuse: the members of a cluster that was replaced may be gone."""
+        if self._given and self.all_failed() and all(e.refusal for e in self._list[: self._given]):
             return self._list[0].refusal
         return None
 
@@ -177,8 +197,9 @@ class Endpoints:
         """The last failure of each endpoint, in one line."""
         return "; ".join(f"{e.address}: {e.reason}" for e in self._list if e.reason)
 
-    def _draw(self) -> None:
-        if self._spread and self._list:
+    def draw(self) -> None:
+        """Choose the endpoint to start with."""
+        if self.spread and self._list:
             self._turn = self._rng.randrange(len(self._list))
 
     def _find(self, address: str) -> _Endpoint:

@@ -12,6 +12,13 @@ def hello_request(client: str) -> bytes:
     return pb.HelloRequest(protocol=PROTOCOL, client=client, chunks=True).SerializeToString()
 
 
+def is_direct(address: str, hello: pb.HelloResponse) -> bool:
+    """Whether `address` leads only to the member that has responded. One that this member does not advertise, or not
+    alone, may be a load balancer or a name with several addresses."""
+    owners = [member.member_id for member in hello.members if member.native == address]
+    return address.startswith("ipc://") or not hello.members or owners == [hello.header.member_id]
+
+
 def read_hello(connection: Connection, status: int, payload: bytes, cluster: int) -> pb.HelloResponse:
     """Decode and check the response. `cluster` is the ID of the client's cluster, or 0 if it is not known yet.
 

@@ -97,8 +97,8 @@ class Sender:
                 if call.idempotent:
                     call.id = id = id + 1
                 elif usable and not call.session:
-                    call.id = id = id + 1
                     call.session = usable
+                    call.id = id = id + 1
                     session.writes.append(call)
                 elif not usable or call.session != usable:
                     if not self._may_send(call, session, connection, now):
@@ -178,6 +178,11 @@ class Sender:
         request = pb.SessionCloseRequest(session=session.id).SerializeToString()
         session.ended(session.id)
         return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self._new_id(), request)
+
+    def follow(self, earlier: Sender) -> None:
+        """Continue after a sender that an exception may have interrupted in a batch, without repeating an ID."""
+        self.request_bytes_max = earlier.request_bytes_max
+        self._next_id = earlier._next_id + 4 * BATCH_RECORDS_MAX
 
     def _hello(self, connection: Connection, slot: int) -> bytes:
         connection.hello_id = self._new_id()

@@ -16,6 +16,8 @@ from kvorum.txn import Key, to_bytes
 __all__ = ["WatchOptions"]
 
 BACKLOG_BYTES_MAX = 32 << 20
+RESPONSE_BYTES = 512
+"""What a response counts towards the backlog besides its encoded size: the memory of its objects."""
 _FILTERS = {"noput": pb.WatchCreateRequest.NOPUT, "nodelete": pb.WatchCreateRequest.NODELETE}
 
 
@@ -64,6 +66,7 @@ class Watch:
     """
 
     __slots__ = (
+        "_fragment_bytes",
         "_fragments",
         "delivered_bytes",
         "next",
@@ -71,6 +74,7 @@ class Watch:
         "read_bytes",
         "renewed",
         "request",
+        "seen",
         "state",
         "stream",
         "topic",
@@ -98,11 +102,12 @@ class Watch:
             filters=[_FILTERS[name] for name in names],
             progress_notify=progress_notify,
             fragment=True,
-            broadcast=not progress_notify,
         )
         if self.request.range_end not in (b"", b"\0") and self.request.range_end <= self.request.key:
             raise ValueError("the range to watch is empty: its end is not after its start")
         self.next = start_revision
+        self.seen = 0
+        """The highest revision that the cluster has shown to this watch."""
         self.state = State.WAITING
         self.stream = 0
         self.topic = b""
@@ -112,40 +117,49 @@ class Watch:
         self.read_bytes = 0
         """How much of `delivered_bytes` the reader has read. The reader updates it."""
         self._fragments: list[pb.Event] = []
+        self._fragment_bytes = 0
 
     @property
     def is_slow(self) -> bool:
         """Whether the reader is too far behind."""
         return self.delivered_bytes - self.read_bytes > BACKLOG_BYTES_MAX
 
-    def create(self) -> bytes:
-        """The request that creates the watch from `next`."""
-        self._fragments.clear()
+    def create(self, *, broadcast: bool) -> bytes:
+        """The request that creates the watch from `next`. `broadcast`: the node's broadcasts may be reachable."""
+        self.drop_fragments()
+        self.request.broadcast = broadcast and not self.request.progress_notify
         self.request.start_revision = self.next
         return pb.WatchRequest(create_request=self.request).SerializeToString()
 
     def drop_fragments(self) -> None:
         """Discard the incomplete revision, because another source will deliver all of it."""
         self._fragments.clear()
+        self._fragment_bytes = 0
 
-    def take(self, response: pb.WatchResponse) -> WatchResponse | None:
-        """Advance `next` past a response. Returns what to deliver; None while a revision is incomplete."""
+    def take(self, response: pb.WatchResponse, size: int) -> tuple[WatchResponse, int] | None:
+        """Advance `next` past a response of `size` bytes. Returns what to deliver, and its size with all fragments.
+        None while a revision is incomplete."""
         if response.fragment:
             self._fragments += response.events
+            self._fragment_bytes += size
             return None
-        events = [*self._fragments, *response.events] if self._fragments else response.events
+        header, events = response.header, response.events
+        self.seen = max(self.seen, header.revision)
+        if self._fragments:
+            whole = WatchResponse(header, [*self._fragments, *events]), size + self._fragment_bytes
+            self.next = (events or self._fragments)[-1].kv.mod_revision + 1
+            self.drop_fragments()
+            return whole
         if events:
             self.next = events[-1].kv.mod_revision + 1
-            whole = WatchResponse(response.header, events)
-            self._fragments.clear()
-            return whole
-        self.next = max(self.next, response.header.revision + 1)
-        return WatchResponse(response.header, ())
+            return WatchResponse(header, events), size
+        self.next = max(self.next, header.revision + 1)
+        return WatchResponse(header, ()), size
 
 
 class Delivery(NamedTuple):
     """An item for a watch's reader. `what` is a response, None each time a node has created the watch, or the error
-    that ends the watch. `size` is the encoded size in bytes."""
+    that ends the watch. `size` is what it adds to the backlog, in bytes."""
 
     watch: Watch
     what: WatchResponse | KvorumError | None

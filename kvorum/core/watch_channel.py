@@ -22,6 +22,9 @@ publication connects again. The watch also returns to a stream if the topic is s
 
     live ──(a publication connects)──▶ subscribed ──(a gap, or silence)──▶ opening, from `next`
 
+Every PROGRESS_SECONDS the channel requests progress on each stream, so that `next` of an idle watch stays ahead of
+compactions. kvorum.core.watch_doubts detects a cluster that went back, and kvorum.core.watch_routes chooses the port.
+
 Probes find a node that is connected but does not serve. After PROBE_AFTER_SECONDS without a message, the channel
 requests progress on a stream without a watch, which a node answers at once. Without a response within
 PROBE_TIMEOUT_SECONDS, the connection counts as lost.
@@ -47,9 +50,11 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import publications
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.connection import Phase
-from kvorum.core.endpoints import Endpoints, of_same_host, usable
+from kvorum.core.endpoints import of_same_host
 from kvorum.core.login import NEVER, TOKEN_SLOT, renews, token_record
-from kvorum.core.watch import Delivery, State, Watch, cancel_error
+from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
+from kvorum.core.watch_doubts import Check
+from kvorum.core.watch_routes import HELLO, Routes
 from kvorum.errors import KvorumError
 from kvorum.results import WatchResponse
 from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
@@ -60,8 +65,7 @@ SILENCE_SECONDS = 10.0
 """A node publishes on every topic at least every 3 s, even without events."""
 IDLE_SECONDS = 30.0
 """How long a connection without a watch is kept."""
-LEADERLESS_SECONDS = 10.0
-"""For how long a member counts as failing after it has reported that it has no leader, even if it responds."""
+PROGRESS_SECONDS = 2.0
 
 TOPIC_BYTES = 16
 _OPTIONS = pb.WatchStreamOptions(require_leader=True, chunks=True).SerializeToString()
@@ -78,15 +82,16 @@ class Topic:
 
 
 class Connection:
-    """One connection to a node's watch port and to its broadcasts."""
+    """One connection for streams, to a node's watch port or request port, and one to its broadcasts."""
 
-    __slots__ = ("answered", "broadcast", "endpoint", "give_up_at", "phase", "probe_at", "probe_stream")
+    __slots__ = ("answered", "broadcast", "endpoint", "give_up_at", "phase", "probe_at", "probe_stream", "progress_at")
 
     def __init__(self, endpoint: str, give_up_at: float) -> None:
         self.endpoint = endpoint
         self.phase = Phase.DIALING
         self.give_up_at = give_up_at  # when dialing or a probe has taken too long
         self.probe_at = NEVER
+        self.progress_at = NEVER
         self.probe_stream = 0  # the stream without a watch; 0 if it is not open
         self.answered = False  # whether a message of the node has made its endpoint count as working
         self.broadcast = ""  # the address of its broadcasts, once it is known
@@ -108,17 +113,17 @@ class WatchChannel:
         has_user: bool = False,
         on_leaderless: Callable[[int], None] | None = None,
     ) -> None:
-        self.endpoints = Endpoints([], rng)
+        self._rng = rng
+        self._routes = Routes(rng)
+        self.endpoints = self._routes.endpoints
         self.needs_endpoints = True
         """No known endpoint works: the client must send Hello and call learn()."""
         self.refused_token: bytes | None = None
         """If it isn't None, a node has refused this token: the client must log in again and call learn()."""
         self._has_user = has_user
         self._on_leaderless = on_leaderless
-        self._member_ids: dict[str, int] = {}  # by endpoint
-        self._knows_all = True  # Hello's other members are used too
-        self._leaderless: dict[str, float] = {}  # endpoints, and until when each counts as failing
-        self._has_new_endpoints = False
+        self.doubts: dict[Watch, int] = {}
+        """While it is not empty, the client must send the read of a check() and call checked()."""
         self._token = b""
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
@@ -148,15 +153,7 @@ class WatchChannel:
         """Learn the watch endpoints from a response to Hello, which came over `via`. With `others`, include the other
         members' endpoints. `token` is the client's auth token, empty without a user."""
         self._cluster = hello.header.cluster_id
-        members = hello.members
-        own = [of_same_host(member.watch, via) for member in members if member.member_id == hello.header.member_id]
-        self._member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
-        self._member_ids |= dict.fromkeys(usable(own, via), hello.header.member_id)
-        known, self._knows_all = len(self.endpoints), others
-        self.endpoints.learn(usable(own, via))
-        if others:
-            self.endpoints.learn(usable([member.watch for member in members], via))
-        self._has_new_endpoints |= len(self.endpoints) > known
+        self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
         self.refused_token = None
         if token != self._token:
@@ -167,14 +164,37 @@ class WatchChannel:
         self.wake_at = 0.0
 
     def refuse(self, error: KvorumError) -> None:
-        """The client can't log in any more: end the watches that wait for a new token."""
+        """Hello is refused for good, because of the login or another cluster: end the watches that wait."""
         self.refused_token = None
         for watch in [watch for watch in self._watches if watch.state is State.WAITING]:
-            self._end(watch, tell=False)
-            self._deliver(watch, error)
+            self._fail(watch, error)
+
+    def check(self) -> Check:
+        return Check(dict(self.doubts))
+
+    def checked(self, check: Check, outcome: pb.RangeResponse | errors.Refused) -> None:
+        for watch, error in check.verdicts(outcome).items():
+            if error is not None and watch in self.doubts:
+                self._fail(watch, error)
+            elif self.doubts.get(watch) == check.seen[watch]:
+                del self.doubts[watch]
+
+    def abort(self) -> None:
+        """Forget all watches and connections, after an exception has left them in an unknown state."""
+        for watch in self._watches:
+            watch.state = State.OVER
+        self._watches, self.doubts = {}, {}
+        self._leave(self.current or Connection("", NEVER))
+        self.opening.clear()
+        self.closing.clear()
+
+    def reseed(self, seed: bytes) -> None:
+        """Make other random choices than the process from which this unused channel was inherited."""
+        self._rng.seed(seed)
 
     def add(self, watch: Watch, now: float) -> None:
         self._watches[watch] = None
+        watch.state = State.WAITING
         if self.current is not None and self.current.phase is Phase.READY:
             self._open(watch)
         self.wake_at = min(self.wake_at, now)
@@ -182,7 +202,7 @@ class WatchChannel:
     def cancel(self, watch: Watch, now: float) -> None:
         """End a watch. Nothing more is delivered for it."""
         if watch.state is not State.OVER:
-            self._end(watch, tell=True)
+            self._end(watch)
             self._idle_since = now
             self.wake_at = min(self.wake_at, now)
 
@@ -209,8 +229,10 @@ class WatchChannel:
     # ---- time
 
     def tick(self, now: float) -> None:
-        if self._has_new_endpoints:
-            self._prefer_new_endpoints(now)
+        if self._routes.has_new:
+            if self.current is not None and self._routes.is_leaderless(self.current.endpoint, now):
+                self._leave(self.current)
+            self._routes.pass_over_leaderless(now)
         current = self.current
         if current is None:
             if any(watch.state is State.WAITING for watch in self._watches):
@@ -222,20 +244,13 @@ class WatchChannel:
             self._leave(current)
         elif now >= current.probe_at:
             self._probe(current, now)
+        if current is not None and current is self.current and now >= current.progress_at:
+            current.progress_at = now + PROGRESS_SECONDS
+            for stream, watch in self._streams.items():
+                if watch.state is State.LIVE:
+                    self._request_progress(stream)
         self._leave_silent_topics(now)
         self._set_wake()
-
-    def _prefer_new_endpoints(self, now: float) -> None:
-        """Pass over the members without a leader, which were tried again only for lack of others."""
-        self._has_new_endpoints = False
-        if self.current is not None and self._is_leaderless(self.current.endpoint, now):
-            self._leave(self.current)
-        for endpoint in self.endpoints:
-            if self._is_leaderless(endpoint, now):
-                self.endpoints.failed(endpoint, now, errors.NoLeader.text)
-
-    def _is_leaderless(self, endpoint: str, now: float) -> bool:
-        return now < self._leaderless.get(endpoint, 0.0)
 
     def _set_wake(self) -> None:
         current = self.current
@@ -245,12 +260,12 @@ class WatchChannel:
         else:
             idle = NEVER if self._watches else self._idle_since + IDLE_SECONDS
             silent = min((topic.published_at for topic in self._topics.values()), default=NEVER) + SILENCE_SECONDS
-            self.wake_at = min(current.give_up_at, current.probe_at, idle, silent)
+            self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle, silent)
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now + self._dial_seconds)
+            self.current = Connection(address, now + self._routes.dial_seconds(address, self._dial_seconds))
             self.opening.append(self.current)
 
     def _probe(self, connection: Connection, now: float) -> None:
@@ -270,7 +285,37 @@ class WatchChannel:
     def connected(self, connection: Connection, now: float) -> None:
         if connection.phase is not Phase.DIALING:
             return
-        connection.phase = Phase.READY
+        if connection.endpoint in self._routes.request_ports:
+            connection.phase = Phase.HELLO_SENT
+            self._outbox.append(HELLO)
+        else:
+            self._ready(connection, now)
+
+    def _hello_answered(self, connection: Connection, batch: bytes, now: float) -> None:
+        """Raises struct.error or DecodeError if the response is malformed."""
+        _, _, _, status, _ = HEADER.unpack_from(batch)
+        if status:
+            self.lost(connection, now, batch[HEADER.size :].decode("utf-8", "replace"))
+            return
+        hello = pb.HelloResponse.FromString(batch[HEADER.size :])
+        if not hello.watches:
+            self._routes.use_watch_ports()
+            self.lost(connection, now, "is of an earlier release, which serves watches only on its watch port")
+        elif self._is_of_cluster(connection, hello.header, now):
+            self._routes.member_ids[connection.endpoint] = hello.header.member_id
+            self._ready(connection, now)
+
+    def _is_of_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
+        """Leaves the connection if not. Otherwise its endpoint works."""
+        if header.cluster_id != self._cluster:
+            self.lost(connection, now, f"belongs to another cluster: {header.cluster_id:x}")
+            return False
+        if not connection.answered:
+            connection.answered = self._routes.worked(connection.endpoint, now)
+        return True
+
+    def _ready(self, connection: Connection, now: float) -> None:
+        connection.phase, connection.progress_at = Phase.READY, now + PROGRESS_SECONDS
         if self._token:
             self._outbox.append(token_record(self._token))
         self._open_waiting()
@@ -297,12 +342,13 @@ class WatchChannel:
         """Process a received batch. An empty one is the node's liveness probe."""
         if connection is not self.current:
             return
-        connection.probe_at, connection.give_up_at = now + PROBE_AFTER_SECONDS, NEVER
-        if not connection.answered and not self._is_leaderless(connection.endpoint, now):
-            connection.answered = True
-            self.endpoints.succeeded(connection.endpoint)
         at, size = 0, len(batch)
         try:
+            if connection.phase is Phase.HELLO_SENT:
+                if batch:
+                    self._hello_answered(connection, batch, now)
+                return
+            connection.probe_at, connection.give_up_at = now + PROBE_AFTER_SECONDS, NEVER
             while at < size and connection is self.current:
                 length, method, kind, status, id = HEADER.unpack_from(batch, at)
                 at += 16
@@ -358,7 +404,7 @@ class WatchChannel:
             if len(fresh):
                 self._deliver(watch, fresh, size)
                 self._pause_if_slow(watch)
-        watch.next = last + 1
+        watch.next, watch.seen = last + 1, max(watch.seen, last)
         if watch.progress_requested:
             watch.progress_requested = False
             header = pb.ResponseHeader()
@@ -406,18 +452,23 @@ class WatchChannel:
 
     def _message(self, connection: Connection, stream: int, payload: bytes, now: float) -> None:
         watch = self._streams.get(stream)
-        if watch is None:
-            return  # the stream was closed here, or it is the response to a probe
+        if watch is None:  # the stream was closed here, or it is the response to a probe
+            if stream == connection.probe_stream:
+                self._is_of_cluster(connection, pb.WatchResponse.FromString(payload).header, now)
+            return
         response = pb.WatchResponse.FromString(payload)
         if response.canceled:
             why = cancel_error(response)
-            if not self._wait_for_token(watch, why):
-                self._end(watch, tell=True)
-                self._deliver(watch, why)
-        elif response.created:
-            if response.header.cluster_id != self._cluster:
-                self.lost(connection, now, f"belongs to another cluster: {response.header.cluster_id:x}")
+            if response.header.cluster_id and not self._is_of_cluster(connection, response.header, now):
                 return
+            if not self._wait_for_token(watch, why):
+                self._fail(watch, why)
+        elif response.created:
+            if not self._is_of_cluster(connection, response.header, now):
+                return
+            if response.header.revision < watch.seen:
+                self.doubts[watch] = watch.seen
+            watch.seen = max(watch.seen, response.header.revision)
             watch.state, watch.renewed = State.LIVE, False
             watch.next = watch.next or response.header.revision + 1
             self._header = response.header
@@ -429,10 +480,15 @@ class WatchChannel:
                 self._subscribe(watch, response.topic, now)
             self._deliver(watch, None)
         else:
-            whole = watch.take(response)
-            if whole is not None and (len(whole) or watch.request.progress_notify or watch.progress_requested):
+            if not connection.answered:
+                connection.answered = self._routes.worked(connection.endpoint, now)
+            taken = watch.take(response, len(payload))
+            if taken is None:
+                return
+            whole, size = taken
+            if len(whole) or watch.progress_requested or (watch.request.progress_notify and response.watch_id != -1):
                 watch.progress_requested &= bool(len(whole))
-                self._deliver(watch, whole, len(payload))
+                self._deliver(watch, whole, size)
                 self._pause_if_slow(watch)
 
     def _closed(self, connection: Connection, stream: int, status: int, payload: bytes, now: float) -> None:
@@ -440,20 +496,13 @@ class WatchChannel:
         watch = self._streams.pop(stream, None)
         if watch is not None and isinstance(error, errors.Refused):
             if not self._wait_for_token(watch, error):
-                self._end(watch, tell=False)
-                self._deliver(watch, error)
+                self._fail(watch, error)
         elif watch is not None or stream in (connection.probe_stream, 0):
             self.lost(connection, now, error.text)  # the node cannot serve now: use another one
             if isinstance(error, errors.NoLeader):
-                self._found_leaderless(connection.endpoint, now)
-
-    def _found_leaderless(self, endpoint: str, now: float) -> None:
-        """Ask for more endpoints, unless the next known one is likely to work: Hello would delay the move."""
-        is_first = not any(self._is_leaderless(one, now) for one in self._leaderless)
-        self.needs_endpoints |= not (is_first and self._knows_all)
-        self._leaderless[endpoint] = now + LEADERLESS_SECONDS
-        if self._on_leaderless is not None:
-            self._on_leaderless(self._member_ids.get(endpoint, 0))
+                self.needs_endpoints |= self._routes.found_leaderless(connection.endpoint, now)
+                if self._on_leaderless is not None:
+                    self._on_leaderless(self._routes.member_ids.get(connection.endpoint, 0))
 
     def _wait_for_token(self, watch: Watch, error: KvorumError) -> bool:
         """If the node ended the watch because of its token, make it wait for a new token and return True."""
@@ -465,6 +514,7 @@ class WatchChannel:
         return True
 
     def _deliver(self, watch: Watch, what: WatchResponse | KvorumError | None, size: int = 0) -> None:
+        size += RESPONSE_BYTES if size else 0
         watch.delivered_bytes += size
         self.deliveries.append(Delivery(watch, what, size))
 
@@ -501,16 +551,21 @@ class WatchChannel:
         watch.stream = self._new_stream()
         watch.state = State.OPENING
         self._streams[watch.stream] = watch
+        direct = self.current is not None and self.current.endpoint not in self._routes.request_ports
         self._put(Kind.STREAM_OPEN, watch.stream, _OPTIONS)
-        self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create())
+        self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create(broadcast=direct))
 
     def _close(self, watch: Watch) -> None:
         if self._streams.pop(watch.stream, None) is not None:
             self._put(Kind.STREAM_CLOSE, watch.stream, b"")
 
-    def _end(self, watch: Watch, *, tell: bool) -> None:
-        if tell:
-            self._close(watch)
+    def _fail(self, watch: Watch, error: KvorumError) -> None:
+        self._end(watch)
+        self._deliver(watch, error)
+
+    def _end(self, watch: Watch) -> None:
+        self._close(watch)
+        self.doubts.pop(watch, None)
         self._unsubscribe(watch)
         self._watches.pop(watch, None)
         watch.state = State.OVER
@@ -530,5 +585,5 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        self.endpoints.failed(connection.endpoint, now, reason)
-        self.needs_endpoints |= self.endpoints.usable_at() > now
+        self._routes.failed(connection.endpoint, now, reason)
+        self.needs_endpoints |= self.endpoints.all_failed()

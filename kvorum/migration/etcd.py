@@ -104,8 +104,7 @@ class Etcd(Store):
 
     def feed(self, revision: int) -> Feed:
         watch = Watch(ALL, ALL, start_revision=revision)
-        watch.request.broadcast = False  # etcd does not know this field
-        request = pb.WatchRequest.FromString(watch.create())
+        request = pb.WatchRequest.FromString(watch.create(broadcast=False))  # etcd does not know this field
         connection = self._connect()
         try:
             self._dial(connection)
@@ -274,8 +273,8 @@ class _Feed:
                 answer = _result(line, pb.WatchResponse)
                 if answer.canceled:
                     raise errors.Compacted if answer.compact_revision else errors.Unavailable(answer.cancel_reason)
-                if not answer.created and (whole := self._watch.take(answer)) is not None:
-                    self._unread.put(whole)
+                if not answer.created and (taken := self._watch.take(answer, len(line))) is not None:
+                    self._unread.put(taken[0])
             raise errors.ConnectionLost("the watch has ended")
         except KvorumError as error:
             self._unread.put(error)

@@ -1,28 +1,10 @@
-"""The synchronous client. Any thread may call it, and no thread runs in the background for calls.
-
-    one thread        the caller sends its call, polls the sockets and reads the response itself
-    several threads   one of them does the I/O for all; the others put their calls into the inbox and wait. Calls that
-                      accumulate there are sent as one batch.
-
-The *I/O lock* determines which thread does the I/O: only its holder touches the channel and the sockets. The inbox is a
-deque, whose append is atomic, so adding a call needs no lock.
-
-Two rules prevent a lost wake-up:
-- A waiting thread registers in `_waiting` before it tries for the I/O lock a last time. The holder looks at `_waiting`
-  after it has released the lock. So either the thread gets the lock, or the holder sees the thread and wakes it.
-- The holder sets `_sleeping` before it looks into the inbox a last time. A caller looks at `_sleeping` after it has
-  added its call. So either the holder sees the call, or the caller sees that the holder sleeps and wakes it.
-
-The channel keeps the deadlines of all calls, so the holder of the I/O lock also ends the calls of waiting threads.
-"""
+"""The synchronous client. Any thread may call it: kvorum.sync.engine decides which of them does the I/O."""
 
 from __future__ import annotations
 
-import contextlib
+import itertools
 import os
-import select
 import threading
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from time import monotonic
@@ -30,13 +12,13 @@ from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, TypeVar, Unp
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._lookup import CallTransport
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
+from kvorum.core.endpoints import parse
 from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
@@ -44,9 +26,9 @@ from kvorum.core.watch import Watch
 from kvorum.keys import Curve, Keyring
 from kvorum.results import KVMetadata, Member
 from kvorum.sync.browse import BrowseMethods
+from kvorum.sync.engine import Engine
 from kvorum.sync.lease import Lease, LeaseKeeper
 from kvorum.sync.pipeline import Pipeline
-from kvorum.sync.wakeup import Wakeup
 from kvorum.sync.watch import WatchMethods
 from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key, Transactions, Txn
@@ -106,7 +88,7 @@ class Client(WatchMethods, BrowseMethods):
         A node's etcd client port also works, as "host:port" or "http://host:port", unless it requires TLS.
       timeout: the default timeout of a call, in seconds.
       discover: also use the other members of the cluster. False: use the listed endpoints only.
-      spread: start with a random endpoint, so that clients spread over the cluster. False: start with the first.
+      spread: choose endpoints at random, so that clients spread over the cluster. False: keep their order.
       dial_timeout: seconds to wait for an endpoint before the next one is tried.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
         token is refused. With a wrong password, every call fails with AuthFailed.
@@ -135,36 +117,29 @@ class Client(WatchMethods, BrowseMethods):
         exactly_once: bool = True,
     ) -> None:
         self.timeout = positive(timeout)
-        self._channel = Channel.to(
-            endpoints,
-            Random(),
-            discover=discover,
-            spread=spread,
-            dial_seconds=positive(dial_timeout),
-            login=Login.of(user, password),
-            exactly_once=exactly_once,
-        )
+        listed = parse(endpoints)
+
+        def new_channel() -> Channel:
+            return Channel.to(
+                listed,
+                Random(),
+                discover=discover,
+                spread=spread,
+                dial_seconds=positive(dial_timeout),
+                login=Login.of(user, password),
+                exactly_once=exactly_once,
+            )
+
         self._keys = Keyring(Curve.of(curve_server_key, curve_client_key))
-        self._poll = select.poll()
-        self._transport = CallTransport(
-            self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, self._keys
-        )
-        self._wakeup = Wakeup()
-        self._poll.register(self._wakeup.fd, select.POLLIN)
-        self._io_lock = threading.Lock()
-        self._inbox: deque[Call] = deque()
-        self._closed_streams: deque[Stream] = deque()  # for the holder of the I/O lock to close
-        self._waiting: dict[Call, None] = {}  # in FIFO order
-        self._sleeping = False
-        self._callback_thread = 0  # the thread that is running a callback
+        self._engine = Engine(new_channel, self._keys)
+        self._channel = self._engine.channel
         self._closed = False
-        self._pid = os.getpid()
         self._discover = discover
-        self._starting = threading.Lock()
+        self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
         self._keeper: LeaseKeeper | None = None
         self._callbacks: dict[int, Watch] = {}
-        self._last_watch_id = 0
+        self._watch_ids = itertools.count(1)
 
     # ---- calls
 
@@ -174,8 +149,7 @@ class Client(WatchMethods, BrowseMethods):
             raise RuntimeError("this client is closed")
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
         call = Call(request.method, request.payload, monotonic() + timeout, idempotent=request.idempotent)
-        self._inbox.append(call)
-        self.wait(call)
+        self._engine.run(call)
         if call.error is not None:
             raise call.error
         return api.read(request, call.reply)
@@ -326,14 +300,13 @@ class Client(WatchMethods, BrowseMethods):
     def read_stream(self, request: Request[T]) -> Iterator[T]:
         """Send a streaming request and yield each part of the response."""
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
-        stream, first = Stream(), True
+        stream, first, engine = Stream(), True, self._engine.available()
         try:
             while True:
                 if self._closed:
                     raise RuntimeError("this client is closed")
                 call = Call(request.method, request.payload, monotonic() + timeout, idempotent=first, stream=stream)
-                self._inbox.append(call)
-                self.wait(call)
+                engine.run(call)
                 if call.error is not None:
                     raise call.error
                 if stream.ended:
@@ -341,9 +314,8 @@ class Client(WatchMethods, BrowseMethods):
                 yield api.read(request, call.reply)
                 first = False
         finally:
-            if not (stream.over or self._closed or self._pid != os.getpid()):
-                self._closed_streams.append(stream)
-                self.drive()  # closes the stream, unless another thread has the I/O lock and closes it
+            if not stream.over:
+                engine.close_stream(stream)
 
     def snapshot(
         self,
@@ -403,22 +375,16 @@ class Client(WatchMethods, BrowseMethods):
         if again is not _deprecation.NOT_GIVEN:
             _deprecation.warn("submit(again=)", "submit(idempotent=)")
             idempotent = idempotent or again
-        if len(self._inbox) + self._channel.load >= SUBMITTED_MAX:
+        if self._engine.load >= SUBMITTED_MAX:
             raise errors.Unavailable("kvorum: this client has too many calls in flight", errors.Code.RESOURCE_EXHAUSTED)
         call = Call(method, request, monotonic() + (timeout or self.timeout), callback, idempotent=idempotent)
-        self._inbox.append(call)
-        if self._sleeping:
-            self._wake()
+        self._engine.submit(call)
         return call
 
     def wait(self, call: Call) -> None:
         """Wait until a call of submit() is finished. Its callback may still be running then."""
-        if call.finished:
-            return
-        if self._io_lock.acquire(False):
-            self._do_io_until(call)
-        else:
-            self._wait_turn(call)
+        if not call.finished:
+            self._engine.wait(call)
 
     def pipeline(self) -> Pipeline:
         """Queue many calls and read their responses later (kvorum.sync.pipeline)."""
@@ -427,23 +393,12 @@ class Client(WatchMethods, BrowseMethods):
     def drive(self, timeout: float = 0.0) -> int:
         """Send what is queued, and wait up to `timeout` seconds until a call is finished. Returns the number of calls
         that finished."""
-        until = monotonic() + timeout
-        if not self._io_lock.acquire(timeout=max(timeout, 0)):
-            return 0
-        try:
-            done = self._turn()
-            while not done and (left := until - monotonic()) > 0:
-                self._sleep(left)
-                done = self._turn()
-            return done
-        finally:
-            self._io_lock.release()
-            self._wake_next()
+        return self._engine.drive(timeout)
 
     @property
     def inflight(self) -> int:
         """The number of unfinished calls of all threads."""
-        return len(self._inbox) + self._channel.load
+        return self._engine.load
 
     # ---- connection state and closing
 
@@ -454,22 +409,13 @@ class Client(WatchMethods, BrowseMethods):
 
     def close(self) -> None:
         """Close the connections. Other threads' pending calls fail as if the connection had been lost."""
-        if self._closed:
-            return
-        if self._watches is not None:
-            self._watches.close()
-        if self._keeper is not None:
-            self._keeper.close()
+        if not (self._closed or self._engine.forked):  # a forked child leaves its parent's connections alone
+            if self._watches is not None:
+                self._watches.close()
+            if self._keeper is not None:
+                self._keeper.close()
         self._closed = True
-        self._wake()
-        with self._io_lock:
-            try:
-                self._channel.end(monotonic(), "the client was closed")
-                self._deliver()
-            finally:
-                self._transport.close()
-                self._wakeup.close()
-        self._wake_next()
+        self._engine.close()
 
     def __enter__(self) -> Client:
         return self
@@ -478,6 +424,7 @@ class Client(WatchMethods, BrowseMethods):
         self.close()
 
     def _watch_thread(self) -> WatchThread:
+        self._engine.adopt()
         with self._starting:
             if self._watches is None:
                 has_user = self._channel.login is not None
@@ -487,125 +434,18 @@ class Client(WatchMethods, BrowseMethods):
                     has_user=has_user,
                     curve=self._keys,
                     on_leaderless=self._channel.avoid,
+                    call=self.call,
                 )
             return self._watches
 
     def _hello_via(self, timeout: float, refused_token: bytes | None) -> tuple[pb.HelloResponse, str, bytes]:
         """For the watch thread: the response to Hello, its endpoint, and a token that is not the refused one."""
-        login = self._channel.login
+        channel = self._engine.available().channel
+        login = channel.login
         if login is not None and refused_token is not None:
             login.refused(refused_token)
         hello = self.hello(timeout=timeout)
-        return hello, self.via, login.token if login is not None else b""
-
-    # ---- the I/O lock, the inbox, waiting threads
-
-    def _wait_turn(self, call: Call) -> None:
-        """Wait until `call` is finished. Take over the I/O if the I/O lock becomes free."""
-        if self._callback_thread == threading.get_ident():
-            self._channel.cancel(call)
-            raise RuntimeError("a callback must not wait for a call: it would wait forever")
-        waiter = threading.Lock()
-        waiter.acquire()
-        call.waiter = waiter
-        self._waiting[call] = None
-        try:
-            while not call.finished:
-                if self._io_lock.acquire(False):
-                    self._do_io_until(call)
-                    break
-                if self._sleeping:
-                    self._wake()
-                waiter.acquire()  # until the call is finished, or this thread must take over the I/O
-        except BaseException:
-            self._channel.cancel(call)
-            if self._sleeping:
-                self._wake()  # the thread that does the I/O sends the cancellation
-            self._waiting.pop(call, None)
-            self._wake_next()  # in case this thread was woken to take over the I/O
-            raise
-        self._waiting.pop(call, None)
-
-    def _do_io_until(self, call: Call) -> None:
-        """With the I/O lock: do the I/O for all threads until `call` is finished."""
-        try:
-            self._turn()
-            while not call.finished:
-                self._sleep(float("inf"))
-                self._turn()
-        except BaseException:
-            self._channel.cancel(call)
-            if self._pid == os.getpid():
-                self._transport.send_cancellations(monotonic())
-            raise
-        finally:
-            self._waiting.pop(call, None)
-            self._io_lock.release()
-            self._wake_next()
-
-    def _wake_next(self) -> None:
-        """The I/O lock is free: wake a thread whose call is not finished, to take over the I/O."""
-        if self._waiting:
-            for call in list(self._waiting):
-                if not call.finished:
-                    _wake_waiter(call)
-                    return
-
-    def _turn(self) -> int:
-        """With the I/O lock: do all that can be done without waiting. Returns how many calls were finished."""
-        if self._pid != os.getpid():
-            raise RuntimeError("a client cannot be used in a forked child: make a new one there")
-        channel, inbox = self._channel, self._inbox
-        now = monotonic()
-        while inbox:
-            channel.submit(inbox.popleft(), now)
-        while self._closed_streams:
-            channel.close_stream(self._closed_streams.popleft())
-        if self._closed:
-            channel.end(now, "the client was closed")
-        else:
-            self._transport.pump(now)
-        return self._deliver()
-
-    def _deliver(self) -> int:
-        finished, done = self._channel.finished, 0
-        while finished:
-            call = finished.popleft()
-            done += 1
-            if call.waiter is not None:
-                _wake_waiter(call)
-            if call.callback is not None:
-                self._callback_thread = threading.get_ident()
-                try:
-                    call.callback(call)
-                finally:
-                    self._callback_thread = 0
-        return done
-
-    def _sleep(self, longest: float) -> None:
-        """Wait until a file descriptor is readable, the channel's tick() is due, or `longest` seconds have passed."""
-        self._sleeping = True
-        try:
-            if self._inbox:
-                return
-            wait = min(self._transport.wait(monotonic()), longest)
-            for fd, _ in self._poll.poll(None if wait == float("inf") else wait * 1000 + 0.999):
-                if fd == self._wakeup.fd:
-                    self._wakeup.clear()
-                else:
-                    self._transport.readable(fd)
-        finally:
-            self._sleeping = False
-
-    def _wake(self) -> None:
-        self._sleeping = False
-        self._wakeup.notify()
-
-
-def _wake_waiter(call: Call) -> None:
-    assert call.waiter is not None
-    with contextlib.suppress(RuntimeError):  # it has been woken before
-        call.waiter.release()
+        return hello, channel.address, login.token if login is not None else b""
 
 
 client = Client

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import queue
 from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Unpack
@@ -10,8 +9,9 @@ from typing import Unpack
 from kvorum import _deprecation
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
-from kvorum.errors import KvorumError, WatchTimedOut
+from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
 from kvorum.results import Event, WatchResponse
+from kvorum.sync.wakeup import Mailbox
 from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key
 
@@ -24,14 +24,14 @@ class WatchMethods:
     """Each method returns when a node has created the watch, so the watch sees everything that happens afterwards.
 
     A watch outlives its connection: it continues on any node that responds, without a gap and without repetition. It
-    ends when it is cancelled, or with an error: Compacted if the history it needs next was compacted. Every method
-    raises Unavailable if no node creates the watch within the client's timeout, and the errors of
-    kvorum.core.watch.Watch.
+    ends when it is cancelled, or with an error: Compacted if the history it needs next was compacted, and Refused if
+    the cluster was replaced or restored. Every method raises Unavailable if no node creates the watch
+    within the client's timeout, and the errors of kvorum.core.watch.Watch.
     """
 
     timeout: float
     _callbacks: dict[int, Watch]
-    _last_watch_id: int
+    _watch_ids: Iterator[int]
 
     def _watch_thread(self) -> WatchThread:
         raise NotImplementedError
@@ -101,23 +101,35 @@ class WatchMethods:
     def add_watch_callback(self, key: Key, callback: Callback, **options: Unpack[WatchOptions]) -> int:
         """Call `callback` with each WatchResponse, and with the error that ends the watch, if one does.
 
-        The callback runs in the client's watch thread and delays the client's other watches. It may use the client, but
-        cannot start a watch. Returns the watch ID for cancel_watch().
+        The callbacks of a client run in one thread, so a slow one delays the others. It may use the client. If it
+        raises, its watch ends with Refused, and threading.excepthook gets the exception. Returns the watch ID for
+        cancel_watch().
         """
-        watch = Watch(key, **options)
-        self._last_watch_id += 1
-        number = self._last_watch_id
+        watch, thread, number = Watch(key, **options), self._watch_thread(), next(self._watch_ids)
+
+        def run(delivery: Delivery, what: WatchResponse | KvorumError) -> None:
+            if number not in self._callbacks:
+                return
+            if isinstance(what, KvorumError):
+                self._callbacks.pop(number, None)
+            thread.consumed(delivery)
+            try:
+                callback(what)
+            except BaseException as error:
+                if number in self._callbacks:
+                    self.cancel_watch(number)
+                    _tell_of_failure(callback, error)
+                raise
 
         def receive(delivery: Delivery) -> None:
-            watch.read_bytes += delivery.size
-            if isinstance(delivery.what, KvorumError):
-                self._callbacks.pop(number, None)
-            if delivery.what is not None and delivery.what is not CLOSED:
-                callback(delivery.what)
+            what = delivery.what
+            if what is not None and what is not CLOSED:
+                thread.callbacks.put(lambda: run(delivery, what))
 
-        self._callbacks[number] = watch
         try:
-            self._watch_thread().add(watch, receive, self.timeout)
+            self._callbacks[number] = watch
+            thread.callbacks.start()
+            thread.add(watch, receive, self.timeout)
         except BaseException:
             self._callbacks.pop(number, None)
             raise
@@ -148,6 +160,15 @@ class WatchMethods:
         return responses
 
 
+def _tell_of_failure(callback: Callback, error: BaseException) -> None:
+    end = Refused(f"kvorum: the watch has ended, because its callback raised {error!r}", Code.CANCELLED)
+    end.__cause__ = error
+    try:
+        callback(end)
+    except BaseException as second:
+        error.add_note(f"When it was told that its watch has ended, the callback raised {second!r}")
+
+
 class Responses(Iterator[WatchResponse]):
     """The responses of one watch: iterate, or call get() with a timeout.
 
@@ -157,7 +178,7 @@ class Responses(Iterator[WatchResponse]):
     def __init__(self, thread: WatchThread, watch: Watch) -> None:
         self._thread = thread
         self._watch = watch
-        self._queue: queue.SimpleQueue[Delivery] = queue.SimpleQueue()
+        self._queue: Mailbox[Delivery] = Mailbox()
         self._end: KvorumError | None = None
         self._cancelled = False
 
@@ -189,18 +210,19 @@ class Responses(Iterator[WatchResponse]):
             raise StopIteration
         if self._end is not None:
             raise self._end
-        try:
-            _, what, size = self._queue.get(timeout=timeout)
-        except queue.Empty:
-            raise WatchTimedOut(f"no event within {timeout:g} s") from None
-        if what is None:
-            raise StopIteration
-        if isinstance(what, KvorumError):
-            self._end = what
+        if not self._queue.items:
+            self._thread.check_process()
+            if self._watch.state is State.PAUSED:  # an exception may have kept a response from being counted
+                self._thread.caught_up(self._watch)
+        delivery = self._queue.get(timeout)
+        if delivery is None:
+            raise WatchTimedOut(f"no event within {timeout:g} s")
+        what = delivery.what
+        if not isinstance(what, WatchResponse):
+            self._queue.put(delivery)  # for other readers
+            self._end = what or CLOSED
             return self.get()
-        self._watch.read_bytes += size
-        if self._watch.state is State.PAUSED and self._queue.empty():
-            self._thread.caught_up(self._watch)
+        self._thread.consumed(delivery)
         return what
 
     def __next__(self) -> WatchResponse:

@@ -1,20 +1,16 @@
 """The thread that carries a synchronous client's watches.
 
-    any thread ──(commands, wakeup)──▶ the watch thread: channel, sockets, callbacks ──(queue)──▶ the reader's thread
+    any thread ──(commands, wakeup)──▶ the watch thread: channel, sockets ──(queue)──▶ the reader's thread
 
-Only this thread touches the watch channel and its sockets. It starts with the first watch. It runs the callbacks one
-after the other, so a slow callback delays every watch of the client, and incoming events are buffered meanwhile. If a
-callback raises, its watch ends, and threading.excepthook gets the exception.
+Only this thread touches the watch channel and its sockets. It starts with the first watch. It runs no code of the
+application: callbacks have a thread of their own (kvorum.sync.callbacks).
 
 Private (docs/python.md).
 """
 
 from __future__ import annotations
 
-import queue
-import select
-import sys
-import threading
+import os
 from collections import deque
 from collections.abc import Callable
 from random import Random
@@ -22,12 +18,14 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core.api import Request
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
-from kvorum.sync.wakeup import Wakeup
-from kvorum.transport import WatchTransport
+from kvorum.sync.callbacks import CallbackThread, report
+from kvorum.sync.wakeup import Mailbox, Poller, Worker
+from kvorum.transport import FORKED, WatchTransport
 
 __all__: list[str] = []
 
@@ -49,6 +47,7 @@ class WatchThread:
       has_user: the client can log in.
       curve: the client's keys.
       on_leaderless: see WatchChannel. It is called in this thread.
+      call: sends a read, to find out whether the cluster has gone back. Without it, that goes unnoticed.
     """
 
     def __init__(
@@ -59,60 +58,63 @@ class WatchThread:
         has_user: bool,
         curve: Keyring | Curve | None,
         on_leaderless: Callable[[int], None] | None = None,
+        call: Callable[[Request[pb.RangeResponse]], pb.RangeResponse] | None = None,
     ) -> None:
+        self.callbacks = CallbackThread()
+        self._call = call
         self._hello = hello
         self._discover = discover
         self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless)
-        self._poll = select.poll()
+        self._poller = Poller()
         keys = curve if isinstance(curve, Keyring) else Keyring(curve)
         self._transport: WatchTransport[Connection] = WatchTransport(
-            self._channel, lambda fd: self._poll.register(fd, select.POLLIN), self._poll.unregister, keys
+            self._channel, self._poller.watch, self._poller.unwatch, keys
         )
-        self._wakeup = Wakeup()
-        self._poll.register(self._wakeup.fd, select.POLLIN)
         self._commands: deque[Callable[[float], None]] = deque()
         self._receivers: dict[Watch, Receiver] = {}
-        self._hello_at = 0.0
+        self._ask_at = 0.0
         self._closed = False
-        self._thread: threading.Thread | None = None
-        self._starting = threading.Lock()
+        self._worker = Worker("kvorum-watch")
+        self._pid = os.getpid()
+
+    def check_process(self) -> None:
+        """Raises RuntimeError in a forked child, which does not have the thread."""
+        if self._pid != os.getpid():
+            raise RuntimeError(FORKED)
 
     def add(self, watch: Watch, receive: Receiver, timeout: float) -> None:
         """Start a watch and wait until a node has created it. `receive` gets everything that happens after this call.
+        It runs in the watch thread, so it must not block.
 
         Raises:
           Unavailable, Ambiguous: no node created the watch within `timeout` seconds.
           Refused: a node refused it, for instance with Compacted.
         """
-        if threading.current_thread() is self._thread:
-            raise RuntimeError("a callback cannot start a watch: it would wait forever")
         until = monotonic() + timeout
         self._start(timeout)
-        outcome: queue.SimpleQueue[KvorumError | None] = queue.SimpleQueue()
+        outcome: Mailbox[Delivery] = Mailbox()
 
         def receive_first(first: Delivery) -> None:
             if first.what is None:
                 self._receivers[watch] = receive
-            outcome.put(first.what if isinstance(first.what, KvorumError) else None)
+            outcome.put(first)
 
         def start(now: float) -> None:
             self._receivers[watch] = receive_first
             self._channel.add(watch, now)
 
-        self._command(start)
         try:
-            refusal = outcome.get(timeout=max(0.0, until - monotonic()))
-        except queue.Empty:
-            self.cancel(watch)
-            reasons = self._channel.endpoints.reasons()
-            raise errors.Unreachable(
-                f"the watch was not created within {timeout:g} s" + (f": {reasons}" if reasons else "")
-            ) from None
+            self._command(start)
+            first = outcome.get(0.0 if self._closed else until - monotonic())
+            if first is None:
+                reasons = self._channel.endpoints.reasons()
+                text = f"the watch was not created within {timeout:g} s" + (f": {reasons}" if reasons else "")
+                raise errors.Unreachable(CLOSED.text if self._closed else text)
         except BaseException:
             self.cancel(watch)
             raise
-        if refusal is not None:
-            raise refusal
+        if isinstance(first.what, KvorumError):
+            raise first.what
 
     def cancel(self, watch: Watch) -> None:
         """End a watch. Its receiver gets nothing more, except for a call that is running now."""
@@ -123,6 +125,13 @@ class WatchThread:
 
         self._command(stop)
 
+    def consumed(self, delivery: Delivery) -> None:
+        """The reader has taken a response. A paused watch resumes after the last one."""
+        watch = delivery.watch
+        watch.read_bytes += delivery.size
+        if watch.state is State.PAUSED and watch.read_bytes >= watch.delivered_bytes:
+            self.caught_up(watch)
+
     def caught_up(self, watch: Watch) -> None:
         """The reader of a watch has read everything."""
         self._command(lambda now: self._channel.caught_up(watch, now))
@@ -132,17 +141,12 @@ class WatchThread:
         self._command(self._channel.request_progress)
 
     def close(self) -> None:
-        """End every watch, and wait for the thread unless called from that thread."""
-        with self._starting:
-            if self._closed:
-                return
-            self._closed = True
-            thread = self._thread
-        self._wakeup.notify()
-        if thread is None:
-            self._wakeup.close()
-        elif thread is not threading.current_thread():
-            thread.join()
+        """End every watch, and wait for the threads."""
+        self._closed = True
+        self._poller.notify()
+        if not self._worker.finish():
+            self._poller.close()
+        self.callbacks.close(drop=True)
 
     # ---- the thread
 
@@ -150,18 +154,15 @@ class WatchThread:
         if self._channel.needs_hello:
             answer = self._hello(timeout, self._channel.refused_token)
             self._command(lambda _: self._learn(*answer))
-        with self._starting:
-            if self._closed:
-                raise RuntimeError("this client is closed")
-            if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="kvorum-watch", daemon=True)
-                self._thread.start()
+        if self._closed:
+            raise RuntimeError("this client is closed")
+        self._worker.start(self._run)
 
     def _command(self, command: Callable[[float], None]) -> None:
         """Have the thread run a function. Does nothing if the client is closed, because then all watches have ended."""
-        if not self._closed:
+        if not self._closed and self._pid == os.getpid():
             self._commands.append(command)
-            self._wakeup.notify()
+            self._poller.notify()
 
     def _run(self) -> None:
         end: KvorumError = CLOSED
@@ -174,16 +175,20 @@ class WatchThread:
         finally:
             self._closed = True
             self._transport.close()
-            self._wakeup.close()
+            self._poller.close()
+            while self._commands:  # the watches that were about to start are told too
+                self._commands.popleft()(monotonic())
             for watch, receive in list(self._receivers.items()):
                 self._hand_over(receive, Delivery(watch, end, 0))
+            if end is not CLOSED:
+                self.callbacks.close(drop=False)
 
     def _turn(self) -> None:
         now = monotonic()
         while self._commands:
             self._commands.popleft()(now)
-        if self._channel.needs_hello and self._receivers and now >= self._hello_at:
-            self._send_hello()
+        if self._must_ask() and now >= self._ask_at:
+            self._ask()
             now = monotonic()
         self._transport.pump(now)
         deliveries = self._channel.deliveries
@@ -194,38 +199,47 @@ class WatchThread:
             if receive is not None:
                 self._hand_over(receive, delivery)
             if watch.state is State.PAUSED and watch.read_bytes == watch.delivered_bytes:
-                # A callback has consumed everything by now. An iterator may have caught up just before the watch
-                # was paused.
+                # The reader has caught up just before the watch was paused.
                 self._channel.caught_up(watch, monotonic())
         wait = self._transport.wait(now)
-        if self._channel.needs_hello and self._receivers:
-            wait = min(wait, max(0.0, self._hello_at - now))
-        for fd, _ in self._poll.poll(None if wait == float("inf") else wait * 1000):
-            if fd == self._wakeup.fd:
-                self._wakeup.clear()
-            else:
-                self._transport.readable(fd)
+        if self._must_ask():
+            wait = min(wait, max(0.0, self._ask_at - now))
+        for fd in self._poller.wait(wait):
+            self._transport.readable(fd)
 
     def _hand_over(self, receive: Receiver, delivery: Delivery) -> None:
         if isinstance(delivery.what, KvorumError):
             self._receivers.pop(delivery.watch, None)
         try:
             receive(delivery)
-        except Exception:
+        except Exception as error:
             self._receivers.pop(delivery.watch, None)
             self._channel.cancel(delivery.watch, monotonic())
-            threading.excepthook(threading.ExceptHookArgs((*sys.exc_info(), threading.current_thread())))
+            report(error)
 
-    def _send_hello(self) -> None:
-        """Send Hello to get the current members and a new token, after all endpoints failed or the token was
-        refused."""
+    def _must_ask(self) -> bool:
+        channel = self._channel
+        return bool(self._receivers and (channel.needs_hello or (channel.doubts and self._call)))
+
+    def _ask(self) -> None:
+        """Make the calls that the channel needs: Hello for the current members and a new token, and the read that
+        settles its doubts."""
+        channel = self._channel
         try:
-            self._learn(*self._hello(HELLO_SECONDS, self._channel.refused_token))
-        except errors.AuthFailed as error:
-            self._channel.refuse(error)
-        except KvorumError:
+            if channel.needs_hello:
+                try:
+                    self._learn(*self._hello(HELLO_SECONDS, channel.refused_token))
+                except errors.Refused as refusal:
+                    channel.refuse(refusal)
+            if channel.doubts and self._call is not None:
+                check = channel.check()
+                try:
+                    channel.checked(check, self._call(check.request(HELLO_SECONDS)))
+                except errors.Refused as refusal:
+                    channel.checked(check, refusal)
+        except (errors.Unavailable, errors.Ambiguous):
             pass  # the watches keep waiting until the next attempt
-        self._hello_at = monotonic() + HELLO_SECONDS
+        self._ask_at = monotonic() + HELLO_SECONDS
 
     def _learn(self, hello: pb.HelloResponse, via: str, token: bytes) -> None:
         self._channel.learn(hello, via, others=self._discover, token=token)

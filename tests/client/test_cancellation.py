@@ -133,7 +133,7 @@ def test_the_synchronous_client_cancels_when_it_is_interrupted(
 
     with kvorum.client(silent.address) as client:
         client.hello()
-        monkeypatch.setattr(client, "_sleep", interrupt)
+        monkeypatch.setattr(client._engine, "_sleep", interrupt)
         with pytest.raises(KeyboardInterrupt):
             client.get("k")
         assert_cancelled(silent)

@@ -294,7 +294,5 @@ def test_a_forked_child_neither_uses_nor_closes_the_session(monkeypatch: pytest.
             with pytest.raises(RuntimeError, match="forked"):
                 client.put("k", "v")
             client.close()
-        # If the garbage collector closed a monitor before its socket, this process's I/O thread could block for ever.
-        (socket,) = sockets
-        socket.close()
-        assert sent == []
+        assert (sent, sockets) == ([], [])
+        client._engine.close()

@@ -287,5 +287,5 @@ def test_a_forgotten_watch_ends_quietly(node: FakeNode, monkeypatch: pytest.Monk
 def test_closing_the_client_closes_the_sockets_of_the_watch_thread(node: FakeNode) -> None:
     with kvorum.client(node.address) as client:
         client.watch("k")
-        wakeup = client._watch_thread()._wakeup
+        wakeup = client._watch_thread()._poller
     assert wakeup._in.fileno() == wakeup._out.fileno() == -1

@@ -356,11 +356,11 @@ def test_a_quiet_node_is_probed_and_left_if_it_does_not_answer() -> None:
     connection = harness.core.current
     harness.core.received(connection, b"", harness.now)
     harness.advance(PROBE_AFTER_SECONDS)
-    (asked,) = harness.sent()
+    (asked,) = [record for record in harness.sent() if record.id == connection.probe_stream]
     assert pb.WatchRequest.FromString(asked.payload).HasField("progress_request")
     harness.say(asked.id, pb.WatchResponse(header=header(10), watch_id=-1))
     harness.advance(PROBE_AFTER_SECONDS)
-    assert len(harness.sent()) == 1
+    assert [record.id for record in harness.sent()].count(connection.probe_stream) == 1
     assert harness.core.current is connection
     harness.advance(PROBE_TIMEOUT_SECONDS)
     assert harness.core.current is not connection

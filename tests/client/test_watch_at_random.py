@@ -38,7 +38,8 @@ class Node:
                 request = pb.WatchRequest.FromString(record.payload)
                 head = self.history[-1]
                 if request.HasField("progress_request"):
-                    out.append((record.id, pb.WatchResponse(header=header(head), watch_id=-1)))
+                    if self.at.get(record.id, head + 1) > head:  # only a stream that is up to date gets a response
+                        out.append((record.id, pb.WatchResponse(header=header(head), watch_id=-1)))
                 else:
                     self.at[record.id] = request.create_request.start_revision or head + 1
                     out.append((record.id, pb.WatchResponse(header=header(head), created=True)))

@@ -13,7 +13,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.core.endpoints import BACKOFF_MAX
 from kvorum.core.watch import State, Watch
-from kvorum.core.watch_channel import LEADERLESS_SECONDS
+from kvorum.core.watch_routes import LEADERLESS_SECONDS
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.queue import EntryLost, QueueEntry
 from kvorum.recipes.steps import Steps, WatchOnce

@@ -1,0 +1,40 @@
+"""Tells a member that lags from a cluster whose revision has gone back, as after a restore.
+
+A watch is *in doubt* if a member has created it at a revision below one that the watch has seen. It stays open, because
+usually the member catches up. A linearizable read that is sent afterwards decides: it returns at least every revision
+that the cluster has ever shown, unless the cluster has lost them. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.core.api import Request
+from kvorum.core.watch import Watch
+from kvorum.errors import Code, KvorumError
+
+
+class Check(NamedTuple):
+    """One read for the watches in doubt. `seen` has the revision that each had seen before the read."""
+
+    seen: dict[Watch, int]
+
+    def request(self, timeout: float) -> Request[pb.RangeResponse]:
+        """Reads a key of the first watch, so it needs no other permission than that watch."""
+        key = next(iter(self.seen)).request.key or b"\0"
+        return api.get_response(key, count_only=True, timeout=timeout)
+
+    def verdicts(self, outcome: pb.RangeResponse | errors.Refused) -> dict[Watch, KvorumError | None]:
+        """The watches that the read has decided, each with the error that ends it, if any."""
+        if isinstance(outcome, errors.Refused):
+            return {next(iter(self.seen)): outcome}
+        revision = outcome.header.revision
+        return {watch: _gone_back(seen, revision) if revision < seen else None for watch, seen in self.seen.items()}
+
+
+def _gone_back(seen: int, revision: int) -> KvorumError:
+    text = f"kvorum: the cluster's revision has gone back from {seen} to {revision}, as after a restore"
+    return errors.Refused(text, Code.FAILED_PRECONDITION)

@@ -1,0 +1,108 @@
+"""Where a watch channel connects: to the members' watch ports, or through the request port that the calls use.
+
+The request port is used if it is forwarded, that is, if its number differs from the one that the member advertises. It
+is also tried if the watch port of the member that has just responded to Hello does not work. A node of 0.2.0 serves no
+watches there, and then the watch ports are used. Pure.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.endpoints import Endpoints, of_same_host, usable
+from kvorum.wire import PROTOCOL, Kind, Method, encode
+
+LEADERLESS_SECONDS = 10.0
+"""For how long a member counts as failing after it has reported that it has no leader, even if it responds."""
+FALLBACK_SECONDS = 1.0
+"""How long a watch port may take to connect, if the request port can be tried next."""
+
+HELLO = encode(
+    Method.HELLO,
+    Kind.CALL,
+    0,
+    1,
+    pb.HelloRequest(protocol=PROTOCOL, client="kvorum-python", watches=True).SerializeToString(),
+)
+"""The first batch to a request port."""
+
+
+class Routes:
+    """The endpoints for watches, and what is known about each."""
+
+    def __init__(self, rng: Random) -> None:
+        self.endpoints = Endpoints([], rng)
+        self.request_ports: set[str] = set()
+        self.member_ids: dict[str, int] = {}  # by endpoint
+        self.has_new = False
+        """Endpoints were added since the last pass_over_leaderless()."""
+        self._watch_ports: list[str] = []  # from the latest Hello, starting with that of the responding member
+        self._fallback: dict[str, str] = {}  # that member's watch port, until it has worked, and its request port
+        self._knows_all = True  # Hello's other members are used too
+        self._leaderless: dict[str, float] = {}  # endpoints, and until when each counts as failing
+
+    def learn(self, hello: pb.HelloResponse, via: str, others: bool) -> None:
+        """See WatchChannel.learn()."""
+        members = hello.members
+        this = next((one for one in members if one.member_id == hello.header.member_id), pb.Endpoint())
+        own = usable([of_same_host(this.watch, via)], via)
+        self.member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
+        self.member_ids |= dict.fromkeys(own, hello.header.member_id)
+        self._watch_ports = own + usable([member.watch for member in members if others], via)
+        known = len(self.endpoints)
+        if this.native and (not own or _is_forwarded(via, this.native)):
+            self._knows_all, self._fallback = False, {}
+            self._use_request_port(via)
+        else:
+            self._knows_all, self._fallback = others, dict.fromkeys(own if this.native else (), via)
+            self.use_watch_ports()
+        self.has_new |= len(self.endpoints) > known
+
+    def use_watch_ports(self) -> None:
+        """Add the watch ports of the latest Hello."""
+        ports = self._watch_ports
+        if ports and ports[0] not in self.endpoints and (not len(self.endpoints) or self.request_ports):
+            self.endpoints.prefer(ports[0])
+        self.endpoints.learn(dict.fromkeys(ports))
+
+    def _use_request_port(self, address: str) -> None:
+        self.request_ports.add(address)
+        self.endpoints.prefer(address)
+
+    def dial_seconds(self, endpoint: str, usual: float) -> float:
+        return min(usual, FALLBACK_SECONDS) if endpoint in self._fallback else usual
+
+    def worked(self, endpoint: str, now: float) -> bool:
+        """A node of this cluster has responded. Returns whether its endpoint counts as working now."""
+        self._fallback.pop(endpoint, None)
+        if self.is_leaderless(endpoint, now):
+            return False
+        self.endpoints.succeeded(endpoint)
+        return True
+
+    def failed(self, endpoint: str, now: float, reason: str) -> None:
+        self.endpoints.failed(endpoint, now, reason)
+        if endpoint in self._fallback:
+            self._use_request_port(self._fallback.pop(endpoint))
+
+    def is_leaderless(self, endpoint: str, now: float) -> bool:
+        return now < self._leaderless.get(endpoint, 0.0)
+
+    def found_leaderless(self, endpoint: str, now: float) -> bool:
+        """Returns whether to ask for more endpoints. Not if the next is likely to work: that would delay the move."""
+        is_first = not any(self.is_leaderless(one, now) for one in self._leaderless)
+        self._leaderless[endpoint] = now + LEADERLESS_SECONDS
+        return not (is_first and self._knows_all)
+
+    def pass_over_leaderless(self, now: float) -> None:
+        """Members without a leader were tried again only for lack of others."""
+        self.has_new = False
+        for endpoint in self.endpoints:
+            if self.is_leaderless(endpoint, now):
+                self.endpoints.failed(endpoint, now, errors.NoLeader.text)
+
+
+def _is_forwarded(via: str, native: str) -> bool:
+    return via.startswith("tcp://") and native.startswith("tcp://") and via.split(":")[-1] != native.split(":")[-1]

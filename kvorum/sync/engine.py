@@ -1,0 +1,304 @@
+"""Drives a channel for the threads of a synchronous client. No thread runs in the background for calls.
+
+    one thread        the caller sends its call, polls the sockets and reads the response itself
+    several threads   one of them does the I/O for all; the others put their calls into the inbox and wait. Calls that
+                      accumulate there are sent as one batch.
+
+The *I/O lock* determines which thread does the I/O: only its holder touches the channel and the sockets. The inbox is a
+deque, whose append is atomic, so adding a call needs no lock.
+
+Two rules prevent a lost wake-up:
+- A waiting thread has its bell in `_calls` before it tries for the I/O lock a last time. The holder looks there after
+  it has released the lock. So either the thread gets the lock, or the holder sees the thread and wakes it.
+- The holder sets `_sleeping` before it looks into the inbox a last time. A caller looks at `_sleeping` after it has
+  added its call. So either the holder sees the call, or the caller sees that the holder sleeps and wakes it.
+
+A signal handler, a finalizer or an exception such as KeyboardInterrupt can interrupt a thread anywhere:
+- The I/O lock is a dict entry that names its holder, so one atomic step takes it and records who must release it.
+- A call from a handler that has interrupted the holder goes to a *spare* engine, with its own connection.
+- The channel ends calls at their deadlines. In case its holder is held up, a waiting thread also checks its own.
+- `_sound` is false while the holder changes the channel or the sockets. If the next holder finds it so, it starts
+  afresh with the calls in `_calls` and `_submitted` (kvorum.core.recovery).
+
+Nothing is opened before the first call, so an unused engine works in a forked child.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Callable
+from threading import get_ident
+from time import monotonic
+
+from kvorum import errors
+from kvorum._lookup import CallTransport
+from kvorum.core.call import Call
+from kvorum.core.channel import Channel
+from kvorum.core.range_stream import Stream
+from kvorum.keys import Keyring
+from kvorum.sync.wakeup import Bell, Poller
+from kvorum.transport import FORKED
+
+__all__: list[str] = []
+
+LOOK_SECONDS = 0.2
+"""How often a waiting thread tries for the I/O lock: the thread that was woken to take it may be in a handler."""
+OVERDUE_SECONDS = 1.0
+"""How long after its deadline a call ends without the channel. Also how long close() waits for the I/O lock."""
+
+Claim = tuple[int, Call]
+"""A thread, and the call for which it wants the I/O lock."""
+
+
+class Engine:
+    """A channel, its sockets, and the threads that wait for it. `new_channel` is also used for a spare."""
+
+    def __init__(self, new_channel: Callable[[], Channel], keys: Keyring) -> None:
+        self.channel = new_channel()
+        self._new_channel = new_channel
+        self._keys = keys
+        self._io: tuple[Poller, CallTransport] | None = None
+        self._sound = False
+        self._lock: dict[int, Claim] = {}
+        self._inbox: deque[Call] = deque()
+        self._closed_streams: deque[Stream] = deque()
+        self._calls: dict[Call, None] = {}  # those that a thread waits for, in FIFO order
+        self._submitted: dict[Call, None] = {}  # those of submit(), until they are delivered
+        self._sleeping = False
+        self._in_callback = False
+        self._spare: Engine | None = None
+        self._closed = self._ended = False
+        self._created_in = os.getpid()
+        self._pid = 0  # of the process that has used it
+
+    @property
+    def load(self) -> int:
+        """The number of unfinished calls."""
+        return len(self._inbox) + self.channel.load
+
+    @property
+    def forked(self) -> bool:
+        """Whether it was used in another process."""
+        return self._pid not in (0, os.getpid())
+
+    def adopt(self) -> None:
+        """Bind it to this process. Raises RuntimeError if it was used in another."""
+        if self.forked:
+            raise RuntimeError(FORKED)
+        self._pid = os.getpid()
+
+    def available(self) -> Engine:
+        """This engine, or a spare if the calling thread was interrupted while it did the I/O."""
+        if self._pid != os.getpid():
+            self.adopt()
+        if not self._lock or not self._holds_lock():
+            return self
+        if self._in_callback:
+            raise RuntimeError("a callback must not wait for a call: it would wait forever")
+        if self._spare is None:
+            spare = Engine(self._new_channel, self._keys)
+            spare.channel.cluster = self.channel.cluster
+            self._spare = spare
+        return self._spare.available()
+
+    def run(self, call: Call) -> None:
+        """Send a call and wait until it is finished."""
+        engine = self.available()
+        engine._wait(call, engine._inbox)
+
+    def submit(self, call: Call) -> None:
+        """Queue a call."""
+        if not self._pid or (not self._inbox and self._pid != os.getpid()):
+            self.adopt()
+        try:
+            self._submitted[call] = None
+            self._inbox.append(call)
+        except BaseException:
+            self._cancel(call)
+            raise
+        if self._sleeping:
+            self._wake()
+
+    def wait(self, call: Call) -> None:
+        """Wait until a call of submit() is finished."""
+        if self.available() is not self:
+            raise RuntimeError("a signal handler must not wait for a submitted call: it would wait forever")
+        self._wait(call, None)
+
+    def drive(self, timeout: float) -> int:
+        """Send what is queued, and wait up to `timeout` seconds until a call is finished. Returns how many were."""
+        if self._pid != os.getpid():
+            self.adopt()
+        if self._lock and self._holds_lock():
+            return 0
+        ticket = Call(0, b"", monotonic() + timeout)  # only holds the bell of this thread
+        claim, done = (get_ident(), ticket), 0
+        try:
+            if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, ticket.deadline):
+                done = self._turn()
+                while not (done or self._closed) and (left := ticket.deadline - monotonic()) > 0:
+                    done = self._turn(self._sleep(left))
+            self._leave(claim)
+        except BaseException:
+            self._leave(claim)
+            raise
+        return done
+
+    def close_stream(self, stream: Stream) -> None:
+        if not (self._closed or self.forked):
+            self._closed_streams.append(stream)
+            self.drive(0.0)  # closes the stream, unless another thread has the I/O lock and closes it
+
+    def close(self) -> None:
+        """End all calls and close the sockets. If the holder of the I/O lock is held up, it does so when it goes on."""
+        self._closed = True
+        if self._spare is not None:
+            self._spare.close()
+        if self._pid == os.getpid():
+            self._wake()
+            self.drive(OVERDUE_SECONDS)
+
+    # ---- the I/O lock and waiting threads
+
+    def _holds_lock(self) -> bool:
+        claim = self._lock.get(0)
+        return claim is not None and claim[0] == get_ident()
+
+    def _wait(self, call: Call, inbox: deque[Call] | None) -> None:
+        """Add `call` to the inbox, if that is given, and wait until it is finished. Does the I/O if necessary."""
+        claim = (get_ident(), call)
+        try:
+            self._calls[call] = None
+            if inbox is not None:
+                inbox.append(call)
+            overdue = call.deadline + OVERDUE_SECONDS
+            if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, overdue):
+                self._turn()
+                while not call.finished:
+                    self._turn(self._sleep(float("inf")))
+            elif not call.finished:
+                self._cancel(call, errors.DeadlineExceeded())
+            self._leave(claim)  # not in a `finally`, which an exception could cut short
+        except BaseException:
+            try:
+                self._cancel(call)
+                if self._lock.get(0) is claim and self._sound and self._io is not None and not self.forked:
+                    self._sound = False
+                    self._io[1].send_cancellations(monotonic())
+                    self._sound = True
+                elif self._sleeping:
+                    self._wake()  # the thread that does the I/O sends the cancellation
+            finally:
+                self._leave(claim)
+            raise
+
+    def _cancel(self, call: Call, error: errors.KvorumError | None = None) -> None:
+        if not call.finished:
+            self.channel.cancel(call, error)
+            self._submitted.pop(call, None)
+
+    def _queue_for_lock(self, claim: Claim, until: float) -> bool:
+        """Wait for the I/O lock. Returns False if the call is finished first, or at the time `until`."""
+        call = claim[1]
+        bell = call.waiter = Bell()
+        self._calls[call] = None
+        while not call.finished:
+            if self._lock.setdefault(0, claim) is claim:
+                return True
+            if self._sleeping:
+                self._wake()
+            left = until - monotonic()
+            if left <= 0:
+                break
+            bell.wait(min(left, LOOK_SECONDS))
+        return False
+
+    def _leave(self, claim: Claim) -> None:
+        """Release the I/O lock if `claim` holds it, and wake a thread to take over. Repeating this is harmless."""
+        self._calls.pop(claim[1], None)
+        if self._lock.get(0) is claim:
+            self._sleeping = self._in_callback = False
+            del self._lock[0]
+            if self._closed and not self._ended:  # close() could not get the lock
+                self._ended = True
+                self.drive(0.0)
+        if self._calls and not self._lock:
+            for call in list(self._calls):
+                if call.waiter is not None and not call.finished:
+                    call.waiter.ring()
+                    return
+
+    def _wake(self) -> None:
+        self._sleeping = False
+        io = self._io
+        if io is not None:
+            io[0].notify()
+
+    # ---- with the I/O lock
+
+    def _turn(self, readable: list[int] | None = None) -> int:
+        """Do all that can be done without waiting. Returns how many calls were finished."""
+        if not self._sound:
+            self._start_afresh()
+        self._sound = False
+        assert self._io is not None
+        poller, transport = self._io
+        channel, inbox = self.channel, self._inbox
+        now = monotonic()
+        while inbox:
+            channel.submit(inbox[0], now)
+            inbox.popleft()  # only now, so that an exception cannot lose the call
+        while self._closed_streams:
+            channel.close_stream(self._closed_streams.popleft())
+        if self._closed:
+            channel.end(now, "the client was closed")
+            transport.close()
+            poller.close()
+            self._ended = True
+        else:
+            for fd in readable or ():
+                transport.readable(fd)
+            transport.pump(now)
+        finished, submitted, done = channel.finished, self._submitted, 0
+        while finished:
+            call = finished.popleft()
+            done += 1
+            if call.waiter is not None:
+                call.waiter.ring()
+            if submitted and submitted.pop(call, False) is None and call.callback is not None:
+                self._sound = self._in_callback = True  # an exception of the callback damages nothing
+                call.callback(call)
+                self._sound = self._in_callback = False
+        self._sound = True
+        return done
+
+    def _start_afresh(self) -> None:
+        """Open the poller and the transport: for the first call, or after an exception has interrupted a turn."""
+        old, poller = self._io, Poller()
+        self._io = poller, CallTransport(self.channel, poller.watch, poller.unwatch, self._keys)
+        if old is None and self._created_in != self._pid:
+            self.channel.reseed(os.urandom(16))
+        if old is not None:
+            old[1].close()
+            old[0].close()
+        if self._inbox and self._inbox[0].submitted_at:
+            self._inbox.popleft()
+        calls = [call for call in {**self._submitted, **self._calls} if call.submitted_at or call.finished]
+        self.channel.restart(calls, monotonic())  # the others are in the inbox, or on their way there
+
+    def _sleep(self, longest: float) -> list[int]:
+        """Wait until a file descriptor is readable, the channel's tick() is due, or `longest` seconds have passed."""
+        assert self._io is not None
+        poller, transport = self._io
+        if self._pid != os.getpid():  # a handler or a callback has forked
+            raise RuntimeError(FORKED)
+        self._sleeping = True
+        if self._inbox or self._closed:
+            readable = []
+        else:
+            readable = poller.wait(min(transport.wait(monotonic()), longest))
+        self._sleeping = False
+        return readable
