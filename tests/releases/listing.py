@@ -195,7 +195,7 @@ def _class_facts(name: str, cls: type, public: dict[type, set[str]], repeat: boo
 
 def _instance_attributes(cls: type) -> list[str]:
     constructor = vars(cls).get("__init__")
-    code = dis.get_instructions(constructor) if inspect.isfunction(constructor) else ()
+    code = dis.get_instructions(inspect.unwrap(constructor)) if inspect.isfunction(constructor) else ()
     return [instruction.argval for instruction in code if instruction.opname == "STORE_ATTR"]
 
 
