@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
@@ -41,6 +40,7 @@ class Watcher:
         self._closed = False
         self._receivers: dict[Watch, Callable[[Delivery], None]] = {}
         self._discovery: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[None] | None = None
 
     @property
     def forked(self) -> bool:
@@ -100,8 +100,9 @@ class Watcher:
 
     def close(self) -> None:
         self._closed = True
-        if self._discovery is not None:
-            self._discovery.cancel()
+        for task in self._discovery, self._checking:
+            if task is not None:
+                task.cancel()
         self._driver.close()
         self._end_all(CLOSED)
 
@@ -133,38 +134,42 @@ class Watcher:
                 self._receivers.pop(delivery.watch, None)
             if receive is not None:
                 receive(delivery)
-        if self._discovery is None and self._must_ask():
-            self._discovery = self._driver.loop().create_task(self._keep_asking())
+        if self._channel.needs_hello and self._receivers and self._discovery is None:
+            self._discovery = self._driver.loop().create_task(self._discover_endpoints())
+        if self._channel.doubts and self._checking is None:
+            self._checking = self._driver.loop().create_task(self._settle_doubts())
 
-    def _must_ask(self) -> bool:
-        return bool(self._receivers and (self._channel.needs_hello or self._channel.doubts))
-
-    async def _keep_asking(self) -> None:
+    async def _discover_endpoints(self) -> None:
+        """Repeat Hello to get the current members and a new token, after all endpoints failed or the token was
+        refused."""
         try:
-            while self._must_ask():
-                with contextlib.suppress(errors.Unavailable, errors.Ambiguous):  # the watches wait for the next attempt
-                    await self._ask()
+            while self._channel.needs_hello and self._receivers:
+                try:
+                    await self._learn(HELLO_SECONDS)
+                except errors.Refused as refusal:
+                    self._channel.refuse(refusal)
+                except KvorumError:
+                    pass  # the watches keep waiting until the next attempt
                 self._driver.schedule()
-                if self._must_ask():
+                if self._channel.needs_hello:
                     await asyncio.sleep(HELLO_SECONDS)
         finally:
             self._discovery = None
 
-    async def _ask(self) -> None:
-        """Make the calls that the channel needs: Hello for the current members and a new token, and the read that
-        settles its doubts."""
+    async def _settle_doubts(self) -> None:
         channel = self._channel
-        if channel.needs_hello:
-            try:
-                await self._learn(HELLO_SECONDS)
-            except errors.Refused as refusal:
-                channel.refuse(refusal)
-        if channel.doubts:
-            check = channel.check()
-            try:
-                channel.checked(check, await self._client.call(check.request(self._client.timeout)))
-            except errors.Refused as refusal:
-                channel.checked(check, refusal)
+        try:
+            while channel.doubts:
+                check = channel.check()
+                try:
+                    channel.checked(check, await self._client.call(check.request(self._client.timeout)))
+                except errors.Refused as refusal:
+                    channel.checked(check, refusal)
+                except KvorumError:
+                    await asyncio.sleep(HELLO_SECONDS)
+                self._driver.schedule()
+        finally:
+            self._checking = None
 
 
 class Responses(AsyncIterator[WatchResponse]):

@@ -35,6 +35,8 @@ Receiver = Callable[[Delivery], None]
 HELLO_SECONDS = 1.0
 """When no known endpoint works: how long the thread waits for a response to Hello, and how long until it tries
 again."""
+CHECK_SECONDS = 2.0
+"""How long it waits for the read of kvorum.core.watch_doubts."""
 
 
 class WatchThread:
@@ -72,7 +74,7 @@ class WatchThread:
         )
         self._commands: deque[Callable[[float], None]] = deque()
         self._receivers: dict[Watch, Receiver] = {}
-        self._ask_at = 0.0
+        self._hello_at = self._check_at = 0.0
         self._closed = False
         self._worker = Worker("kvorum-watch")
         self._pid = os.getpid()
@@ -187,7 +189,7 @@ class WatchThread:
         now = monotonic()
         while self._commands:
             self._commands.popleft()(now)
-        if self._must_ask() and now >= self._ask_at:
+        if now >= self._ask_at():
             self._ask()
             now = monotonic()
         self._transport.pump(now)
@@ -201,9 +203,7 @@ class WatchThread:
             if watch.state is State.PAUSED and watch.read_bytes == watch.delivered_bytes:
                 # The reader has caught up just before the watch was paused.
                 self._channel.caught_up(watch, monotonic())
-        wait = self._transport.wait(now)
-        if self._must_ask():
-            wait = min(wait, max(0.0, self._ask_at - now))
+        wait = min(self._transport.wait(now), max(0.0, self._ask_at() - now))
         for fd in self._poller.wait(wait):
             self._transport.readable(fd)
 
@@ -217,29 +217,32 @@ class WatchThread:
             self._channel.cancel(delivery.watch, monotonic())
             report(error)
 
-    def _must_ask(self) -> bool:
-        channel = self._channel
-        return bool(self._receivers and (channel.needs_hello or (channel.doubts and self._call)))
+    def _ask_at(self) -> float:
+        """When _ask() is due."""
+        channel, never = self._channel, float("inf")
+        hello_at = self._hello_at if channel.needs_hello and self._receivers else never
+        return min(hello_at, self._check_at if channel.doubts and self._call is not None else never)
 
     def _ask(self) -> None:
-        """Make the calls that the channel needs: Hello for the current members and a new token, and the read that
-        settles its doubts."""
+        """Make a call that the channel needs: the read that settles its doubts, or Hello for the current members and a
+        new token. If it fails, the watches wait for the next attempt."""
         channel = self._channel
+        if channel.doubts and self._call is not None and monotonic() >= self._check_at:
+            check = channel.check()
+            try:
+                channel.checked(check, self._call(check.request(CHECK_SECONDS)))
+            except errors.Refused as refusal:
+                channel.checked(check, refusal)
+            except KvorumError:
+                self._check_at = monotonic() + HELLO_SECONDS
+            return
         try:
-            if channel.needs_hello:
-                try:
-                    self._learn(*self._hello(HELLO_SECONDS, channel.refused_token))
-                except errors.Refused as refusal:
-                    channel.refuse(refusal)
-            if channel.doubts and self._call is not None:
-                check = channel.check()
-                try:
-                    channel.checked(check, self._call(check.request(HELLO_SECONDS)))
-                except errors.Refused as refusal:
-                    channel.checked(check, refusal)
-        except (errors.Unavailable, errors.Ambiguous):
-            pass  # the watches keep waiting until the next attempt
-        self._ask_at = monotonic() + HELLO_SECONDS
+            self._learn(*self._hello(HELLO_SECONDS, channel.refused_token))
+        except errors.Refused as refusal:
+            channel.refuse(refusal)
+        except KvorumError:
+            pass
+        self._hello_at = monotonic() + HELLO_SECONDS
 
     def _learn(self, hello: pb.HelloResponse, via: str, token: bytes) -> None:
         self._channel.learn(hello, via, others=self._discover, token=token)

@@ -235,10 +235,7 @@ def test_all_fragments_count_towards_the_backlog() -> None:
     assert watch.delivered_bytes == RESPONSE_BYTES + sum(part.ByteSize() for part in parts)
 
 
-def test_watches_fail_when_the_cluster_has_gone_back(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in "kvorum.aio.watch", "kvorum.sync.watch_thread":
-        monkeypatch.setattr(f"{module}.HELLO_SECONDS", 0.1)
-
+def test_watches_fail_when_the_cluster_has_gone_back(node: FakeNode) -> None:
     async def main() -> None:
         async with kvorum.aio.client(node.address) as client:
             await client.put("k", "")
