@@ -143,7 +143,7 @@ def _facts(name: str, thing: object) -> Iterator[str]:
         awaited = inspect.iscoroutinefunction(thing) or "Coroutine" in _annotations(thing).get("return", "")[:9]
         line = f"{name}{_signature(thing)}{' async' * awaited}"
         yield line
-        function = thing.__init__ if inspect.isclass(thing) else thing
+        function = thing.__init__ if inspect.isclass(thing) else thing if inspect.isroutine(thing) else thing.__call__
         for old, new in getattr(function, "renamed_arguments", {}).items():
             yield re.sub(rf"(?<=[( ]){new}(?=[=,)])", old, line)
 
