@@ -1,18 +1,23 @@
-"""The driver (DRIVER.md) of the Python client. It uses kvorum.aio, which shares its logic with the synchronous one."""
+"""The driver (DRIVER.md) of the asyncio client. sync_driver.py replaces the parts in which the clients differ."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import inspect
 import json
 import operator
 import sys
+import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from kvorum import aio, errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
-from kvorum.recipes.aio import Election, Leader, Lock
+from kvorum.recipes import Leader
+from kvorum.recipes import aio as aio_recipes
 from kvorum.results import DeleteEvent, Event
 
 Json = dict[str, Any]
@@ -28,10 +33,17 @@ _RELATIONS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operat
 _OPEN_OPTIONS = ("discover", "exactly_once", "user", "password", "curve_server_key", "curve_client_key")
 _RANGE_OPTIONS = ("serializable", "keys_only", "count_only", "sort_order", "sort_target")
 LINE_BYTES_MAX = 64 << 20
+BLOCK_SECONDS = 4
+_OUTPUT = threading.Lock()
+
+
+class Fatal(BaseException):
+    """What a `fatal` listener raises."""
 
 
 def emit(message: Json) -> None:
-    print(json.dumps(message), flush=True)
+    with _OUTPUT:
+        print(json.dumps(message), flush=True)
 
 
 def error_json(error: BaseException) -> Json:
@@ -51,6 +63,15 @@ def pair_json(kv: Any) -> Json:
 def event_json(event: Event) -> Json:
     kind = "delete" if isinstance(event, DeleteEvent) else "put"
     return {"type": kind, "pair": pair_json(event.kv), "prev": event.prev_kv and pair_json(event.prev_kv)}
+
+
+def watch_options(command: Json) -> Any:
+    return {
+        "range_end": selection(command)[1],
+        "start_revision": int(command.get("revision", 0)),
+        "prev_kv": command.get("prev_kv", False),
+        "filters": [command["filter"]] if "filter" in command else [],
+    }
 
 
 def leader_json(leader: Leader | None) -> Json:
@@ -94,13 +115,39 @@ def timeout(command: Json) -> float | None:
 class Commands:
     """Each `do_` method runs the command of that name."""
 
+    client_class: Any = aio.Client
+    recipes: Any = aio_recipes
+
     def __init__(self) -> None:
         self.running: dict[int, asyncio.Task[None]] = {}
-        self.clients: dict[str, aio.Client] = {}
+        self.clients: dict[str, Any] = {}
+        self._roots: dict[str, Any] = {}
+        self._handles: dict[str, str] = {}  # the client of each handle that has not ended
+        self._leases: dict[str, Any] = {}
         self._holders: dict[str, Any] = {}
         self._enders: dict[str, Callable[[], Awaitable[object]]] = {}
 
+    async def call(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Call a method of the binding that waits."""
+        return await method(*args, **kwargs)
+
+    def block(self, handle: str) -> None:
+        time.sleep(BLOCK_SECONDS)
+
+    def notify(self, command: Json, notice: Json) -> None:
+        """The listener of the handle that `command` has created."""
+        handle, listener = command["handle"], command.get("listener")
+        if handle not in self._handles:
+            return
+        emit({"notice": handle} | notice)
+        if listener == "block":
+            self.block(handle)
+        elif listener and "error" not in notice:
+            raise {"raise": RuntimeError, "fatal": Fatal}[listener]("the listener fails")
+
     async def run(self, command: Json) -> None:
+        if command["op"] in ("lease", "watch", "lock", "try_lock", "campaign", "observe"):
+            self._handles[command["handle"]] = command["client"]
         try:
             result = await getattr(self, f"do_{command['op']}")(self.clients.get(command.get("client", "")), command)
         except (Exception, asyncio.CancelledError) as error:
@@ -113,11 +160,17 @@ class Commands:
         options = {name: command[name] for name in _OPEN_OPTIONS if name in command}
         if "timeout_ms" in command:
             options["timeout"] = timeout(command)
-        self.clients[command["client"]] = aio.client(command["endpoints"], shuffle=False, **options)
+        order = "spread" if "spread" in inspect.signature(self.client_class).parameters else "shuffle"
+        options[order] = command.get("spread", False)
+        client = self._roots[command["client"]] = self.client_class(command["endpoints"], **options)
+        if "namespace" in command:
+            client = client.namespace(bytes.fromhex(command["namespace"]))
+        self.clients[command["client"]] = client
 
-    async def do_close(self, client: aio.Client, command: Json) -> None:
+    async def do_close(self, _: object, command: Json) -> None:
         del self.clients[command["client"]]
-        await client.close()
+        self._handles = {handle: name for handle, name in self._handles.items() if name != command["client"]}
+        await self.call(self._roots.pop(command["client"]).close)
 
     async def do_cancel(self, _: None, command: Json) -> None:
         if task := self.running.get(command["target"]):
@@ -125,26 +178,30 @@ class Commands:
 
     # ---- keys
 
-    async def do_get(self, client: aio.Client, command: Json) -> Json:
+    async def do_get(self, client: Any, command: Json) -> Json:
         options = range_options(command)
-        return with_revision(await client.get_range_response(*selection(command), timeout=timeout(command), **options))
+        return with_revision(
+            await self.call(client.get_range_response, *selection(command), timeout=timeout(command), **options)
+        )
 
-    async def do_stream(self, client: aio.Client, command: Json) -> Json:
+    async def do_stream(self, client: Any, command: Json) -> Json:
         parts = client.stream(
             txn.range_request(*selection(command), **range_options(command)), timeout=timeout(command)
         )
         return {"pairs": [pair_json(kv) async for part in parts for kv in part.kvs]}
 
-    async def do_put(self, client: aio.Client, command: Json) -> Json:
-        return with_revision(await client.put(*put_arguments(command), timeout=timeout(command)))
+    async def do_put(self, client: Any, command: Json) -> Json:
+        return with_revision(await self.call(client.put, *put_arguments(command), timeout=timeout(command)))
 
-    async def do_delete(self, client: aio.Client, command: Json) -> Json:
+    async def do_delete(self, client: Any, command: Json) -> Json:
         prev_kv = command.get("prev_kv", False)
-        return with_revision(await client.delete_range(*selection(command), prev_kv, timeout=timeout(command)))
+        return with_revision(
+            await self.call(client.delete_range, *selection(command), prev_kv, timeout=timeout(command))
+        )
 
-    async def do_txn(self, client: aio.Client, command: Json) -> Json:
+    async def do_txn(self, client: Any, command: Json) -> Json:
         request: Any = api.transaction(*self._txn_arguments(command), timeout=timeout(command))
-        return with_revision(await client.call(request._replace(read=pb.TxnResponse.FromString)))
+        return with_revision(await self.call(client.call, request._replace(read=pb.TxnResponse.FromString)))
 
     def _txn_arguments(self, command: Json) -> tuple[list[pb.Compare], list[pb.RequestOp], list[pb.RequestOp]]:
         then, otherwise = ([self._operation(op) for op in command.get(name, ())] for name in ("then", "else"))
@@ -153,7 +210,7 @@ class Commands:
     def _comparison(self, one: Json) -> Any:
         if "held" in one:
             holder = self._holders[one["held"]]
-            return holder.held if isinstance(holder, Lock) else holder.mandate
+            return holder.held if isinstance(holder, self.recipes.Lock) else holder.mandate
         operand = bytes.fromhex(one["operand"]) if one["target"] == "value" else int(one["operand"])
         return _RELATIONS[one["is"]](getattr(txn, one["target"])(*selection(one)), operand)
 
@@ -166,39 +223,37 @@ class Commands:
             return txn.delete(*selection(command), command.get("prev_kv", False))
         return txn.txn(*self._txn_arguments(command))
 
-    async def do_compact(self, client: aio.Client, command: Json) -> None:
-        await client.compact(int(command["revision"]), timeout=timeout(command))
+    async def do_compact(self, client: Any, command: Json) -> None:
+        await self.call(client.compact, int(command["revision"]), timeout=timeout(command))
 
     # ---- leases
 
-    async def do_grant(self, client: aio.Client, command: Json) -> Json:
-        granted = await client.lease_grant(int(command["ttl"]), timeout=timeout(command))
+    async def do_grant(self, client: Any, command: Json) -> Json:
+        granted = await self.call(client.lease_grant, int(command["ttl"]), timeout=timeout(command))
         return {"lease": str(granted.ID), "ttl": str(granted.TTL)}
 
-    async def do_revoke(self, client: aio.Client, command: Json) -> None:
-        await client.revoke_lease(int(command["lease"]), timeout=timeout(command))
+    async def do_revoke(self, client: Any, command: Json) -> None:
+        await self.call(client.revoke_lease, int(command["lease"]), timeout=timeout(command))
 
-    async def do_time_to_live(self, client: aio.Client, command: Json) -> Json:
-        info = await client.get_lease_info(int(command["lease"]), timeout=timeout(command))
+    async def do_time_to_live(self, client: Any, command: Json) -> Json:
+        info = await self.call(client.get_lease_info, int(command["lease"]), timeout=timeout(command))
         return {"ttl": str(info.TTL), "granted": str(info.grantedTTL), "keys": [key.hex() for key in info.keys]}
 
-    async def do_lease(self, client: aio.Client, command: Json) -> Json:
-        lost = {"notice": command["handle"], "lost": True}
-        lease = await client.lease(int(command["ttl"]), on_lost=lambda _: emit(lost), timeout=timeout(command))
-        self._enders[command["handle"]] = lease.revoke
+    async def do_lease(self, client: Any, command: Json) -> Json:
+        lease = await self.call(
+            client.lease, int(command["ttl"]), on_lost=self._on_lost(command), timeout=timeout(command)
+        )
+        self._leases[command["handle"]] = lease
+        self._enders[command["handle"]] = lambda: self.call(lease.revoke)
         return {"lease": str(lease.id), "ttl": str(lease.ttl)}
+
+    def _on_lost(self, command: Json) -> Callable[[object], None]:
+        return lambda _: self.notify(command, {"lost": True})
 
     # ---- watches, locks and elections
 
-    async def do_watch(self, client: aio.Client, command: Json) -> None:
-        key, end = selection(command)
-        responses = client.watch_response(
-            key,
-            range_end=end,
-            start_revision=int(command.get("revision", 0)),
-            prev_kv=command.get("prev_kv", False),
-            filters=[command["filter"]] if "filter" in command else [],
-        )
+    async def do_watch(self, client: Any, command: Json) -> None:
+        responses = client.watch_response(selection(command)[0], **watch_options(command))
         await responses.start()
 
         async def notices() -> AsyncIterator[Json]:
@@ -207,62 +262,89 @@ class Commands:
                     if response.events:
                         yield {"events": [event_json(event) for event in response.events]}
 
-        self._forward(command["handle"], notices())
+        self._forward(command, notices())
 
-    async def do_lock(self, client: aio.Client, command: Json) -> Json:
-        lock = Lock(client, bytes.fromhex(command["name"]), int(command.get("ttl", 60)))
-        if not await lock.acquire(timeout(command)):
-            raise TimeoutError
-        self._holders[command["handle"]], self._enders[command["handle"]] = lock, lock.release
+    def _contender(self, recipe: Any, client: Any, command: Json) -> Any:
+        lease = self._leases[command["lease_handle"]] if "lease_handle" in command else None
+        name, ttl = bytes.fromhex(command["name"]), int(command.get("ttl", 60))
+        return recipe(client, name, ttl, lease=lease, on_lost=self._on_lost(command))
+
+    async def do_lock(self, client: Any, command: Json) -> Json:
+        if held := await self._lock(client, command, timeout(command)):
+            return held
+        raise TimeoutError
+
+    async def do_try_lock(self, client: Any, command: Json) -> Json:
+        return await self._lock(client, command, 0)
+
+    async def _lock(self, client: Any, command: Json, seconds: float | None) -> Json:
+        lock = self._contender(self.recipes.Lock, client, command)
+        if not await self.call(lock.acquire, seconds):
+            return {}
+        self._holders[command["handle"]] = lock
+        self._enders[command["handle"]] = lambda: self.call(lock.release)
         return {"token": str(lock.token), "key": lock.key.hex()}
 
-    async def do_campaign(self, client: aio.Client, command: Json) -> Json:
-        election = Election(client, bytes.fromhex(command["name"]), int(command.get("ttl", 60)))
-        if not await election.campaign(bytes.fromhex(command["value"]), timeout(command)):
-            await election.close()
+    async def do_abandon(self, client: Any, command: Json) -> None:
+        """An application that gets the lock in time uses it as usual."""
+        lock = self._contender(self.recipes.Lock, client, command)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout(command)):
+                await self.call(lock.acquire)
+            await self.call(lock.release)
+
+    async def do_held(self, _: object, command: Json) -> Json:
+        holder = self._holders[command["handle"]]
+        return {"held": holder.is_acquired() if isinstance(holder, self.recipes.Lock) else holder.leads}
+
+    async def do_campaign(self, client: Any, command: Json) -> Json:
+        election = self._contender(self.recipes.Election, client, command)
+        if not await self.call(election.campaign, bytes.fromhex(command["value"]), timeout(command)):
             raise TimeoutError
-        self._holders[command["handle"]], self._enders[command["handle"]] = election, election.close
+        self._holders[command["handle"]] = election
+        self._enders[command["handle"]] = lambda: self.call(election.close)
         return {"token": str(election.token), "key": election.mandate.key.hex()}
 
-    async def do_proclaim(self, _: aio.Client, command: Json) -> None:
-        await self._holders[command["handle"]].proclaim(bytes.fromhex(command["value"]))
+    async def do_proclaim(self, _: object, command: Json) -> None:
+        await self.call(self._holders[command["handle"]].proclaim, bytes.fromhex(command["value"]))
 
-    async def do_leader(self, client: aio.Client, command: Json) -> Json:
-        return leader_json(await Election(client, bytes.fromhex(command["name"])).leader())
+    async def do_leader(self, client: Any, command: Json) -> Json:
+        return leader_json(await self.call(self.recipes.Election(client, bytes.fromhex(command["name"])).leader))
 
-    async def do_observe(self, client: aio.Client, command: Json) -> None:
-        leaders = Election(client, bytes.fromhex(command["name"])).observe()
-        self._forward(command["handle"], (leader_json(leader) async for leader in leaders))
+    async def do_observe(self, client: Any, command: Json) -> None:
+        leaders = self.recipes.Election(client, bytes.fromhex(command["name"])).observe()
+        self._forward(command, (leader_json(leader) async for leader in leaders))
 
-    async def do_end(self, _: aio.Client, command: Json) -> None:
+    async def do_end(self, _: object, command: Json) -> None:
         self._holders.pop(command["handle"], None)
+        self._handles.pop(command["handle"], None)
         await self._enders.pop(command["handle"])()
 
-    def _forward(self, handle: str, notices: AsyncIterator[Json]) -> None:
+    def _forward(self, command: Json, notices: AsyncIterator[Json]) -> None:
         async def forward() -> None:
             try:
                 async for notice in notices:
-                    emit({"notice": handle} | notice)
-            except Exception as error:
-                emit({"notice": handle, "error": error_json(error)})
+                    self.notify(command, notice)
+            except (Exception, Fatal) as error:
+                self.notify(command, {"error": error_json(error)})
 
         async def end() -> None:
             task.cancel()
             await asyncio.wait([task])
 
         task = asyncio.create_task(forward())
-        self._enders[handle] = end
+        self._enders[command["handle"]] = end
 
 
-async def main() -> None:
-    commands, lines = Commands(), asyncio.StreamReader(limit=LINE_BYTES_MAX)
+async def main(commands: Commands) -> None:
+    lines = asyncio.StreamReader(limit=LINE_BYTES_MAX)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async for line in lines:
         command = json.loads(line)
         commands.running[command["id"]] = asyncio.create_task(commands.run(command))
-    for client in list(commands.clients.values()):
-        await client.close()
+    for name in list(commands.clients):
+        await commands.do_close(None, {"client": name})
 
 
 if __name__ == "__main__":
-    asyncio.run(main())
+    asyncio.run(main(Commands()))
