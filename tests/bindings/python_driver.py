@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import json
 import operator
 import sys
@@ -160,8 +159,7 @@ class Commands:
         options = {name: command[name] for name in _OPEN_OPTIONS if name in command}
         if "timeout_ms" in command:
             options["timeout"] = timeout(command)
-        order = "spread" if "spread" in inspect.signature(self.client_class).parameters else "shuffle"
-        options[order] = command.get("spread", False)
+        options["spread"] = command.get("spread", False)
         client = self._roots[command["client"]] = self.client_class(command["endpoints"], **options)
         if "namespace" in command:
             client = client.namespace(bytes.fromhex(command["namespace"]))

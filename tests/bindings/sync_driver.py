@@ -1,7 +1,7 @@
 """The driver (DRIVER.md) of the synchronous Python client. Each call of the client runs in a thread of its own.
 
 `cancel` raises an asynchronous exception in that thread. Python delivers it when the thread next runs, so a call that
-waits for a response is cancelled only when it wakes up.
+waits for a response may get it only after the driver has answered.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from kvorum import recipes, txn
 from kvorum.results import WatchResponse
 from tests.bindings import python_driver as shared
 from tests.bindings.python_driver import Json
+
+WAKE_SECONDS = 0.5
 
 
 class Interruptible:
@@ -61,11 +63,13 @@ class Commands(shared.Commands):
     async def call(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         call = Interruptible(lambda: method(*args, **kwargs))
         outcome = asyncio.wrap_future(call.outcome)
-        while not outcome.done():
-            try:
-                await asyncio.wait([outcome])
-            except asyncio.CancelledError:
-                call.interrupt()
+        try:
+            await asyncio.wait([outcome])
+        except asyncio.CancelledError:
+            call.interrupt()
+            await asyncio.wait([outcome], timeout=WAKE_SECONDS)
+            if not outcome.done():
+                raise
         result, error = outcome.result()
         if error is not None:
             raise error
