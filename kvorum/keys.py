@@ -127,6 +127,10 @@ class Keyring:
         """The keys of the node that has last responded to Hello. Watches use them too."""
         self._used_file = ""
 
+    def adopt(self, other: Keyring) -> None:
+        """Continue with the keys of another client, without reading their files again."""
+        self.given, self.current, self._used_file = other.given, other.current, other._used_file
+
     def node_key(self, path: str) -> Curve | None:
         """The node key in this file. None if it is unreadable, or belongs to another account than the last one."""
         found, used = read_node_key(path), read_node_key(self._used_file)

@@ -1,7 +1,7 @@
 """The asyncio client. It drives the same channel as the synchronous client, but from the event loop.
 
 All calls that tasks make in one iteration of the loop are sent as one batch. The loop itself polls ZeroMQ's file
-descriptors, so only the lookup of an address needs a thread.
+descriptors, so only the lookup of an address and leases need threads.
 A client belongs to the loop in which it was first used.
 """
 
@@ -37,6 +37,7 @@ from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
 from kvorum.keys import Curve, Keyring
 from kvorum.results import KVMetadata
+from kvorum.sync.client import renewer_client
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
@@ -122,7 +123,9 @@ class Client(BrowseMethods):
         )
         self._calls: dict[Call, None] = {}  # those that a task waits for
         self._watcher = Watcher(self, self._channel, discover, keys)
-        self._keeper = LeaseKeeper(self.call)
+        self._keeper = LeaseKeeper(
+            self.call, renewer_client(self._channel, keys, discover, dial_timeout, user, password)
+        )
         self._closed = False
 
     async def call(self, request: Request[T]) -> T:
@@ -379,6 +382,7 @@ class Client(BrowseMethods):
         self._channel.end(asyncio.get_running_loop().time(), "the client was closed")
         self._run_callbacks()
         self._driver.close()
+        await self._keeper.closed()
 
     async def __aenter__(self) -> Client:
         return self

@@ -62,6 +62,11 @@ class Login:
             raise ValueError("a user and a password are needed, not only one of them")
         return cls(user, password)
 
+    def adopt(self, other: Login) -> None:
+        """Use the token of another client of the same user, which saves the node a password check."""
+        if other.state is State.DONE:
+            self.token, self.state, self.due_at = other.token, State.DONE, NEVER
+
     def tick(self, now: float) -> bool:
         """Start a login if one is due; called while calls are waiting. Returns whether the last attempt timed out."""
         if self.state is State.DONE or now < self.due_at:

@@ -29,6 +29,7 @@ from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.engine import Engine
 from kvorum.sync.lease import Lease, LeaseKeeper
 from kvorum.sync.pipeline import Pipeline
+from kvorum.sync.renewer import CALL_SECONDS
 from kvorum.sync.watch import WatchMethods
 from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key, Transactions, Txn
@@ -137,7 +138,9 @@ class Client(WatchMethods, BrowseMethods):
         self._discover = discover
         self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
-        self._keeper: LeaseKeeper | None = None
+        self._keeper = LeaseKeeper(
+            self, renewer_client(self._channel, self._keys, discover, dial_timeout, user, password)
+        )
         self._callbacks: dict[int, Watch] = {}
         self._watch_ids = itertools.count(1)
 
@@ -286,14 +289,11 @@ class Client(WatchMethods, BrowseMethods):
         """Grant a lease of `ttl` seconds and keep it alive. A `with` revokes it at the end.
 
         Args:
-          on_lost: called once, in the client's lease thread, if the lease is lost.
+          on_lost: called once, in another thread, if the lease is lost.
         Raises:
           LeaseExists: `lease_id` is in use.
           LeaseTTLTooLarge: `ttl` is over 9,000,000,000 s.
         """
-        with self._starting:
-            if self._keeper is None:
-                self._keeper = LeaseKeeper(self)
         return self._keeper.grant(ttl, lease_id, on_lost, timeout)
 
     @_deprecation.renamed_argument("ask", "request")
@@ -412,8 +412,7 @@ class Client(WatchMethods, BrowseMethods):
         if not (self._closed or self._engine.forked):  # a forked child leaves its parent's connections alone
             if self._watches is not None:
                 self._watches.close()
-            if self._keeper is not None:
-                self._keeper.close()
+            self._keeper.close()
         self._closed = True
         self._engine.close()
 
@@ -446,6 +445,30 @@ class Client(WatchMethods, BrowseMethods):
             login.refused(refused_token)
         hello = self.hello(timeout=timeout)
         return hello, channel.address, login.token if login is not None else b""
+
+
+def renewer_client(
+    channel: Channel, keys: Keyring, discover: bool, dial_timeout: float, user: str | None, password: str | None
+) -> Callable[[], Client]:
+    """A function that creates a second client, which starts with the member, the keys and the token of the first."""
+
+    def connect() -> Client:
+        second = Client(
+            [channel.via, *channel.endpoints],
+            timeout=CALL_SECONDS,
+            discover=discover,
+            spread=False,
+            dial_timeout=dial_timeout,
+            user=user,
+            password=password,
+            exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them
+        )
+        second._keys.adopt(keys)
+        if second._channel.login is not None and channel.login is not None:
+            second._channel.login.adopt(channel.login)
+        return second
+
+    return connect
 
 
 client = Client
