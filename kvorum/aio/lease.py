@@ -1,4 +1,4 @@
-"""Leases of the asyncio client. One task keeps all leases of a client alive (kvorum.core.lease).
+"""Leases of the asyncio client. A thread keeps them alive (kvorum.sync.renewer), even if the event loop is blocked.
 
 async with await client.lease(10) as lease:
     await client.put("workers/ada", "here", lease=lease)
@@ -11,12 +11,16 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from time import monotonic
-from typing import Any
+from typing import Any, cast
 
-from kvorum import errors
+from kvorum import _waiting, errors
 from kvorum.core import api
 from kvorum.core.api import Request
-from kvorum.core.lease import HeldLease, KeepAlives, LeaseHandle, Renewal
+from kvorum.core.ending import Ending
+from kvorum.core.interfaces import RenewerClient
+from kvorum.core.lease import HeldLease, LeaseHandle, grant
+from kvorum.sync.lease import BaseKeeper
+from kvorum.sync.renewer import Renewer
 
 __all__ = ["Lease"]
 
@@ -28,12 +32,13 @@ class Lease(LeaseHandle):
 
     def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], None] | None) -> None:
         super().__init__(held, monotonic)
-        self._keeper, self._on_lost = keeper, on_lost
-        self._ended = asyncio.Event()
+        self._keeper = keeper
+        if on_lost is not None:
+            keeper.on_loss(held.ending, lambda: on_lost(self))
 
     async def wait_lost(self) -> bool:
-        """Wait until the lease is lost. Returns False after revoke() or let_go()."""
-        await self._ended.wait()
+        """Wait until the lease is lost. Returns False if its renewals are stopped."""
+        await _waiting.wait_in_loop(self._ending)
         return self.lost
 
     async def refresh(self) -> int:
@@ -52,16 +57,6 @@ class Lease(LeaseHandle):
         self.let_go()
         await self._keeper.call(api.revoke_lease(self.id))
 
-    def let_go(self) -> None:
-        """Stop renewing the lease: it ends when its TTL has passed."""
-        self._keeper.drop(self)
-
-    def end(self) -> None:
-        """Internal: called by LeaseKeeper when the lease is lost."""
-        self._ended.set()
-        if self._on_lost is not None:
-            self._on_lost(self)
-
     async def __aenter__(self) -> Lease:
         return self
 
@@ -71,63 +66,47 @@ class Lease(LeaseHandle):
             await self.revoke()
 
 
-class LeaseKeeper:
-    """The task that renews a client's leases. It starts with the first lease and ends with the client."""
+class LeaseKeeper(BaseKeeper):
+    """Grants leases, and has the event loop run the callbacks for losses.
 
-    def __init__(self, call: SendCall) -> None:
+    Args:
+      call: the method call() of a client.
+      connect: creates the renewer's client. Without it, this keeper shares the renewer of that client.
+    """
+
+    def __init__(self, call: SendCall, connect: Callable[[], RenewerClient] | None = None) -> None:
         self.call = call
-        self._keepalives = KeepAlives()
-        self._leases: dict[HeldLease, Lease] = {}
-        self._changed = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
-        self._renewing: set[asyncio.Task[None]] = set()
+        if connect is None:
+            shared = cast(Any, call).__self__._keeper
+            super().__init__(shared.renewer, shared.prefix)
+        else:
+            super().__init__(Renewer(connect), b"")
 
     async def grant(
         self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], None] | None, timeout: float | None
     ) -> Lease:
-        sent_at = monotonic()
-        granted = await self.call(api.lease_grant(ttl, lease_id, timeout=timeout))
-        held = self._keepalives.hold(granted.ID, granted.TTL, sent_at)
-        lease = self._leases[held] = Lease(self, held, on_lost)
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run())
-        self._changed.set()
-        return lease
-
-    def refreshed(self, held: HeldLease, ttl: int, sent_at: float) -> None:
-        self._keepalives.answered(held, ttl, sent_at)
-        self._changed.set()
-
-    def drop(self, lease: Lease) -> None:
-        self._keepalives.drop(lease._held)
-        self._leases.pop(lease._held, None)
-        lease._ended.set()
-
-    def close(self) -> None:
-        """Stop the task. The leases are not revoked; each expires after its TTL."""
-        for task in (self._task, *self._renewing):
-            if task is not None:
-                task.cancel()
-
-    async def _run(self) -> None:
-        while True:
-            now = monotonic()
-            for held in self._keepalives.expired(now):
-                self._leases.pop(held).end()
-            for renewal in self._keepalives.due(now):
-                task = asyncio.get_running_loop().create_task(self._renew(renewal))
-                self._renewing.add(task)
-                task.add_done_callback(self._renewing.discard)
-            self._changed.clear()
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), self._keepalives.wait(now))
-
-    async def _renew(self, renewal: Renewal) -> None:
-        held, sent_at = renewal.lease, monotonic()
+        calls = grant(ttl, lease_id, timeout, monotonic)
         try:
-            answer = await self.call(api.refresh_lease(held.id, timeout=renewal.timeout))
-        except errors.KvorumError:  # no response in time, or no leader: retry later
-            self._keepalives.failed(held, monotonic())
-        else:
-            self._keepalives.answered(held, answer.TTL, sent_at)
-        self._changed.set()
+            request = next(calls)
+            while True:
+                request = calls.send(await self.call(request))
+        except StopIteration as granted:
+            held: HeldLease = granted.value
+        self.renewer.orphaned = asyncio.get_running_loop().is_closed  # nobody can release a lock after that
+        self.renewer.keep(held)
+        return Lease(self, held, on_lost)
+
+    def on_loss(self, ending: Ending, callback: Callable[[], object]) -> None:
+        loop = asyncio.get_running_loop()
+
+        def tell() -> None:
+            if ending.lost:
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(callback)
+
+        ending.listen(tell)
+
+    async def closed(self) -> None:
+        """After close(): wait until the renewer's connections are closed."""
+        while self.renewer.running:
+            await asyncio.sleep(0.002)

@@ -12,7 +12,10 @@ from typing import Any, Protocol, TypeVar, Unpack
 from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.core.call import Call
+from kvorum.core.ending import Ending
+from kvorum.core.lease import Cleanup
 from kvorum.core.watch import WatchOptions
+from kvorum.errors import KvorumError
 from kvorum.results import WatchResponse
 from kvorum.txn import Key
 
@@ -33,9 +36,22 @@ class KeptLease(Protocol):
     def let_go(self) -> None: ...
 
 
+class Keeper(Protocol):
+    """The part of either client's LeaseKeeper that recipes use. No method waits. See kvorum.sync.renewer."""
+
+    prefix: bytes
+    """That of the client's namespace. The other methods take whole keys."""
+
+    def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None: ...
+    def finish(self, cleanup: Cleanup) -> None: ...
+    def on_loss(self, ending: Ending, callback: Callable[[], object]) -> None: ...
+
+
 class SyncClient(Protocol):
     """Implemented by kvorum.Client."""
 
+    @property
+    def _keeper(self) -> Keeper: ...
     def call(self, request: Request[T]) -> T: ...
     def read_stream(self, request: Request[T]) -> Iterator[T]: ...
     def get_prefix_response(self, prefix: Key, /) -> pb.RangeResponse: ...
@@ -58,6 +74,16 @@ class SyncClient(Protocol):
     def drive(self, timeout: float) -> int: ...
 
 
+class RenewerClient(SyncClient, Protocol):
+    """Implemented by kvorum.Client."""
+
+    def add_watch_callback(
+        self, key: Key, callback: Callable[[WatchResponse | KvorumError], None], **options: Unpack[WatchOptions]
+    ) -> int: ...
+    def cancel_watch(self, watch_id: int) -> None: ...
+    def close(self) -> None: ...
+
+
 class AsyncWatch(Protocol):
     """Implemented by kvorum.aio.Responses."""
 
@@ -73,6 +99,8 @@ class AsyncClient(Protocol):
 
     timeout: float
 
+    @property
+    def _keeper(self) -> Keeper: ...
     @property
     def via(self) -> str: ...
     async def call(self, request: Request[T]) -> T: ...

@@ -15,16 +15,22 @@ The caller passes in `now`, in monotonic seconds. Pure.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Generator
+from typing import Any, NamedTuple
+
+from kvorum import errors
+from kvorum.core import api
+from kvorum.core.api import Request
+from kvorum.core.ending import Ending
 
 RETRY_SECONDS_MAX = 1.0
+GRANT_CALLS_MAX = 5
 
 
 class HeldLease:
     """One lease that is kept alive."""
 
-    __slots__ = ("deadline", "id", "lost", "renew_at", "renewing", "ttl")
+    __slots__ = ("deadline", "ending", "id", "lost", "renew_at", "renewing", "ttl")
 
     def __init__(self, id: int, ttl: float, sent_at: float) -> None:
         self.id, self.ttl = id, ttl
@@ -32,6 +38,35 @@ class HeldLease:
         self.renew_at = sent_at + ttl / 3
         self.renewing = False
         self.lost = False
+        self.ending = Ending()
+
+
+def grant(
+    ttl: int, lease_id: int | None, timeout: float | None, monotonic: Callable[[], float]
+) -> Generator[Request[Any], Any, HeldLease]:
+    """The calls that grant a lease with at least half of its TTL left. Send each, and pass its response in.
+
+    After a late response, the lease may have been granted at any time since the call began. So it is renewed first, and
+    granted again if it has expired.
+    """
+    alive = 0
+    for _ in range(GRANT_CALLS_MAX):
+        sent_at = monotonic()
+        answer = yield (
+            api.refresh_lease(alive, timeout=timeout) if alive else api.lease_grant(ttl, lease_id, timeout=timeout)
+        )
+        if monotonic() - sent_at < answer.TTL / 2:
+            return HeldLease(answer.ID, answer.TTL, sent_at)
+        alive = answer.ID if answer.TTL > 0 else 0
+    raise errors.Unavailable(f"kvorum: the cluster responds too slowly for a TTL of {ttl} s", errors.Code.UNAVAILABLE)
+
+
+class Cleanup(NamedTuple):
+    """A request that is repeated as long as it is `needed()`, until its response or error is `done()`."""
+
+    request: Request[Any]
+    done: Callable[[Any], bool]
+    needed: Callable[[], bool]
 
 
 class Renewal(NamedTuple):
@@ -52,8 +87,13 @@ class KeepAlives:
 
     def hold(self, id: int, ttl: float, sent_at: float) -> HeldLease:
         """Keep a lease alive. Its grant, or its last renewal, was sent at `sent_at` with a TTL of `ttl` seconds."""
-        lease = self._held[id] = HeldLease(id, ttl, sent_at)
+        self.add(lease := HeldLease(id, ttl, sent_at))
         return lease
+
+    def add(self, lease: HeldLease) -> HeldLease | None:
+        """Keep a lease alive. Returns the one with the same ID that it replaces."""
+        earlier, self._held[lease.id] = self._held.get(lease.id), lease
+        return earlier
 
     def drop(self, lease: HeldLease) -> None:
         """Stop renewing a lease. It does not count as lost."""
@@ -109,15 +149,25 @@ class LeaseHandle:
     def __init__(self, held: HeldLease, monotonic: Callable[[], float]) -> None:
         self._held = held
         self._monotonic = monotonic
+        self._ending = held.ending
+        self._claims: dict[bytes, object] = {}  # see kvorum.recipes.queue
         self.id = held.id
         self.ttl = int(held.ttl)
 
     @property
     def lost(self) -> bool:
         """Whether the lease may have ended: its keys may be gone, and another client may have taken its place."""
-        return self._held.lost or self._held.deadline <= self._monotonic()
+        return self._ending.lost or self._held.deadline <= self._monotonic()
 
     @property
     def deadline(self) -> float:
         """The time.monotonic() value before which the lease cannot expire. Each renewal extends it."""
         return self._held.deadline
+
+    def let_go(self) -> None:
+        """Stop renewing the lease: it ends when its TTL has passed. The locks on it count as lost."""
+        self._ending.give_up()
+
+    def end(self) -> None:
+        """Internal: the lease is lost."""
+        self._ending.lose()

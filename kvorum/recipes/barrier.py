@@ -11,9 +11,9 @@ from time import monotonic
 
 from kvorum import txn
 from kvorum.core import api
-from kvorum.core.interfaces import KeptLease, SyncClient
+from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
-from kvorum.recipes.queue import key_of, queue_prefix, wait_deleted, wait_event
+from kvorum.recipes.queue import QueueEntry, queue_prefix, wait_deleted, wait_event
 from kvorum.recipes.steps import Steps, run
 from kvorum.txn import AnyLease, Key, to_bytes
 
@@ -67,29 +67,37 @@ class Barrier(BaseBarrier):
 class BaseDoubleBarrier:
     """The participant's steps, for both clients."""
 
-    def __init__(self, name: Key, count: int, lease: KeptLease) -> None:
+    def __init__(self, keeper: Keeper, name: Key, count: int, lease: KeptLease) -> None:
         prefix = queue_prefix(name)
         self._waiting, self._ready = prefix + b"waiting/", prefix + b"ready"
-        self._count, self._lease = count, lease
-        self._mine = key_of(self._waiting, lease)
+        self._keeper, self._count, self._lease = keeper, count, lease
+        self._entry: QueueEntry | None = None
 
     def _enter(self, timeout: float | None) -> Steps[bool]:
         """Enter the barrier. On a timeout or an error before all have entered, remove this participant's key."""
-        entered = None
-        begun = False
+        if self._entry is not None:
+            yield from self._entry.withdraw()
+        entry = self._entry = QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
         try:
-            entered = yield api.put(self._mine, b"", self._lease)
+            yield from entry.join(b"")
             there = yield api.get_prefix_response(self._waiting, count_only=True)
             if there.count >= self._count:
                 yield api.put(self._ready, b"")
                 yield None
-                begun = True
-            else:
-                begun = yield from self._wait_ready(entered.header.revision, timeout)
-        finally:
-            if entered is not None and not begun:
-                yield api.delete(self._mine)
-        return begun
+                return True
+            if (yield from self._wait_ready(entry.revision, timeout)):
+                return True
+        except GeneratorExit:
+            raise
+        except BaseException:
+            yield from entry.withdraw()
+            raise
+        yield from entry.withdraw()
+        return False
+
+    def _abandon(self) -> None:
+        if (entry := self._entry) is not None:
+            entry.abandon()
 
     def _wait_ready(self, entered: int, timeout: float | None) -> Steps[bool]:
         """Wait until the last participant has written the ready key, after the revision `entered`."""
@@ -107,7 +115,8 @@ class BaseDoubleBarrier:
     def _leave(self, timeout: float | None) -> Steps[bool]:
         """The ready key stays until all have left, because a participant whose watch was compacted must read it."""
         until = None if timeout is None else monotonic() + timeout
-        yield api.delete(self._mine)
+        if self._entry is not None and self._entry.revision:
+            yield from self._entry.leave()
         while True:
             others = yield api.get_prefix_response(self._waiting, limit=1)
             if not others.kvs:
@@ -122,19 +131,19 @@ class BaseDoubleBarrier:
 class DoubleBarrier(BaseDoubleBarrier):
     """One of `count` participants that begin together and end together.
 
-    Each participant has a key with its own lease. If one dies before all have entered, the others wait for a
+    Each participant has a key on its lease. If one dies before all have entered, the others wait for a
     replacement. If it dies later, it counts as having left.
     """
 
     def __init__(self, client: SyncClient, name: Key, count: int, lease: KeptLease) -> None:
-        super().__init__(name, count, lease)
+        super().__init__(client._keeper, name, count, lease)
         self._client = client
 
     def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        return run(self._client, self._enter(timeout))
+        return run(self._client, self._enter(timeout), self._abandon)
 
     def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return run(self._client, self._leave(timeout))
+        return run(self._client, self._leave(timeout), self._abandon)

@@ -13,24 +13,25 @@ harmless if two processes briefly perform them.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
 
+from kvorum import _waiting, txn
 from kvorum import etcd_pb2 as pb
-from kvorum import txn
 from kvorum.core import api
-from kvorum.core.interfaces import KeptLease, SyncClient
+from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
-from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
-from kvorum.recipes.steps import Grant, Steps, WatchOnce, end, run
+from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
+from kvorum.recipes.steps import Steps, WatchOnce, run
 from kvorum.results import DeleteEvent, WatchResponse
-from kvorum.txn import Key, prefix_range, to_bytes
+from kvorum.txn import Key, prefix_range
 
 __all__ = ["Election", "Leader", "NotLeading"]
 
 
 class NotLeading(Exception):
-    """This candidate does not lead: it was not elected, has resigned, or its lease has ended."""
+    """This candidate does not lead: it was not elected, has resigned, or has lost its lease or its key."""
 
 
 class Leader(NamedTuple):
@@ -44,70 +45,59 @@ class Leader(NamedTuple):
 class BaseElection:
     """The election's state and steps, for both clients."""
 
-    def __init__(self, name: Key, ttl: int, lease: KeptLease | None) -> None:
-        self._prefix, self._ttl, self._given = queue_prefix(name), ttl, lease
-        self._entry: QueueEntry | None = None
-        self._lease: KeptLease | None = None
+    def __init__(
+        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], None] | None
+    ) -> None:
+        self._prefix = queue_prefix(name)
+        self._new_entry = partial(QueueEntry, keeper, self._prefix, ttl, lease)
+        self._on_lost = on_lost
+        self._entry: QueueEntry | None = None  # from the start of a campaign until a resignation succeeds
 
     def _campaign(self, value: Key, timeout: float | None) -> Steps[bool]:
-        """Campaign.
-
-        If not elected, leave the queue; after an error, also revoke the lease if this object granted it.
-        """
-        if self._lease is None or self._lease.lost:
-            self._lease = self._given or (yield Grant(self._ttl))
-        entry: QueueEntry | None = None
-        won = stopped = False
+        if self.leads:
+            with contextlib.suppress(NotLeading):
+                yield from self._proclaim(value)
+                return True
+        self._abandon()
+        entry = self._entry = self._new_entry()
         try:
-            entry = yield from join(self._prefix, self._lease, value)
-            if entry.value != to_bytes(value):  # the entry is from an earlier campaign
-                yield from _put_value(entry, value)
-            won = yield from entry.wait(timeout)
+            return (yield from entry.take(value, timeout, self._on_lost and partial(self._on_lost, self)))
         except EntryLost as lost:
-            stopped = True
             raise NotLeading(str(lost)) from None
-        except BaseException:
-            stopped = True
-            raise
         finally:
-            if not won:
+            if not entry.granted and entry.ending.happened and self._entry is entry:
                 self._entry = None
-                if stopped and self._given is None:
-                    yield from self._end()
-                elif entry is not None:
-                    yield from entry.leave()
-        if won:
-            self._entry = entry
-        return won
+                entry.abandon()
 
     def _proclaim(self, value: Key) -> Steps[None]:
         entry = self._standing()
-        try:
-            yield from _put_value(entry, value)
-        except EntryLost:
-            self._entry = None
-            raise NotLeading("the lease has ended") from None
+        done = entry.holds and (yield api.transaction([entry.is_mine], [txn.put(entry.key, value, entry.lease)]))[0]
+        if not done:
+            entry.ending.lose()
+            entry.abandon()
+            raise NotLeading("the lease has ended")
 
     def _resign(self) -> Steps[None]:
-        entry, self._entry = self._entry, None
-        if entry is not None:
+        entry = self._entry
+        if entry is not None and entry.revision and (entry.granted or entry.ending.happened):
             yield from entry.leave()
+            if self._entry is entry:
+                self._entry = None
 
     def _close(self) -> Steps[None]:
-        try:
-            yield from self._resign()
-        finally:
-            yield from self._end()
+        yield from self._resign()
+        if self._entry is not None:  # another thread or task is campaigning
+            yield from self._entry.withdraw()
 
-    def _end(self) -> Steps[None]:
-        lease, self._lease = self._lease, None
-        if lease is not None and self._given is None:
-            yield from end(lease)
+    def _abandon(self) -> None:
+        if (entry := self._entry) is not None:
+            entry.abandon()
 
     @property
     def leads(self) -> bool:
-        """Whether this candidate was elected and its lease is not known to have ended."""
-        return self._entry is not None and not self._entry.lease.lost
+        """Whether this candidate was elected and is not known to have lost its lease or its key."""
+        entry = self._entry
+        return entry is not None and entry.holds
 
     @property
     def token(self) -> int:
@@ -120,9 +110,10 @@ class BaseElection:
         return self._standing().is_mine
 
     def _standing(self) -> QueueEntry:
-        if self._entry is None:
+        entry = self._entry
+        if entry is None or not entry.granted:
             raise NotLeading("not elected")
-        return self._entry
+        return entry
 
     def _look(self) -> api.Request[pb.RangeResponse]:
         """The request that reads the leader's key."""
@@ -147,10 +138,19 @@ class Election(BaseElection):
       name: the name of the election, the same for all processes.
       ttl: the lease's TTL in seconds. A crashed leader is replaced after this time.
       lease: campaign with this lease instead of a new one. It is not revoked at the end.
+      on_lost: called with the election, in another thread, if this candidate loses the leadership.
     """
 
-    def __init__(self, client: SyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
-        super().__init__(name, ttl, lease)
+    def __init__(
+        self,
+        client: SyncClient,
+        name: Key,
+        ttl: int = 60,
+        *,
+        lease: KeptLease | None = None,
+        on_lost: Callable[[Election], None] | None = None,
+    ) -> None:
+        super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
 
     def campaign(self, value: Key, timeout: float | None = None) -> bool:
@@ -159,15 +159,23 @@ class Election(BaseElection):
 
         Raises NotLeading: the lease ended while waiting.
         """
-        return run(self._client, self._campaign(value, timeout))
+        return run(self._client, self._campaign(value, timeout), self._abandon)
 
     def proclaim(self, value: Key) -> None:
         """Change the leader's value. Raises NotLeading."""
         run(self._client, self._proclaim(value))
 
     def resign(self) -> None:
-        """Give up the leadership. Does nothing if this candidate does not lead."""
-        run(self._client, self._resign())
+        """Give up the leadership. Does nothing if this candidate does not lead. After an error, the resignation is
+        finished in the background."""
+        run(self._client, self._resign(), self._abandon)
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the leadership is lost. Returns False after a resignation, or after `timeout` seconds."""
+        if (entry := self._entry) is None:
+            return False
+        _waiting.wait(entry.ending, timeout)
+        return entry.ending.lost
 
     def leader(self) -> Leader | None:
         """The current leader, or None."""
@@ -207,22 +215,14 @@ class Election(BaseElection):
             cancel()
 
     def close(self) -> None:
-        """Resign, and revoke the lease unless the caller supplied it."""
-        run(self._client, self._close())
+        """Resign, or end a campaign."""
+        run(self._client, self._close(), self._abandon)
 
     def __enter__(self) -> Election:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _put_value(entry: QueueEntry, value: Key) -> Steps[None]:
-    """Set the value of the entry's key. Raises EntryLost if the entry is gone."""
-    done, _ = yield api.transaction([entry.is_mine], [txn.put(entry.key, value, entry.lease)])
-    yield None
-    if not done:
-        raise EntryLost(f"{entry.key!r} is gone")
 
 
 def proclaimed_in(response: WatchResponse) -> tuple[list[pb.RangeResponse], bool]:

@@ -13,55 +13,63 @@ token that is older than one it has seen. If the resource is a key in this store
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
-from kvorum.core.interfaces import KeptLease, SyncClient
-from kvorum.recipes.queue import EntryLost, QueueEntry, join, queue_prefix
-from kvorum.recipes.steps import Grant, Steps, end, run
+from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
+from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
+from kvorum.recipes.steps import Steps, run
 from kvorum.txn import Key
 
 __all__ = ["Lock", "LockLost"]
 
 
 class LockLost(Exception):
-    """The lease ended while the lock was held or waited for."""
+    """The lease ended, or the key was deleted, while the lock was held or waited for."""
 
 
 class BaseLock:
     """The lock's state and steps, for both clients."""
 
-    def __init__(self, name: Key, ttl: int, lease: KeptLease | None) -> None:
-        self._prefix, self._ttl, self._given = queue_prefix(name), ttl, lease
-        self._entry: QueueEntry | None = None
+    def __init__(
+        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], None] | None
+    ) -> None:
+        self._new_entry = partial(QueueEntry, keeper, queue_prefix(name), ttl, lease)
+        self._on_lost = on_lost
+        self._entry: QueueEntry | None = None  # from the grant until a release succeeds
 
-    def _acquire(self, timeout: float | None) -> Steps[bool]:
-        """Acquire the lock. On failure, leave the queue and revoke the lease if this object granted it."""
-        if self._entry is not None:
+    def _acquire(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
+        if self.is_acquired():
             raise RuntimeError("this lock is held already")
-        lease = self._given or (yield Grant(self._ttl))
-        entry: QueueEntry | None = None
-        got = False
+        if self._entry is not None and self._entry.granted:  # lost, and not released
+            self._entry.abandon()
         try:
-            entry = yield from join(self._prefix, lease)
-            got = yield from entry.wait(timeout)
+            got = yield from entry.take(b"", timeout, self._on_lost and partial(self._on_lost, self))
         except EntryLost as lost:
             raise LockLost(str(lost)) from None
-        finally:
-            if not got:
-                if self._given is None:
-                    yield from end(lease)  # which also deletes the queue entry
-                elif entry is not None:
-                    yield from entry.leave()
         if got:
             self._entry = entry
         return got
 
     def _release(self) -> Steps[bool]:
-        entry, self._entry = self._held(), None
-        try:
-            return (yield from entry.leave())
-        finally:
-            if self._given is None:
-                yield from end(entry.lease)
+        entry = self._entry
+        if entry is None:
+            raise RuntimeError("this lock is not held")
+        released = yield from entry.leave()
+        if self._entry is entry:
+            self._entry = None
+        return released
+
+    def _exit(self) -> Steps[None]:
+        if self._entry is not None and self._entry.granted:
+            yield from self._release()
+
+    def _abandon(self) -> None:
+        if (entry := self._entry) is not None:
+            entry.abandon()
 
     def _check(self) -> Steps[None]:
         try:
@@ -70,9 +78,9 @@ class BaseLock:
             raise LockLost(str(lost)) from None
 
     def is_acquired(self) -> bool:
-        """Whether the lock was acquired and its lease is not known to have ended. It may end at any moment: see
-        `held`."""
-        return self._entry is not None and not self._entry.lease.lost
+        """Whether the lock was acquired and is not known to be lost. It may be lost at any moment: see `held`."""
+        entry = self._entry
+        return entry is not None and entry.holds
 
     @property
     def token(self) -> int:
@@ -90,9 +98,10 @@ class BaseLock:
         return self._held().is_mine
 
     def _held(self) -> QueueEntry:
-        if self._entry is None:
+        entry = self._entry
+        if entry is None or not entry.granted:
             raise RuntimeError("this lock is not held")
-        return self._entry
+        return entry
 
 
 class Lock(BaseLock):
@@ -102,10 +111,19 @@ class Lock(BaseLock):
       name: the name of the lock, the same for all processes.
       ttl: the lease's TTL in seconds. If the holder dies, the lock is released after this time.
       lease: hold the lock with this lease instead of a new one. It is not revoked when the lock is released.
+      on_lost: called with the lock, in another thread, if the lock is lost while it is held.
     """
 
-    def __init__(self, client: SyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
-        super().__init__(name, ttl, lease)
+    def __init__(
+        self,
+        client: SyncClient,
+        name: Key,
+        ttl: int = 60,
+        *,
+        lease: KeptLease | None = None,
+        on_lost: Callable[[Lock], None] | None = None,
+    ) -> None:
+        super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
 
     def acquire(self, timeout: float | None = None) -> bool:
@@ -113,11 +131,19 @@ class Lock(BaseLock):
 
         Raises LockLost: the lease ended while waiting.
         """
-        return run(self._client, self._acquire(timeout))
+        entry = self._new_entry()
+        return run(self._client, self._acquire(entry, timeout), entry.abandon)
 
     def release(self) -> bool:
-        """Release the lock. False if it had been lost."""
-        return run(self._client, self._release())
+        """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
+        return run(self._client, self._release(), self._abandon)
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the lock is lost. Returns False if it is released, or after `timeout` seconds."""
+        if (entry := self._entry) is None:
+            return False
+        _waiting.wait(entry.ending, timeout)
+        return entry.ending.lost
 
     def check(self) -> None:
         """Ask the cluster whether the lock is still held. Raises LockLost if not."""
@@ -128,5 +154,4 @@ class Lock(BaseLock):
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._entry is not None:
-            self.release()
+        run(self._client, self._exit(), self._abandon)

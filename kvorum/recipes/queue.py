@@ -5,9 +5,17 @@ own.
     prefix/3f   created 9   <- watches prefix/1a
     prefix/2b   created 12  <- watches prefix/3f
 
-An entry is a key named after its owner's lease. So the entry is deleted when the owner dies, and joining twice finds
-the same entry (etcd's scheme, client/v3/concurrency). When an entry becomes the first, its owner checks that it still
-exists: the lease may have ended while it waited (Jepsen found this bug in etcd 3.4.3).
+An entry is a key on its owner's lease, so it is deleted when the owner dies. It is named after the lease (etcd's
+scheme, client/v3/concurrency); further contenders with the same lease add a random suffix. When an entry becomes the
+first, its owner checks that it still exists: the lease may have ended while it waited (Jepsen found this bug in etcd
+3.4.3).
+
+No entry stays without an owner. abandon() can be called at any moment, and has the renewer remove whatever may exist:
+
+    the entry's own lease      is revoked, which also refuses a join that is still on its way
+    a known key                is deleted if it still has its create revision
+    a join without a response  its key is deleted until it has been seen, or for DOUBT_SECONDS. An entry claims its key
+                               in the Lease before it joins, and then keeps the claim, so the key is nobody else's.
 
 Private (docs/python.md).
 """
@@ -15,17 +23,29 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import contextlib
+import os
+from collections.abc import Callable
 from time import monotonic
+from typing import Any
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
-from kvorum.core.interfaces import KeptLease
-from kvorum.errors import Code, Compacted, KvorumError
-from kvorum.recipes.steps import Steps, WatchOnce
+from kvorum.core.ending import Ending
+from kvorum.core.interfaces import Keeper, KeptLease
+from kvorum.core.lease import Cleanup, LeaseHandle
+from kvorum.errors import Code, Compacted, KvorumError, LeaseNotFound, Refused, Unavailable
+from kvorum.recipes.steps import Grant, Pause, Steps, WatchOnce
 from kvorum.txn import Key, to_bytes
 
 __all__: list[str] = []
+
+WITHDRAW_SECONDS = 2.0
+"""How long a failed wait tries to remove its entry before it leaves that to the renewer."""
+DOUBT_SECONDS = 120.0
+"""How long a join without a response may still be applied."""
+PAUSE_SECONDS = 0.1
+"""The delay before a waiter reads again in an outage."""
 
 
 class EntryLost(Exception):
@@ -33,21 +53,98 @@ class EntryLost(Exception):
 
 
 class QueueEntry:
-    """An entry that join() returns: `key` under `prefix`, created at `revision`. The lowest revision is first."""
+    """One attempt to get a place: `key` under `prefix`, created at `revision`. The lowest revision is first.
 
-    def __init__(self, prefix: bytes, lease: KeptLease, revision: int, value: bytes) -> None:
-        self._prefix, self.lease, self.revision = prefix, lease, revision
-        self.key = key_of(prefix, lease)
-        self.value = value
-        """The key's value when the queue was joined."""
+    Args:
+      lease: None grants a lease of `ttl` seconds, which ends with the entry.
+    """
 
-    def wait(self, timeout: float | None) -> Steps[bool]:
-        """Wait until the entry is the first. False after `timeout` seconds.
+    def __init__(self, keeper: Keeper, prefix: bytes, ttl: int, lease: KeptLease | None) -> None:
+        self._keeper, self._prefix, self._ttl = keeper, prefix, ttl
+        self._lease, self._owns_lease = lease, lease is None
+        self._lease_ending = Ending()
+        self._claims: dict[bytes, object] = {}
+        self._in_doubt = self._removed = False
+        self.key, self.revision = b"", 0
+        self.ending = Ending()
+        self.granted = False
+        """Whether the entry has become the first, and its owner has not given it up. It may be lost."""
 
-        The wait outlasts an outage of the cluster as long as the lease does. Raises EntryLost.
+    @property
+    def lease(self) -> KeptLease:
+        assert self._lease is not None
+        return self._lease
+
+    @property
+    def holds(self) -> bool:
+        return self.granted and self._alive
+
+    @property
+    def _alive(self) -> bool:
+        return not (self.ending.happened or self.lease.lost)
+
+    @property
+    def is_mine(self) -> pb.Compare:
+        """A comparison for transactions that holds while the entry exists."""
+        return txn.create(self.key) == self.revision
+
+    def take(self, value: Key, timeout: float | None, on_lost: Callable[[], object] | None) -> Steps[bool]:
+        """Join, and wait until the entry is the first. If that fails or takes `timeout` seconds, withdraw.
+
+        Raises EntryLost.
+        """
+        try:
+            yield from self.join(value)
+            if seen := (yield from self._wait(timeout)):
+                self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
+                self.ending.listen(self._free_lease_if_lost)
+                if on_lost is not None:
+                    self._keeper.on_loss(self.ending, on_lost)
+                self.granted = True
+                return True
+        except GeneratorExit:
+            raise
+        except BaseException:
+            yield from self.withdraw()
+            raise
+        yield from self.withdraw()
+        return False
+
+    def join(self, value: Key) -> Steps[None]:
+        if self._lease is None:
+            self._lease = yield Grant(self._ttl)
+        if isinstance(self._lease, LeaseHandle):
+            self._lease_ending, self._claims = self._lease._ending, self._lease._claims
+        self._lease_ending.listen(self.ending.lose)
+        self.ending.listen(self._detach)
+        suffix = b""
+        while not self.revision:
+            self.key = key_of(self._prefix, self.lease) + suffix
+            suffix = b"-" + os.urandom(8).hex().encode()
+            if self._claims.setdefault(self._whole_key, self) is self:
+                yield from self._create(value)
+
+    def _create(self, value: Key) -> Steps[None]:
+        request = api.transaction([txn.create(self.key) == 0], [txn.put(self.key, value, self.lease)])
+        self._in_doubt = True
+        try:
+            created, responses = yield request
+        except (Refused, Unavailable):
+            self._in_doubt = False
+            raise
+        if created:
+            self.revision = responses[0].header.revision
+        self._in_doubt = False
+        if not created:
+            self._unclaim()
+
+    def _wait(self, timeout: float | None) -> Steps[int]:
+        """Returns a revision at which the entry was the first, or 0 after `timeout` seconds.
+
+        The wait outlasts an outage of the cluster as long as the lease does.
         """
         until = None if timeout is None else monotonic() + timeout
-        while True:
+        while self._alive:
             try:
                 ahead: pb.RangeResponse = yield api.get_prefix_response(
                     self._prefix,
@@ -57,39 +154,119 @@ class QueueEntry:
                     max_create_revision=self.revision - 1,
                 )
                 if not ahead.kvs:
-                    yield from self.confirm()
-                    return True
+                    return (yield from self.confirm())
+                left = None if until is None else until - monotonic()
+                if left is not None and left <= 0:
+                    return 0
+                # Wait one TTL at most, for a lease that does not report its end.
+                wait = self.lease.ttl if left is None else min(left, self.lease.ttl)
+                with contextlib.suppress(Compacted):  # the next read shows the queue as it is now
+                    yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wait, self.ending)
             except KvorumError as error:
                 if not _is_outage(error) or (until is not None and monotonic() >= until):
                     raise
-                if self.lease.lost:
-                    raise EntryLost(f"the lease of {self.key!r} ended while waiting") from error
-                continue
-            if self.lease.lost:
-                raise EntryLost(f"the lease of {self.key!r} ended while waiting")
-            left = None if until is None else until - monotonic()
-            if left is not None and left <= 0:
-                return False
-            # Wait one TTL at most, then check whether this entry's lease is still alive.
-            wait = self.lease.ttl if left is None else min(left, self.lease.ttl)
-            with contextlib.suppress(Compacted):  # the next read shows the queue as it is now
-                yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wait)
+                yield Pause(PAUSE_SECONDS)
+        raise EntryLost(f"the lease of {self.key!r} ended while waiting")
 
-    def confirm(self) -> Steps[None]:
-        """Raises EntryLost unless the entry still exists."""
-        found = (yield api.get_response(self.key)).kvs
-        if not found or found[0].create_revision != self.revision:
+    def confirm(self) -> Steps[int]:
+        """Returns the revision of the check. Raises EntryLost unless the entry exists on a lease that is renewed."""
+        found: pb.RangeResponse = yield api.get_response(self.key)
+        if not found.kvs or found.kvs[0].create_revision != self.revision:
+            self.ending.lose()
             raise EntryLost(f"{self.key!r} is gone")
+        if not self._alive:
+            raise EntryLost(f"the lease of {self.key!r} has ended")
+        return found.header.revision
+
+    # ---- the end
 
     def leave(self) -> Steps[bool]:
-        """Delete the entry. False if it was gone already."""
-        mine, _ = yield api.transaction([self.is_mine], [txn.delete(self.key)])
-        return bool(mine)
+        """Delete the entry. False if it was lost. After an error, call abandon()."""
+        self._give_up()
+        deleted, _ = yield self._delete(self.key)
+        if self._owns_lease:
+            yield from self.withdraw()
+        self._removed = True
+        return bool(deleted) and not self.ending.lost
+
+    def withdraw(self) -> Steps[None]:
+        """Remove whatever exists of the entry. If that fails, the renewer does it."""
+        self._give_up()
+        try:
+            if self._owns_lease and self._lease is not None:
+                with contextlib.suppress(LeaseNotFound):
+                    yield api.revoke_lease(self._lease.id, timeout=WITHDRAW_SECONDS)
+                self._removed = True
+            elif self.revision:
+                yield self._delete(self.key, WITHDRAW_SECONDS)
+                self._removed = True
+        except KvorumError:
+            pass  # see below
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Have the renewer remove whatever exists of the entry. Does not wait."""
+        self._give_up()
+        if self._removed or self._lease is None:
+            return
+        lease, since, renewals = self._lease, monotonic(), self._lease_ending
+        if self._owns_lease:
+            cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
+        elif self.revision:
+            cleanup = Cleanup(self._delete(self._whole_key), _is_response, lambda: not renewals.happened)
+        elif self._in_doubt:
+            cleanup = self._delete_when_created()
+        else:
+            return
+        self._keeper.finish(cleanup)
+
+    def _delete_when_created(self) -> Cleanup:
+        request = api.transaction([txn.lease(self._whole_key) == self.lease.id], [txn.delete(self._whole_key)])
+        first_response: list[float] = []
+
+        def done(outcome: Any) -> bool:
+            if not _is_response(outcome):
+                return False
+            if not first_response:
+                first_response.append(monotonic())
+            return bool(outcome[0]) or monotonic() > first_response[0] + DOUBT_SECONDS
+
+        return Cleanup(request, done, lambda: not self._lease_ending.happened)
+
+    def _delete(self, key: bytes, timeout: float | None = None) -> api.Request[Any]:
+        return api.transaction([txn.create(key) == self.revision], [txn.delete(key)], timeout=timeout)
+
+    def _give_up(self) -> None:
+        self.ending.give_up()
+        self.granted = False
+        if self._owns_lease and self._lease is not None:
+            self._lease.let_go()
+
+    def _free_lease_if_lost(self) -> None:
+        """A program need not release a lock that it has lost."""
+        if self._owns_lease and self.ending.lost:
+            self.lease.let_go()
+
+    def _detach(self) -> None:
+        self._lease_ending.forget(self.ending.lose)
+        if not self._in_doubt:
+            self._unclaim()
+
+    def _unclaim(self) -> None:
+        if self._claims.get(self._whole_key) is self:
+            self._claims.pop(self._whole_key, None)
 
     @property
-    def is_mine(self) -> pb.Compare:
-        """A comparison for transactions that holds while the entry exists."""
-        return txn.create(self.key) == self.revision
+    def _whole_key(self) -> bytes:
+        return self._keeper.prefix + self.key
+
+
+def _is_response(outcome: object) -> bool:
+    return not isinstance(outcome, KvorumError)
+
+
+def _is_revoked(outcome: object) -> bool:
+    return _is_response(outcome) or isinstance(outcome, LeaseNotFound)
 
 
 def _is_outage(error: KvorumError) -> bool:
@@ -97,32 +274,24 @@ def _is_outage(error: KvorumError) -> bool:
     return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
-def join(prefix: bytes, lease: KeptLease, value: Key = b"") -> Steps[QueueEntry]:
-    """Join the queue. If this lease has an entry in it already, return that."""
-    key = key_of(prefix, lease)
-    new, (answer, *_) = yield api.transaction([txn.create(key) == 0], [txn.put(key, value, lease)], [txn.get(key)])
-    if new:
-        return QueueEntry(prefix, lease, answer.header.revision, to_bytes(value))
-    there, meta = answer[0]
-    return QueueEntry(prefix, lease, meta.create_revision, there)
-
-
 def key_of(prefix: bytes, lease: KeptLease) -> bytes:
     return prefix + b"%x" % (lease.id & (1 << 64) - 1)
 
 
-def wait_deleted(key: bytes, revision: int, timeout: float | None) -> Steps[bool]:
+def wait_deleted(key: bytes, revision: int, timeout: float | None, ending: Ending | None = None) -> Steps[bool]:
     """Wait until `key` is deleted at `revision` or later. False after `timeout` seconds."""
-    return wait_event(key, revision, timeout, "noput")
+    return wait_event(key, revision, timeout, "noput", ending)
 
 
-def wait_event(key: bytes, revision: int, timeout: float | None, without: str) -> Steps[bool]:
+def wait_event(
+    key: bytes, revision: int, timeout: float | None, without: str, ending: Ending | None = None
+) -> Steps[bool]:
     """Wait for an event of `key` at `revision` or later. `without` is the watch's filter. False after `timeout`
-    seconds."""
+    seconds, or when `ending` has happened."""
     until = None if timeout is None else monotonic() + timeout
     while True:
         left = None if until is None else max(0.0, until - monotonic())
-        response = yield WatchOnce(key, left, {"start_revision": revision, "filters": [without]})
+        response = yield WatchOnce(key, left, {"start_revision": revision, "filters": [without]}, ending)
         if response is None:
             return False
         if response.events:  # not a progress notification

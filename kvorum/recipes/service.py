@@ -65,6 +65,9 @@ def listing(key: bytes, metadata: Key, ttl: int, on_lost: Callable[[Any], None])
     try:
         yield api.put(key, metadata, lease)
         yield None
+    except GeneratorExit:
+        lease.let_go()
+        raise
     except BaseException:
         yield from end(lease)
         raise
@@ -77,22 +80,21 @@ class Instance:
     def __init__(self, client: SyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
         self._closed = threading.Event()
-        self._lock = threading.Lock()
         self._lease = self._register()
 
     def _register(self) -> KeptLease:
         return run(self._client, listing(self.key, self._metadata, self._ttl, self._lost))
 
     def _lost(self, _: KeptLease) -> None:
-        """Called in the lease thread, which must not wait: register again in another thread."""
+        """Register again in a new thread, because that can take long and the threads for callbacks are few."""
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 
     def _again(self) -> None:
         while not self._closed.is_set():
             try:
-                with self._lock:
-                    if not self._closed.is_set():
-                        self._lease = self._register()
+                self._lease = self._register()
+                if self._closed.is_set():  # close() may have missed this lease
+                    run(self._client, end(self._lease))
                 return
             except KvorumError:  # no node responds now: try again later
                 self._closed.wait(RETRY_SECONDS)
@@ -100,8 +102,7 @@ class Instance:
     def close(self) -> None:
         """Remove the instance."""
         self._closed.set()
-        with self._lock:
-            run(self._client, end(self._lease))
+        run(self._client, end(self._lease), self._lease.let_go)
 
     def __enter__(self) -> Instance:
         return self

@@ -5,14 +5,16 @@ The generator yields a step and gets its result. If the step fails, the error is
     step        result
     Request     the response to the call (kvorum.core.api)
     Grant       a Lease that the client keeps alive
-    WatchOnce   the first WatchResponse, or None after the timeout
+    WatchOnce   the first WatchResponse, or None after the timeout or the ending
     NextPart    the next part of a streamed response, or None after the last
     Blocking    the result of a function that blocks
+    Pause       nothing, after a delay
     None        nothing. If the asyncio task was cancelled during the step before, the cancellation is raised here
 
 run() runs the steps with the synchronous client, and kvorum.recipes.aio.steps.run() with the asyncio client. An error,
 a KeyboardInterrupt or a cancellation is raised at the `yield` where the recipe waits. The recipe then rolls back: the
-steps that it yields in its `finally` still run.
+steps that it yields in its `finally` still run. An asynchronous exception can also come between two steps, where the
+recipe does not see it. So a recipe that holds a key passes a function `undo` to run(), which must not wait.
 
 Private (docs/python.md).
 """
@@ -20,12 +22,16 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator
+import math
+import time
+from collections.abc import Callable, Generator, Iterator
+from time import monotonic
 from typing import Any, NamedTuple, TypeVar
 
 from kvorum import errors
 from kvorum.core import api
 from kvorum.core.api import Request
+from kvorum.core.ending import Ending
 from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import WatchTimedOut
@@ -33,6 +39,9 @@ from kvorum.errors import WatchTimedOut
 __all__: list[str] = []
 
 T = TypeVar("T")
+
+WAKE_SECONDS = 0.2
+"""How often a wait for an event looks at its ending. Python also delivers an asynchronous exception only then."""
 
 
 class Grant(NamedTuple):
@@ -48,6 +57,16 @@ class WatchOnce(NamedTuple):
     key: bytes
     timeout: float | None
     options: WatchOptions
+    ending: Ending | None = None
+
+    def slices(self) -> Iterator[float]:
+        """The seconds to wait, in parts."""
+        until = monotonic() + (math.inf if self.timeout is None else self.timeout)
+        while self.ending is None or not self.ending.happened:
+            left = max(0.0, until - monotonic())
+            yield min(left, WAKE_SECONDS)
+            if left <= WAKE_SECONDS:
+                return
 
 
 class NextPart:
@@ -64,12 +83,25 @@ class Blocking(NamedTuple):
     function: Callable[[], Any]
 
 
-Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | None
+class Pause(NamedTuple):
+    seconds: float
+
+
+Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | Pause | None
 Steps = Generator[Step, Any, T]
 
 
-def run(client: SyncClient, steps: Steps[T]) -> T:
-    """Run a recipe in this thread, and return its result."""
+def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = None) -> T:
+    """Run a recipe in this thread, and return its result. Calls `undo` before it raises."""
+    try:
+        return _run(client, steps)
+    except BaseException:
+        if undo is not None:
+            undo()
+        raise
+
+
+def _run(client: SyncClient, steps: Steps[T]) -> T:
     resume, what = steps.send, None
     while True:
         try:
@@ -94,12 +126,23 @@ def _do(client: SyncClient, step: Step) -> Any:
     if isinstance(step, Grant):
         return client.lease(step.ttl, on_lost=step.on_lost)
     if isinstance(step, WatchOnce):
-        try:
-            return client.watch_once_response(step.key, step.timeout, **step.options)
-        except WatchTimedOut:
-            return None
-        except StopIteration:  # must not be thrown into the recipe's generator
-            raise RuntimeError("this client is closed") from None
+        return _watch_once(client, step)
+    if isinstance(step, Pause):
+        time.sleep(step.seconds)
+    return None
+
+
+def _watch_once(client: SyncClient, step: WatchOnce) -> Any:
+    responses: Any
+    responses, cancel = client.watch_response(step.key, **step.options)
+    try:
+        for seconds in step.slices():
+            with contextlib.suppress(WatchTimedOut):
+                return responses.get(seconds)
+    except StopIteration:  # must not be thrown into the recipe's generator
+        raise RuntimeError("this client is closed") from None
+    finally:
+        cancel()
     return None
 
 

@@ -1,4 +1,4 @@
-"""Leases of the synchronous client. One thread keeps all leases of a client alive.
+"""Leases of the synchronous client. kvorum.sync.renewer keeps them alive.
 
     with client.lease(10) as lease:
         client.put("workers/ada", "here", lease=lease)
@@ -10,23 +10,22 @@ The renewals that are due at the same time are sent as one batch. kvorum.core.le
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable
 from time import monotonic
 from types import TracebackType
+from typing import Any
 
-from kvorum import errors
-from kvorum import etcd_pb2 as pb
+from kvorum import _waiting, errors
 from kvorum.core import api
-from kvorum.core.call import Call
-from kvorum.core.interfaces import SyncClient
-from kvorum.core.lease import HeldLease, KeepAlives, LeaseHandle, Renewal
-from kvorum.wire import Method
+from kvorum.core.ending import Ending
+from kvorum.core.interfaces import RenewerClient, SyncClient
+from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle, grant
+from kvorum.sync.renewer import Renewer
+from kvorum.sync.workers import Workers
 
 __all__ = ["Lease"]
 
-DRIVE_SECONDS = 0.2
-"""How long the thread drives the client at a time. Other threads' calls are served meanwhile."""
+CALLBACK_THREADS_MAX = 16
 
 
 class Lease(LeaseHandle):
@@ -34,12 +33,13 @@ class Lease(LeaseHandle):
 
     def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], None] | None) -> None:
         super().__init__(held, monotonic)
-        self._keeper, self._on_lost = keeper, on_lost
-        self._ended = threading.Event()
+        self._keeper = keeper
+        if on_lost is not None:
+            keeper.on_loss(held.ending, lambda: on_lost(self))
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lease is lost. Returns False after revoke() or let_go(), or after `timeout` seconds."""
-        self._ended.wait(timeout)
+        """Wait until the lease is lost. Returns False if its renewals are stopped, or after `timeout` seconds."""
+        _waiting.wait(self._ending, timeout)
         return self.lost
 
     def refresh(self) -> int:
@@ -69,16 +69,6 @@ class Lease(LeaseHandle):
         self.let_go()
         self._keeper.client.call(api.revoke_lease(self.id))
 
-    def let_go(self) -> None:
-        """Stop renewing the lease: it ends when its TTL has passed."""
-        self._keeper.drop(self)
-
-    def end(self) -> None:
-        """Internal: called by LeaseKeeper when the lease is lost."""
-        self._ended.set()
-        if self._on_lost is not None:
-            self._on_lost(self)
-
     def __enter__(self) -> Lease:
         return self
 
@@ -90,87 +80,66 @@ class Lease(LeaseHandle):
             self.revoke()
 
 
-class LeaseKeeper:
-    """The thread that renews a client's leases. It starts with the first lease and ends with the client."""
+class BaseKeeper:
+    """A client's access to its renewer. A namespace has a keeper of its own, with the same renewer."""
 
-    def __init__(self, client: SyncClient) -> None:
+    def __init__(self, renewer: Renewer, prefix: bytes) -> None:
+        self.renewer, self.prefix = renewer, prefix
+
+    def refreshed(self, held: HeldLease, ttl: int, sent_at: float) -> None:
+        self.renewer.refreshed(held, ttl, sent_at)
+
+    def drop(self, lease: LeaseHandle) -> None:
+        lease.let_go()
+
+    def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
+        self.renewer.guard(key, created, seen, ending)
+
+    def finish(self, cleanup: Cleanup) -> None:
+        self.renewer.finish(cleanup)
+
+    def close(self) -> None:
+        """Stop the renewals. The leases are not revoked; each expires after its TTL."""
+        self.renewer.close()
+
+
+class LeaseKeeper(BaseKeeper):
+    """Grants leases, and runs the callbacks for losses in threads of their own.
+
+    Args:
+      connect: creates the renewer's client. Without it, this keeper shares the renewer of `client`.
+    """
+
+    def __init__(self, client: SyncClient, connect: Callable[[], RenewerClient] | None = None) -> None:
         self.client = client
-        self._keepalives = KeepAlives()
-        self._leases: dict[HeldLease, Lease] = {}
-        self._changed = threading.Condition()
-        self._unanswered = 0
-        self._closed = False
-        self._thread: threading.Thread | None = None
+        if connect is None:
+            shared: Any = client._keeper
+            super().__init__(shared.renewer, shared.prefix)
+            self._callbacks: Workers = shared._callbacks
+        else:
+            super().__init__(Renewer(connect), b"")
+            self._callbacks = Workers("kvorum-on-lost", CALLBACK_THREADS_MAX)
 
     def grant(
         self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], None] | None, timeout: float | None
     ) -> Lease:
-        sent_at = monotonic()
-        granted = self.client.call(api.lease_grant(ttl, lease_id, timeout=timeout))
-        with self._changed:
-            held = self._keepalives.hold(granted.ID, granted.TTL, sent_at)
-            lease = self._leases[held] = Lease(self, held, on_lost)
-            if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="kvorum-leases", daemon=True)
-                self._thread.start()
-            self._changed.notify()
-        return lease
+        calls = grant(ttl, lease_id, timeout, monotonic)
+        try:
+            request = next(calls)
+            while True:
+                request = calls.send(self.client.call(request))
+        except StopIteration as granted:
+            held: HeldLease = granted.value
+        try:
+            self.renewer.keep(held)
+            return Lease(self, held, on_lost)
+        except BaseException:
+            held.ending.give_up()
+            raise
 
-    def refreshed(self, held: HeldLease, ttl: int, sent_at: float) -> None:
-        with self._changed:
-            self._keepalives.answered(held, ttl, sent_at)
-            self._changed.notify()
-
-    def drop(self, lease: Lease) -> None:
-        with self._changed:
-            self._keepalives.drop(lease._held)
-            self._leases.pop(lease._held, None)
-        lease._ended.set()
+    def on_loss(self, ending: Ending, callback: Callable[[], object]) -> None:
+        ending.listen(lambda: self._callbacks.submit(callback) if ending.lost else None)
 
     def close(self) -> None:
-        """Stop the thread. The leases are not revoked; each expires after its TTL."""
-        with self._changed:
-            self._closed = True
-            self._changed.notify()
-        if self._thread is not None and self._thread is not threading.current_thread():
-            self._thread.join()
-
-    def _run(self) -> None:
-        while True:
-            with self._changed:
-                now = monotonic()
-                lost = [self._leases.pop(held) for held in self._keepalives.expired(now)]
-                renewals = self._keepalives.due(now)
-                wait = self._keepalives.wait(now)
-                if not (lost or renewals or self._unanswered or self._closed):
-                    self._changed.wait(wait)
-                if self._closed:
-                    return
-            for lease in lost:
-                lease.end()
-            for renewal in renewals:
-                self._send(renewal)
-            if self._unanswered:
-                self.client.drive(min(DRIVE_SECONDS, DRIVE_SECONDS if wait is None else wait))
-
-    def _send(self, renewal: Renewal) -> None:
-        held, sent_at = renewal.lease, monotonic()
-
-        def finished(call: Call) -> None:
-            with self._changed:
-                self._unanswered -= 1
-                if call.error is None:
-                    self._keepalives.answered(held, pb.LeaseKeepAliveResponse.FromString(call.reply).TTL, sent_at)
-                else:
-                    self._keepalives.failed(held, monotonic())
-                self._changed.notify()
-
-        request = pb.LeaseKeepAliveRequest(ID=held.id).SerializeToString()
-        with self._changed:
-            self._unanswered += 1
-        try:
-            self.client.submit(Method.LEASE_KEEP_ALIVE, request, finished, timeout=renewal.timeout, idempotent=True)
-        except errors.Unavailable:  # the client has too many calls in flight
-            with self._changed:
-                self._unanswered -= 1
-                self._keepalives.failed(held, monotonic())
+        super().close()
+        self.renewer.join()

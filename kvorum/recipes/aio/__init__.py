@@ -11,18 +11,17 @@ awaited.
 A property of a synchronous recipe that reads from the cluster is a method here: `await counter.value()`.
 
 If a task is cancelled while it waits in a lock, a campaign, a double barrier or a registration, it rolls back: it
-leaves the queue and revokes the recipe's lease. That may take as long as the client's timeout. If no node responds, the
-remaining keys disappear with the recipe's lease, which is no longer kept alive. If you passed in a lease, they stay
-until that lease ends.
+leaves the queue and revokes the recipe's lease. If no node responds, the client finishes that in the background.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from typing import Any
 
+from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
@@ -52,10 +51,18 @@ __all__ = [
 
 
 class Lock(BaseLock):
-    """Like kvorum.recipes.Lock. Each task needs a Lock of its own."""
+    """Like kvorum.recipes.Lock. Each task needs a Lock of its own. The event loop calls `on_lost`."""
 
-    def __init__(self, client: AsyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
-        super().__init__(name, ttl, lease)
+    def __init__(
+        self,
+        client: AsyncClient,
+        name: Key,
+        ttl: int = 60,
+        *,
+        lease: KeptLease | None = None,
+        on_lost: Callable[[Lock], None] | None = None,
+    ) -> None:
+        super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
 
     async def acquire(self, timeout: float | None = None) -> bool:
@@ -63,11 +70,19 @@ class Lock(BaseLock):
 
         Raises LockLost: the lease ended while waiting.
         """
-        return await run(self._client, self._acquire(timeout))
+        entry = self._new_entry()
+        return await run(self._client, self._acquire(entry, timeout), entry.abandon)
 
     async def release(self) -> bool:
-        """Release the lock. False if it had been lost."""
-        return await run(self._client, self._release(), shielded=True)
+        """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
+        return await run(self._client, self._release(), self._abandon, shielded=True)
+
+    async def wait_lost(self) -> bool:
+        """Wait until the lock is lost. Returns False if it is released."""
+        if (entry := self._entry) is None:
+            return False
+        await _waiting.wait_in_loop(entry.ending)
+        return entry.ending.lost
 
     async def check(self) -> None:
         """Ask the cluster whether the lock is still held. Raises LockLost if not."""
@@ -78,15 +93,22 @@ class Lock(BaseLock):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        if self._entry is not None:
-            await self.release()
+        await run(self._client, self._exit(), self._abandon, shielded=True)
 
 
 class Election(BaseElection):
-    """Like kvorum.recipes.Election."""
+    """Like kvorum.recipes.Election. The event loop calls `on_lost`."""
 
-    def __init__(self, client: AsyncClient, name: Key, ttl: int = 60, *, lease: KeptLease | None = None) -> None:
-        super().__init__(name, ttl, lease)
+    def __init__(
+        self,
+        client: AsyncClient,
+        name: Key,
+        ttl: int = 60,
+        *,
+        lease: KeptLease | None = None,
+        on_lost: Callable[[Election], None] | None = None,
+    ) -> None:
+        super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
 
     async def campaign(self, value: Key, timeout: float | None = None) -> bool:
@@ -95,7 +117,7 @@ class Election(BaseElection):
 
         Raises NotLeading: the lease ended while waiting.
         """
-        return await run(self._client, self._campaign(value, timeout))
+        return await run(self._client, self._campaign(value, timeout), self._abandon)
 
     async def proclaim(self, value: Key) -> None:
         """Change the leader's value. Raises NotLeading."""
@@ -103,7 +125,14 @@ class Election(BaseElection):
 
     async def resign(self) -> None:
         """Give up the leadership. Does nothing if this candidate does not lead."""
-        await run(self._client, self._resign(), shielded=True)
+        await run(self._client, self._resign(), self._abandon, shielded=True)
+
+    async def wait_lost(self) -> bool:
+        """Wait until the leadership is lost. Returns False after a resignation."""
+        if (entry := self._entry) is None:
+            return False
+        await _waiting.wait_in_loop(entry.ending)
+        return entry.ending.lost
 
     async def leader(self) -> Leader | None:
         """The current leader, or None."""
@@ -138,8 +167,8 @@ class Election(BaseElection):
                             break
 
     async def close(self) -> None:
-        """Resign, and revoke the lease unless the caller supplied it."""
-        await run(self._client, self._close(), shielded=True)
+        """Resign, or end a campaign."""
+        await run(self._client, self._close(), self._abandon, shielded=True)
 
     async def __aenter__(self) -> Election:
         return self
@@ -172,17 +201,17 @@ class DoubleBarrier(BaseDoubleBarrier):
     """Like kvorum.recipes.DoubleBarrier. A task that is cancelled while it enters has not entered."""
 
     def __init__(self, client: AsyncClient, name: Key, count: int, lease: KeptLease) -> None:
-        super().__init__(name, count, lease)
+        super().__init__(client._keeper, name, count, lease)
         self._client = client
 
     async def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        return await run(self._client, self._enter(timeout))
+        return await run(self._client, self._enter(timeout), self._abandon)
 
     async def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return await run(self._client, self._leave(timeout))
+        return await run(self._client, self._leave(timeout), self._abandon)
 
 
 class Counter(BaseCounter):
@@ -238,8 +267,9 @@ class Instance:
         self._lease = await run(self._client, listing(self.key, self._metadata, self._ttl, self._lost))
 
     def _lost(self, _: object) -> None:
-        """Called in the task that renews leases, which must not wait: register again in another task."""
-        self._task = asyncio.get_running_loop().create_task(self._again())
+        """Register again, unless the instance was closed since the loss."""
+        if self._lease is not None:
+            self._task = asyncio.get_running_loop().create_task(self._again())
 
     async def _again(self) -> None:
         while True:

@@ -17,21 +17,32 @@ from typing import Any, TypeVar
 
 from kvorum.core.api import Request
 from kvorum.core.interfaces import AsyncClient
-from kvorum.recipes.steps import Blocking, Grant, NextPart, Step, Steps, WatchOnce
+from kvorum.recipes.steps import Blocking, Grant, NextPart, Pause, Step, Steps, WatchOnce
 
 __all__: list[str] = []
 
 T = TypeVar("T")
 
 
-async def run(client: AsyncClient, steps: Steps[T], *, shielded: bool = False) -> T:
-    """Run a recipe in this task, and return its result.
+async def run(
+    client: AsyncClient, steps: Steps[T], undo: Callable[[], None] | None = None, *, shielded: bool = False
+) -> T:
+    """Run a recipe in this task, and return its result. Calls `undo` before it raises.
 
     If the task is cancelled, raises CancelledError when the recipe has ended.
 
     Args:
       shielded: a cancellation does not stop the recipe, for recipes that only clean up.
     """
+    try:
+        return await _run(client, steps, shielded)
+    except BaseException:
+        if undo is not None:
+            undo()
+        raise
+
+
+async def _run(client: AsyncClient, steps: Steps[T], shielded: bool) -> T:
     cancelled: asyncio.CancelledError | None = None
     resume: Callable[[Any], Step] = steps.send
     what: Any = None
@@ -63,6 +74,8 @@ async def run(client: AsyncClient, steps: Steps[T], *, shielded: bool = False) -
             else:
                 what = await _do(client, step)
             resume = steps.send
+        except GeneratorExit:  # the task is destroyed, and can await nothing more
+            raise
         except BaseException as error:
             resume, what = steps.throw, error
             if isinstance(error, asyncio.CancelledError):
@@ -85,13 +98,16 @@ async def _do(client: AsyncClient, step: Step) -> Any:
         return await asyncio.to_thread(step.function)
     if isinstance(step, Grant):
         return await client.lease(step.ttl, on_lost=step.on_lost)
+    if isinstance(step, Pause):
+        await asyncio.sleep(step.seconds)
     if isinstance(step, WatchOnce):
         async with client.watch_response(step.key, **step.options) as responses:
-            try:
-                async with asyncio.timeout(step.timeout):
-                    return await anext(responses)
-            except TimeoutError:
-                return None
-            except StopAsyncIteration:
-                raise RuntimeError("this client is closed") from None
+            for seconds in step.slices():
+                try:
+                    async with asyncio.timeout(seconds):
+                        return await anext(responses)
+                except TimeoutError:
+                    continue
+                except StopAsyncIteration:
+                    raise RuntimeError("this client is closed") from None
     return None

@@ -189,6 +189,7 @@ def test_a_lock_is_lost_with_its_lease(cluster: Cluster) -> None:
             waiting.let_go()
             with pytest.raises(LockLost):
                 await Lock(clients[1], "locks/late", lease=waiting).acquire(timeout=WAIT)
+            await waiting.revoke()
         lost = await clients[0].lease(60)
         paused = Lock(clients[0], "locks/late", lease=lost)
         await paused.acquire()

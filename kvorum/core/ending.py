@@ -1,0 +1,52 @@
+"""The end of a lease or of a lock: an event that happens once.
+
+It takes no mutex, so any thread or signal handler may use it at any moment. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+
+class Ending:
+    """Something is either lost or given up, whichever is reported first."""
+
+    def __init__(self) -> None:
+        self._reports: list[bool] = []
+        self._listeners: dict[Callable[[], object], None] = {}
+
+    @property
+    def happened(self) -> bool:
+        return bool(self._reports)
+
+    @property
+    def lost(self) -> bool:
+        return bool(self._reports) and self._reports[0]
+
+    def lose(self) -> None:
+        self._report(lost=True)
+
+    def give_up(self) -> None:
+        self._report(lost=False)
+
+    def listen(self, listener: Callable[[], object]) -> None:
+        """Call `listener` once, in the thread that reports the end, or now if that has happened. It must not wait."""
+        self._listeners[listener] = None
+        if self._reports:
+            self._tell()
+
+    def forget(self, listener: Callable[[], object]) -> None:
+        self._listeners.pop(listener, None)
+
+    def _report(self, lost: bool) -> None:
+        if not self._reports:
+            self._reports.append(lost)
+        self._tell()
+
+    def _tell(self) -> None:
+        while True:
+            try:
+                listener, _ = self._listeners.popitem()
+            except KeyError:
+                return
+            listener()

@@ -1,0 +1,266 @@
+"""The background work of either client: it renews leases, watches the keys of holders, and finishes failed releases.
+
+    any thread ──(commands)──▶ the renewer's thread ──▶ a second client, with its own connections
+                                        └──(Ending)──▶ waiters, and the application's callbacks in other threads
+
+The thread and the second client start with the first lease, and run none of the application's code. So neither a
+callback, a blocked event loop nor a large message delays a renewal, or the news of a loss (docs/protocol.md, C3 to C8).
+No method but join() waits or takes a mutex, so they are safe in signal handlers and after asynchronous exceptions.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import heapq
+import itertools
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from time import monotonic
+from typing import Any
+
+from kvorum import errors
+from kvorum.core import api
+from kvorum.core.api import Request
+from kvorum.core.call import Call
+from kvorum.core.ending import Ending
+from kvorum.core.interfaces import RenewerClient
+from kvorum.core.lease import Cleanup, HeldLease, KeepAlives, Renewal
+from kvorum.results import WatchResponse
+from kvorum.sync.workers import Workers
+
+__all__: list[str] = []
+
+CALL_SECONDS = 3.0
+"""The timeout of the calls other than renewals."""
+EARLY_SECONDS = 0.1
+"""A lease is reported as lost this long before its deadline, so that the news arrives in time."""
+TURN_SECONDS = 0.02
+"""The thread takes new commands at most this often, so that many short locks cost few turns."""
+GUARD_SECONDS = 0.05
+"""A holder's key is watched after this time, from the revision of the grant. So a short lock needs no watch."""
+RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.05, 1.0
+
+
+class Renewer:
+    """
+    Args:
+      connect: creates the second client.
+    """
+
+    def __init__(self, connect: Callable[[], RenewerClient]) -> None:
+        self.orphaned: Callable[[], bool] = lambda: False
+        """Whether the application can no longer use its client. The renewer then closes itself."""
+        self._connect = connect
+        self._commands: deque[Callable[[], object]] = deque()
+        self._idle = threading.Lock()  # released to wake the thread
+        self._running = threading.Lock()
+        self._thread: threading.Thread | None = None
+        self._closed = False
+        self._endings: dict[Ending, None] = {}  # of the leases and keys that depend on the thread
+        self._watch_starter = Workers("kvorum-guard", 1)
+        # Only the thread uses these:
+        self._keepalives = KeepAlives()
+        self._timers: list[tuple[float, int, Callable[[], object]]] = []
+        self._order = itertools.count()
+        self._unanswered = 0
+        self._client: RenewerClient
+
+    def keep(self, lease: HeldLease) -> None:
+        """Renew a lease until its ending has happened."""
+        self._depend(lease.ending)
+        self._post(partial(self._keep, lease))
+        lease.ending.listen(partial(self._post, lambda: self._keepalives.drop(lease)))
+
+    def refreshed(self, lease: HeldLease, ttl: int, sent_at: float) -> None:
+        """Record a renewal that the application has made."""
+        if ttl <= 0:
+            lease.ending.lose()
+        elif not lease.ending.happened:
+            lease.deadline = max(lease.deadline, sent_at + ttl)
+
+    def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
+        """Report the loss of a key, which was created at the revision `created` and still existed at `seen`."""
+        self._depend(ending)
+        self._post(partial(self._guard_later, GUARD_SECONDS, key, created, seen, ending))
+
+    def finish(self, cleanup: Cleanup) -> None:
+        """Repeat a request, with backoff, until it has done its work or is no longer needed."""
+        self._post(partial(self._clean, cleanup, RETRY_SECONDS_MIN))
+
+    def close(self) -> None:
+        """Stop. The leases are not revoked; each expires after its TTL."""
+        self._closed = True
+        self._wake()
+        self._end_all(Ending.give_up)
+
+    @property
+    def running(self) -> bool:
+        return self._thread is not None
+
+    def join(self) -> None:
+        """After close(): wait until the connections are closed."""
+        thread = self._thread
+        if thread is not None and thread is not threading.current_thread():
+            thread.join()
+
+    def _depend(self, ending: Ending) -> None:
+        self._endings[ending] = None
+        ending.listen(lambda: self._endings.pop(ending, None))
+        if self._closed:
+            raise RuntimeError("this client is closed")
+
+    def _end_all(self, end: Callable[[Ending], None]) -> None:
+        """A lease comes before the keys on it, whose holders thus learn of a loss."""
+        for ending in list(self._endings):
+            end(ending)
+
+    def _post(self, command: Callable[[], object]) -> None:
+        if self._closed:
+            return
+        self._commands.append(command)
+        if self._thread is None:
+            threading.Thread(target=self._run, name="kvorum-leases", daemon=True).start()
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._idle.locked():
+            with contextlib.suppress(RuntimeError):  # another thread was faster
+                self._idle.release()
+
+    # ---- the thread
+
+    def _run(self) -> None:
+        if not self._running.acquire(False):  # several were started at the same time
+            return
+        self._thread = threading.current_thread()
+        try:
+            with contextlib.closing(self._connect()) as self._client:
+                self._send(api.hello(), lambda _: None)  # connects before the first renewal is due
+                while not self._closed:
+                    self._turn()
+        finally:
+            self._end_all(Ending.lose)
+            self._running.release()
+            self._thread = None
+
+    def _turn(self) -> None:
+        if self.orphaned():
+            self.close()
+            return
+        for lease in self._keepalives.expired(monotonic() + EARLY_SECONDS):
+            lease.ending.lose()
+        commands = len(self._commands)
+        for _ in range(commands):
+            self._commands.popleft()()
+        now = monotonic()
+        while self._timers and self._timers[0][0] <= now:
+            heapq.heappop(self._timers)[2]()
+        for renewal in self._keepalives.due(now + EARLY_SECONDS):
+            self._renew(renewal)
+        if self._unanswered:
+            self._client.drive(TURN_SECONDS)
+        elif commands:
+            time.sleep(TURN_SECONDS)
+        else:
+            waits = [self._keepalives.wait(now + EARLY_SECONDS), self._timers[0][0] - now if self._timers else None]
+            self._idle.acquire(False)
+            if not (self._commands or self._closed):
+                self._idle.acquire(timeout=min([3600.0, *(wait for wait in waits if wait is not None)]))
+
+    def _later(self, seconds: float, action: Callable[[], object]) -> None:
+        heapq.heappush(self._timers, (monotonic() + seconds, next(self._order), action))
+
+    def _send(self, request: Request[Any], then: Callable[[Any], None]) -> None:
+        """Call `then` in this thread, with the response or the error."""
+
+        def finished(call: Call) -> None:
+            self._unanswered -= 1
+            try:
+                outcome = call.error or api.read(request, call.reply)
+            except errors.Ambiguous as malformed:
+                outcome = malformed
+            then(outcome)
+
+        try:
+            self._client.submit(
+                request.method,
+                request.payload,
+                lambda call: self._post(partial(finished, call)),
+                timeout=request.timeout,
+                idempotent=request.idempotent,
+            )
+        except errors.Unavailable as too_many:
+            then(too_many)
+        else:
+            self._unanswered += 1
+
+    def _keep(self, lease: HeldLease) -> None:
+        if (earlier := self._keepalives.add(lease)) is not None:  # the ID was free again
+            earlier.ending.lose()
+
+    def _renew(self, renewal: Renewal) -> None:
+        lease, sent_at = renewal.lease, monotonic()
+
+        def then(outcome: Any) -> None:
+            if isinstance(outcome, errors.KvorumError):
+                self._keepalives.failed(lease, monotonic() + EARLY_SECONDS)
+            else:
+                self._keepalives.answered(lease, outcome.TTL, sent_at)
+
+        self._send(api.refresh_lease(lease.id, timeout=renewal.timeout), then)
+
+    def _clean(self, cleanup: Cleanup, backoff: float) -> None:
+        def then(outcome: Any) -> None:
+            if not cleanup.done(outcome):
+                self._later(backoff, partial(self._clean, cleanup, min(2 * backoff, RETRY_SECONDS_MAX)))
+
+        if cleanup.needed():
+            self._send(cleanup.request, then)
+
+    def _guard_later(self, seconds: float, key: bytes, created: int, seen: int, ending: Ending) -> None:
+        def start() -> None:
+            if not ending.happened:
+                self._watch_starter.submit(partial(self._watch, key, created, seen, ending))
+
+        self._later(seconds, start)
+
+    def _watch(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
+        """In a worker. After any failure, the key is read (`seen` is 0) and watched again. So if watches do not work at
+        all, it is polled."""
+
+        def again() -> None:
+            self._post(partial(self._guard_later, RETRY_SECONDS_MAX if not seen else 0, key, created, 0, ending))
+
+        def receive(response: WatchResponse | errors.KvorumError) -> None:
+            if isinstance(response, errors.KvorumError):
+                ending.forget(cancel)
+                again()
+            elif response.events:
+                ending.lose()
+
+        def cancel() -> None:
+            self._post(lambda: client.cancel_watch(watch))
+
+        client, revision = self._client, seen
+        if ending.happened:
+            return
+        try:
+            if not revision:
+                found = client.call(api.get_response(key, keys_only=True))
+                if not found.kvs or found.kvs[0].create_revision != created:
+                    ending.lose()
+                    return
+                revision = found.header.revision
+            watch = client.add_watch_callback(key, receive, start_revision=revision + 1, filters=["noput"])
+        except errors.KvorumError:
+            again()
+        except RuntimeError:
+            if not ending.happened:  # otherwise the client was closed meanwhile
+                raise
+        else:
+            ending.listen(cancel)

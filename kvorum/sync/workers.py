@@ -1,0 +1,59 @@
+"""A few threads that run functions which may block.
+
+Unlike those of concurrent.futures, they end when idle and do not delay the program's exit, and submit() takes no mutex,
+so a signal handler may call it.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections import deque
+from collections.abc import Callable
+
+__all__: list[str] = []
+
+
+class Workers:
+    """At most `limit` threads. An exception of a function goes to threading.excepthook."""
+
+    def __init__(self, name: str, limit: int) -> None:
+        self._name = name
+        self._jobs: deque[Callable[[], object]] = deque()
+        self._free = list(range(limit))
+
+    def submit(self, job: Callable[[], object]) -> None:
+        self._jobs.append(job)
+        if self._take_slot():
+            try:
+                threading.Thread(target=self._work, name=self._name, daemon=True).start()
+            except RuntimeError:  # no thread can be started now: the job waits for the next one
+                self._free.append(0)
+                _report()
+
+    def _take_slot(self) -> bool:
+        try:
+            self._free.pop()
+        except IndexError:
+            return False
+        return True
+
+    def _work(self) -> None:
+        while True:
+            try:
+                job = self._jobs.popleft()
+            except IndexError:
+                self._free.append(0)
+                if self._jobs and self._take_slot():  # submitted while no slot was free
+                    continue
+                return
+            try:
+                job()
+            except BaseException:
+                _report()
+
+
+def _report() -> None:
+    threading.excepthook(threading.ExceptHookArgs((*sys.exc_info(), threading.current_thread())))
