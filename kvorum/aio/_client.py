@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, TypeVar, Unpack
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
@@ -22,6 +22,7 @@ from kvorum._lookup import CallTransport
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
+from kvorum.aio.namespace import View
 from kvorum.aio.watch import Events, Responses, Watcher
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
@@ -253,6 +254,11 @@ class Client(BrowseMethods):
     def txn(self) -> Txn[Coroutine[Any, Any, tuple[bool, list[object]]]]:
         """Build a transaction: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
+
+    def namespace(self, prefix: Key) -> Self:
+        """A view of this client in which every key is under `prefix`. It shares the connections; closing it does
+        nothing."""
+        return View._of(self, prefix)
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
         """A kvorum.recipes.aio.Lock, not acquired yet: `async with client.lock("report"): ...`."""

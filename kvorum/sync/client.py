@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, Self, TypeVar, Unpack
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -28,6 +28,7 @@ from kvorum.results import KVMetadata, Member
 from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.engine import Engine
 from kvorum.sync.lease import Lease, LeaseKeeper
+from kvorum.sync.namespace import View
 from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.renewer import CALL_SECONDS
 from kvorum.sync.watch import WatchMethods
@@ -241,6 +242,11 @@ class Client(WatchMethods, BrowseMethods):
     def txn(self) -> Txn[tuple[bool, list[object]]]:
         """Build a transaction: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
+
+    def namespace(self, prefix: Key) -> Self:
+        """A view of this client in which every key is under `prefix`. It shares the connections; closing it does
+        nothing."""
+        return View._of(self, prefix)
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
         """A kvorum.recipes.Lock, not acquired yet: `with client.lock("report"): ...`."""

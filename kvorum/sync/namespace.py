@@ -1,0 +1,145 @@
+"""The synchronous client's view under a key prefix.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar, Unpack, cast
+
+from kvorum.core.api import Request
+from kvorum.core.call import Call
+from kvorum.core.namespace import Namespace
+from kvorum.core.watch import WatchOptions
+from kvorum.results import WatchResponse
+from kvorum.sync.lease import LeaseKeeper
+from kvorum.sync.watch import Callback, Responses
+from kvorum.txn import Key, to_bytes
+
+__all__: list[str] = []
+
+C = TypeVar("C")
+
+
+class BaseView:
+    """A view has the class of its client, behind a mixin that translates the few methods on which the others are built.
+    So a client without a namespace pays nothing. A view has no state of its own: its attributes are the client's."""
+
+    _root: Any
+    _namespace: Namespace
+
+    @classmethod
+    def _of(cls, client: C, prefix: Key) -> C:
+        root, outer = (client._root, client._namespace.prefix) if isinstance(client, BaseView) else (client, b"")
+        view = object.__new__(_mixed(cast(type, cls), cast(type, type(root))))
+        vars(view).update(_root=root, _namespace=Namespace(outer + to_bytes(prefix)))
+        keeper = vars(view)["_keeper"] = view._new_keeper()
+        keeper.prefix = view._namespace.prefix
+        return cast(C, view)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._root, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._root, name, value)
+
+    def call(self, request: Request[Any]) -> Any:
+        return self._root.call(self._namespace.request(request))
+
+    def read_stream(self, request: Request[Any]) -> Any:
+        return self._root.read_stream(self._namespace.request(request))
+
+    def snapshot(self, *args: Any, **options: Any) -> Any:
+        return self._root.snapshot(*args, **options)
+
+    def plan_undo(self, prefix: Key, **options: Any) -> Any:
+        self._namespace.check_undo(options)
+        return cast(Any, super()).plan_undo(prefix, **options)
+
+    def request_progress(self) -> None:
+        self._root.request_progress()
+
+
+@functools.cache
+def _mixed(mixin: type, client_class: type) -> type[Any]:
+    return type(client_class.__name__, (mixin, client_class), {})
+
+
+class View(BaseView):
+    def _new_keeper(self) -> LeaseKeeper:
+        return LeaseKeeper(cast(Any, self))
+
+    def close(self) -> None:
+        """Does nothing: the connections are the client's."""
+
+    def submit(
+        self, method: int, request: bytes, callback: Callable[[Any], None] | None = None, **options: Any
+    ) -> _ViewCall:
+        namespace = self._namespace
+        finished = None if callback is None else lambda call: callback(_ViewCall(call, namespace))
+        return _ViewCall(self._root.submit(method, namespace.payload(method, request), finished, **options), namespace)
+
+    def wait(self, call: Call | _ViewCall) -> None:
+        self._root.wait(call.call if isinstance(call, _ViewCall) else call)
+
+    def drive(self, timeout: float = 0.0) -> int:
+        return int(self._root.drive(timeout))
+
+    def watch_response(
+        self, key: Key, **options: Unpack[WatchOptions]
+    ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
+        key, options = self._namespace.watch(key, options)
+        responses, cancel = self._root.watch_response(key, **options)
+        return _ViewResponses(responses, self._namespace), cancel
+
+    def watch_once_response(
+        self, key: Key, timeout: float | None = None, **options: Unpack[WatchOptions]
+    ) -> WatchResponse:
+        key, options = self._namespace.watch(key, options)
+        return self._namespace.watch_response(self._root.watch_once_response(key, timeout, **options))
+
+    def add_watch_callback(self, key: Key, callback: Callback, **options: Unpack[WatchOptions]) -> int:
+        def translate(what: Any) -> None:
+            callback(self._namespace.watch_response(what) if isinstance(what, WatchResponse) else what)
+
+        key, options = self._namespace.watch(key, options)
+        return int(self._root.add_watch_callback(key, translate, **options))
+
+    def cancel_watch(self, watch_id: int) -> None:
+        self._root.cancel_watch(watch_id)
+
+
+class _ViewCall:
+    """A Call whose reply has no prefixes."""
+
+    def __init__(self, call: Call, namespace: Namespace) -> None:
+        self.call, self._namespace = call, namespace
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.call, name)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _ViewCall) and other.call is self.call
+
+    def __hash__(self) -> int:
+        return hash(self.call)
+
+    @property
+    def reply(self) -> bytes:
+        return self._namespace.reply(self.call.method, self.call.reply)
+
+
+class _ViewResponses(Responses):
+    def __init__(self, responses: Responses, namespace: Namespace) -> None:
+        self._responses, self._namespace = responses, namespace
+
+    def cancel(self) -> None:
+        self._responses.cancel()
+
+    def get(self, timeout: float | None = None) -> WatchResponse:
+        return self._namespace.watch_response(self._responses.get(timeout))
+
+    def __next__(self) -> WatchResponse:
+        return self.get()
