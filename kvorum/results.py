@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
@@ -17,12 +17,16 @@ __all__ = [
     "Permission",
     "PutEvent",
     "Status",
+    "TxnResponses",
+    "TxnResult",
     "WatchResponse",
     "event",
     "pair",
     "pairs",
     "txn_answers",
 ]
+
+T = TypeVar("T")
 
 
 class KVMetadata(NamedTuple):
@@ -177,6 +181,38 @@ class WatchResponse:
         return f"WatchResponse(revision={self.revision}, events={self.events})"
 
 
+class TxnResponses(list[Any]):
+    """One response for each operation that ran. The methods return one with its type, or raise TypeError if the
+    operation was of another kind. `revision` is the store's revision after the transaction."""
+
+    revision = 0
+
+    def get(self, index: int) -> list[tuple[bytes, KVMetadata]]:
+        return self._typed(index, list, "get")
+
+    def put(self, index: int) -> pb.PutResponse:
+        return self._typed(index, pb.PutResponse, "put")
+
+    def delete(self, index: int) -> pb.DeleteRangeResponse:
+        return self._typed(index, pb.DeleteRangeResponse, "delete")
+
+    def txn(self, index: int) -> TxnResult:
+        return self._typed(index, TxnResult, "txn")
+
+    def _typed(self, index: int, kind: type[T], name: str) -> T:
+        response = self[index]
+        if not isinstance(response, kind):
+            raise TypeError(f"operation {index} is not a {name}")
+        return response
+
+
+class TxnResult(NamedTuple):
+    """Whether the comparisons of a transaction held, and the responses to the operations that ran."""
+
+    succeeded: bool
+    responses: TxnResponses
+
+
 def event(wire: pb.Event) -> Event:
     prev = wire.prev_kv if wire.HasField("prev_kv") else None
     return (DeleteEvent if wire.type == pb.Event.DELETE else PutEvent)(wire.kv, prev)
@@ -192,10 +228,16 @@ def pairs(answer: pb.RangeResponse) -> list[tuple[bytes, KVMetadata]]:
     return [pair(kv, header) for kv in answer.kvs]
 
 
-def txn_answers(answer: pb.TxnResponse) -> list[object]:
+def txn_answers(answer: pb.TxnResponse) -> TxnResponses:
     """One response for each operation: a list of pairs for a get, (succeeded, responses) for a nested txn, else the
     message."""
-    return list(_txn_answers(answer.responses, answer.header))
+    return _txn_responses(answer.responses, answer.header)
+
+
+def _txn_responses(ops: Iterable[pb.ResponseOp], header: pb.ResponseHeader) -> TxnResponses:
+    responses = TxnResponses(_txn_answers(ops, header))
+    responses.revision = header.revision
+    return responses
 
 
 def _txn_answers(ops: Iterable[pb.ResponseOp], header: pb.ResponseHeader) -> Iterator[object]:
@@ -204,7 +246,7 @@ def _txn_answers(ops: Iterable[pb.ResponseOp], header: pb.ResponseHeader) -> Ite
         if which == "response_range":
             yield [pair(kv, header) for kv in op.response_range.kvs]
         elif which == "response_txn":
-            yield op.response_txn.succeeded, list(_txn_answers(op.response_txn.responses, header))
+            yield TxnResult(op.response_txn.succeeded, _txn_responses(op.response_txn.responses, header))
         elif which == "response_put":
             yield op.response_put
         else:

@@ -251,7 +251,7 @@ class Client(BrowseMethods):
 
     transactions = Transactions()
 
-    def txn(self) -> Txn[Coroutine[Any, Any, tuple[bool, list[object]]]]:
+    def txn(self) -> Txn[Coroutine[Any, Any, results.TxnResult]]:
         """Build a transaction: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
 

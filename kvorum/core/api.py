@@ -19,7 +19,7 @@ from kvorum import _deprecation, results, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.core.describe import describe
 from kvorum.errors import Ambiguous, Code
-from kvorum.results import Alarm, KVMetadata, Member, Status
+from kvorum.results import Alarm, KVMetadata, Member, Status, TxnResult
 from kvorum.txn import AnyLease, Key, RangeOptions
 from kvorum.wire import METHODS, PROTOCOL, Method
 
@@ -288,7 +288,7 @@ def transaction(
     failure: Iterable[pb.RequestOp] = (),
     *,
     timeout: float | None = None,
-) -> Request[tuple[bool, list[object]]]:
+) -> Request[TxnResult]:
     """Atomically execute `success` if all comparisons hold, and otherwise `failure`. See kvorum.txn.
 
     Returns (succeeded, responses), with one response per executed operation: a list of (value, KVMetadata) for a get,
@@ -301,9 +301,9 @@ def transaction(
     return Request(_TXN, request.SerializeToString(), _txn_read, txn.reads_only(request), timeout)
 
 
-def _txn_read(reply: bytes) -> tuple[bool, list[object]]:
+def _txn_read(reply: bytes) -> TxnResult:
     answer = pb.TxnResponse.FromString(reply)
-    return answer.succeeded, results.txn_answers(answer)
+    return TxnResult(answer.succeeded, results.txn_answers(answer))
 
 
 def lease_grant(

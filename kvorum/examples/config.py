@@ -15,10 +15,8 @@ def main(endpoints: str) -> None:
             config.on_change(lambda changed: print("reload", sorted(key.decode() for key in changed)))
             print("color", config["color"].decode())
             # The settings of one transaction appear together.
-            _, (answer, *_) = client.transaction(
-                [], [put("example/config/color", "red"), put("example/config/size", "4")]
-            )
-            config.wait(answer.header.revision, timeout=10)  # type: ignore[attr-defined]
+            _, responses = client.transaction([], [put("example/config/color", "red"), put("example/config/size", "4")])
+            config.wait(responses.revision, timeout=10)
             print("color", config["color"].decode(), "size", config["size"].decode())
         client.delete_prefix("example/config/")
 

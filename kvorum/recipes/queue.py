@@ -133,7 +133,7 @@ class QueueEntry:
             self._in_doubt = False
             raise
         if created:
-            self.revision = responses[0].header.revision
+            self.revision = responses.revision
         self._in_doubt = False
         if not created:
             self._unclaim()

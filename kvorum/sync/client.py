@@ -239,7 +239,7 @@ class Client(WatchMethods, BrowseMethods):
         """The members of the cluster. Linearizable."""
         return self.call(api.members())
 
-    def txn(self) -> Txn[tuple[bool, list[object]]]:
+    def txn(self) -> Txn[results.TxnResult]:
         """Build a transaction: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
 
