@@ -180,17 +180,20 @@ def lock(settings: Settings, ttl: int, words: tuple[str, ...]) -> None:
     name, *command = words
     printer = settings.printer()
     with settings.connected() as client, _until_interrupted():
-        held = Lock(client, os.fsencode(name), ttl)
+        held = Lock(client, os.fsencode(name), ttl, on_lost=_warn_of_loss if command else None)
         try:
             with held:
                 if command:
                     _run(held, command)
                 printer.get(client.get_response(held.key))
-                while held.is_acquired():
-                    threading.Event().wait(0.2)
+                held.wait_lost()
             raise Failure(Exit.ERROR, "session expired")
         except LockLost as lost:
             raise Failure(Exit.ERROR, str(lost)) from None
+
+
+def _warn_of_loss(_: Lock) -> None:
+    print("Warning: the lock is lost, but the command is still running", file=sys.stderr, flush=True)
 
 
 def _run(held: Lock, command: list[str]) -> None:
@@ -231,8 +234,7 @@ def _lead(client: Client, printer: Printer, name: bytes, proposal: bytes) -> Non
         with Election(client, name, ELECT_TTL_SECONDS) as election:
             election.campaign(proposal)
             printer.get(election.leader_response())
-            while election.leads:
-                threading.Event().wait(0.2)
+            election.wait_lost()
         raise Failure(Exit.ERROR, "elect: session expired")
     except NotLeading as lost:
         raise Failure(Exit.ERROR, str(lost)) from None
