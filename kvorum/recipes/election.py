@@ -222,7 +222,11 @@ class Election(BaseElection):
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        try:
+            self.close()
+        except BaseException:  # also an interrupt before the first step
+            self._abandon()
+            raise
 
 
 def proclaimed_in(response: WatchResponse) -> tuple[list[pb.RangeResponse], bool]:

@@ -154,4 +154,8 @@ class Lock(BaseLock):
         return self
 
     def __exit__(self, *_: object) -> None:
-        run(self._client, self._exit(), self._abandon)
+        try:
+            run(self._client, self._exit())
+        except BaseException:  # also an interrupt before the first step
+            self._abandon()
+            raise

@@ -10,11 +10,10 @@ for instance by a long network failure, the instance is registered again as soon
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from typing import Any
 
 from kvorum.core import api
-from kvorum.core.interfaces import KeptLease, SyncClient
+from kvorum.core.interfaces import SyncClient
+from kvorum.core.lease import LeaseHandle
 from kvorum.errors import KvorumError
 from kvorum.recipes.steps import Grant, Steps, end, run
 from kvorum.recipes.view import View
@@ -59,9 +58,9 @@ class Service(BaseService):
         return View(self._client, self.prefix)
 
 
-def listing(key: bytes, metadata: Key, ttl: int, on_lost: Callable[[Any], None]) -> Steps[KeptLease]:
+def listing(key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
     """Register an instance with a new lease. If that is interrupted, the lease is revoked."""
-    lease: KeptLease = yield Grant(ttl, on_lost)
+    lease: LeaseHandle = yield Grant(ttl)
     try:
         yield api.put(key, metadata, lease)
         yield None
@@ -80,19 +79,20 @@ class Instance:
     def __init__(self, client: SyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
         self._closed = threading.Event()
-        self._lease = self._register()
+        self._register()
 
-    def _register(self) -> KeptLease:
-        return run(self._client, listing(self.key, self._metadata, self._ttl, self._lost))
+    def _register(self) -> None:
+        self._lease = run(self._client, listing(self.key, self._metadata, self._ttl))
+        self._client._keeper.on_loss(self._lease._ending, self._lost)
 
-    def _lost(self, _: KeptLease) -> None:
+    def _lost(self) -> None:
         """Register again in a new thread, because that can take long and the threads for callbacks are few."""
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 
     def _again(self) -> None:
         while not self._closed.is_set():
             try:
-                self._lease = self._register()
+                self._register()
                 if self._closed.is_set():  # close() may have missed this lease
                     run(self._client, end(self._lease))
                 return

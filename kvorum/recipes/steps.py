@@ -45,10 +45,9 @@ WAKE_SECONDS = 0.2
 
 
 class Grant(NamedTuple):
-    """Grant a lease of `ttl` seconds and keep it alive. `on_lost` is called with the lease if it is lost."""
+    """Grant a lease of `ttl` seconds and keep it alive."""
 
     ttl: int
-    on_lost: Callable[[Any], None] | None = None
 
 
 class WatchOnce(NamedTuple):
@@ -124,7 +123,7 @@ def _do(client: SyncClient, step: Step) -> Any:
     if isinstance(step, Blocking):
         return step.function()
     if isinstance(step, Grant):
-        return client.lease(step.ttl, on_lost=step.on_lost)
+        return client.lease(step.ttl)
     if isinstance(step, WatchOnce):
         return _watch_once(client, step)
     if isinstance(step, Pause):

@@ -106,7 +106,7 @@ class Renewer:
         """After close(): wait until the connections are closed."""
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():
-            thread.join()
+            thread.join(CALL_SECONDS)
 
     def _depend(self, ending: Ending) -> None:
         self._endings[ending] = None

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from kvorum.core.lease import HeldLease, KeepAlives, Renewal
+import pytest
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.lease import GRANT_CALLS_MAX, HeldLease, KeepAlives, Renewal, grant
+from kvorum.wire import Method
 
 
 def asked(keepalives: KeepAlives, now: float) -> list[int]:
@@ -85,3 +90,28 @@ def test_a_new_lease_with_the_same_id_is_another_lease() -> None:
     keepalives.drop(old)
     assert keepalives.expired(14.0) == [new]
     assert isinstance(new, HeldLease)
+
+
+def granted_after(*responses: tuple[float, int]) -> tuple[list[int], HeldLease]:
+    """The methods that grant() calls, if each response takes these seconds and has this TTL."""
+    now, methods = 0.0, []
+    calls = grant(10, None, None, lambda: now)
+    request = next(calls)
+    try:
+        for seconds, ttl in responses:
+            methods.append(request.method)
+            now += seconds
+            request = calls.send(pb.LeaseGrantResponse(ID=7, TTL=ttl))
+    except StopIteration as done:
+        return methods, done.value
+    raise AssertionError("it makes more calls")
+
+
+def test_a_late_grant_is_renewed_or_repeated() -> None:
+    assert granted_after((4, 10))[1].deadline == 10
+    methods, held = granted_after((11, 10), (1, 10))
+    assert (methods, held.deadline) == ([Method.LEASE_GRANT, Method.LEASE_KEEP_ALIVE], 21)
+    methods, held = granted_after((11, 10), (1, 0), (1, 10))
+    assert (methods[-1], held.deadline) == (Method.LEASE_GRANT, 22)
+    with pytest.raises(errors.Unavailable, match="too slowly"):
+        granted_after(*[(6, 10)] * GRANT_CALLS_MAX)

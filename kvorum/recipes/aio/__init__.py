@@ -264,9 +264,10 @@ class Instance:
         self._task: asyncio.Task[None] | None = None
 
     async def _register(self) -> None:
-        self._lease = await run(self._client, listing(self.key, self._metadata, self._ttl, self._lost))
+        lease = self._lease = await run(self._client, listing(self.key, self._metadata, self._ttl))
+        self._client._keeper.on_loss(lease._ending, self._lost)
 
-    def _lost(self, _: object) -> None:
+    def _lost(self) -> None:
         """Register again, unless the instance was closed since the loss."""
         if self._lease is not None:
             self._task = asyncio.get_running_loop().create_task(self._again())

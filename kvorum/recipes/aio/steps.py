@@ -97,7 +97,7 @@ async def _do(client: AsyncClient, step: Step) -> Any:
     if isinstance(step, Blocking):
         return await asyncio.to_thread(step.function)
     if isinstance(step, Grant):
-        return await client.lease(step.ttl, on_lost=step.on_lost)
+        return await client.lease(step.ttl)
     if isinstance(step, Pause):
         await asyncio.sleep(step.seconds)
     if isinstance(step, WatchOnce):
