@@ -460,7 +460,7 @@ def renewer_client(
 
     def connect() -> Client:
         second = Client(
-            [channel.via, *channel.endpoints],
+            [channel.address, *channel.endpoints],
             timeout=CALL_SECONDS,
             discover=discover,
             spread=False,
@@ -470,6 +470,7 @@ def renewer_client(
             exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them
         )
         second._keys.adopt(keys)
+        second._channel.cluster = channel.cluster
         if second._channel.login is not None and channel.login is not None:
             second._channel.login.adopt(channel.login)
         return second

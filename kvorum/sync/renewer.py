@@ -31,6 +31,7 @@ from kvorum.core.ending import Ending
 from kvorum.core.interfaces import RenewerClient
 from kvorum.core.lease import Cleanup, HeldLease, KeepAlives, Renewal
 from kvorum.results import WatchResponse
+from kvorum.sync.wakeup import Bell
 from kvorum.sync.workers import Workers
 
 __all__: list[str] = []
@@ -57,7 +58,7 @@ class Renewer:
         """Whether the application can no longer use its client. The renewer then closes itself."""
         self._connect = connect
         self._commands: deque[Callable[[], object]] = deque()
-        self._idle = threading.Lock()  # released to wake the thread
+        self._bell = Bell()
         self._running = threading.Lock()
         self._thread: threading.Thread | None = None
         self._closed = False
@@ -95,7 +96,7 @@ class Renewer:
     def close(self) -> None:
         """Stop. The leases are not revoked; each expires after its TTL."""
         self._closed = True
-        self._wake()
+        self._bell.ring()
         self._end_all(Ending.give_up)
 
     @property
@@ -125,12 +126,7 @@ class Renewer:
         self._commands.append(command)
         if self._thread is None:
             threading.Thread(target=self._run, name="kvorum-leases", daemon=True).start()
-        self._wake()
-
-    def _wake(self) -> None:
-        if self._idle.locked():
-            with contextlib.suppress(RuntimeError):  # another thread was faster
-                self._idle.release()
+        self._bell.ring()
 
     # ---- the thread
 
@@ -168,9 +164,7 @@ class Renewer:
             time.sleep(TURN_SECONDS)
         else:
             waits = [self._keepalives.wait(now + EARLY_SECONDS), self._timers[0][0] - now if self._timers else None]
-            self._idle.acquire(False)
-            if not (self._commands or self._closed):
-                self._idle.acquire(timeout=min([3600.0, *(wait for wait in waits if wait is not None)]))
+            self._bell.wait(min([3600.0, *(wait for wait in waits if wait is not None)]))
 
     def _later(self, seconds: float, action: Callable[[], object]) -> None:
         heapq.heappush(self._timers, (monotonic() + seconds, next(self._order), action))

@@ -8,10 +8,11 @@ Private (docs/python.md).
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable
+
+from kvorum.sync.callbacks import report
 
 __all__: list[str] = []
 
@@ -29,9 +30,9 @@ class Workers:
         if self._take_slot():
             try:
                 threading.Thread(target=self._work, name=self._name, daemon=True).start()
-            except RuntimeError:  # no thread can be started now: the job waits for the next one
+            except RuntimeError as error:  # no thread can be started now: the job waits for the next one
                 self._free.append(0)
-                _report()
+                report(error)
 
     def _take_slot(self) -> bool:
         try:
@@ -51,9 +52,5 @@ class Workers:
                 return
             try:
                 job()
-            except BaseException:
-                _report()
-
-
-def _report() -> None:
-    threading.excepthook(threading.ExceptHookArgs((*sys.exc_info(), threading.current_thread())))
+            except BaseException as error:
+                report(error)
