@@ -17,7 +17,8 @@
     <maven.compiler.source>17</maven.compiler.source>
     <maven.compiler.target>17</maven.compiler.target>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <protobuf.version>4.29.3</protobuf.version>
+    <!-- Generated code runs on later runtimes, including 4.x, but not on earlier ones. -->
+    <protobuf.version>3.25.5</protobuf.version>
   </properties>
 
   <dependencies>
