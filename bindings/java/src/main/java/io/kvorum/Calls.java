@@ -34,6 +34,8 @@ final class Calls implements Connection.Handler {
     private static final long IN_FLIGHT_BYTES_MAX = 8 << 20;
     /** A deadline that passes sooner than this after the attempt says nothing about the member. */
     private static final long SUSPICIOUS_NANOS = 400 * Loop.MILLISECOND;
+    /** How long the members that do not respond can make up for one that refuses the client. */
+    private static final long REFUSAL_NANOS = 5 * Loop.SECOND;
 
     final Members members;
     final Login login;
@@ -50,19 +52,20 @@ final class Calls implements Connection.Handler {
     private final Set<Call<?>> waiting = new LinkedHashSet<>();
     private final Set<Call<?>> newWrites = new LinkedHashSet<>();
     private final Set<Members.Member> refusing = new HashSet<>();
+    private long refusingSince;
     private Link current;
     private boolean backingOff;
     private boolean closed;
     private long lastId;
 
-    /** {@code refused} is told if the cluster rejects the client itself: its password, key or protocol version. */
-    Calls(Loop loop, Options options, Consumer<KvorumException> refused) {
+    /** {@code refused} is told if the cluster rejects the client itself: its password, key, version or cluster ID. */
+    Calls(Loop loop, Options options, Members members, Login login, Consumer<KvorumException> refused) {
         this.loop = loop;
         this.options = options;
         this.refused = refused;
-        members = new Members(options.endpoints(), options.discover());
+        this.members = members;
+        this.login = login;
         sessions = new Sessions(loop, this, options);
-        login = new Login(loop, this, options.credentials(), this::refuse);
     }
 
     <T> Call<T> call(Method method, MessageLite request, Parser<T> parser, long timeoutNanos) {
@@ -102,7 +105,7 @@ final class Calls implements Connection.Handler {
         if (options.discover() && asked != null && asked.hello != null) {
             call(Method.HELLO, Link.HELLO, HelloResponse.parser(), INTERNAL_TIMEOUT_NANOS).thenAccept(hello -> {
                 if (current == asked) {
-                    members.learn(asked.member, hello);
+                    members.learn(asked.member, asked.turn, hello);
                 }
             });
         }
@@ -117,7 +120,8 @@ final class Calls implements Connection.Handler {
                 backingOff = true;
                 loop.after(wait, () -> backingOff = false);
             } else {
-                Connection connection = new Connection(loop, member.address, member.failures, options.curve(), this);
+                Connection connection = new Connection(loop, member.address, member.turn, Connection.GREETING_NANOS,
+                        options.curve(), this);
                 current = new Link(member, connection, ++lastId);
                 links.put(connection, current);
             }
@@ -134,7 +138,7 @@ final class Calls implements Connection.Handler {
         if (link == null) {
             return;
         }
-        String token = login.token();
+        String token = login.token(this);
         boolean writable = token != null && !newWrites.isEmpty() && sessions.prepare(link);
         for (Call<?> call : List.copyOf(urgent)) {
             if (token != null || call.method == Method.AUTHENTICATE) {
@@ -221,10 +225,10 @@ final class Calls implements Connection.Handler {
         HelloResponse hello = record.parse(HelloResponse.parser());
         if (members.isOurs(hello.getHeader())) {
             link.hello = hello;
-            members.learn(link.member, hello);
+            members.learn(link.member, link.turn, hello);
             refusing.clear();
         } else {
-            link.connection.end("the node belongs to another cluster");
+            link.connection.end(Errors.otherCluster(link.member.address));
         }
     }
 
@@ -314,7 +318,7 @@ final class Calls implements Connection.Handler {
         Link link = current;
         if (link != null && link.member == member) {
             current = null;
-            members.failed(member, loop.now());
+            members.failed(member, link.turn, loop.now());
             closeIfDrained(link);
         }
     }
@@ -332,15 +336,16 @@ final class Calls implements Connection.Handler {
             }
         }
         if (reason instanceof RefusedException) {
+            refusingSince = refusing.isEmpty() ? loop.now() : refusingSince;
             refusing.add(link.member);
-            if (refusing.contains(members.next())) {
-                refusing.clear();
+            if (refusing.containsAll(members.all()) || loop.now() - refusingSince >= REFUSAL_NANOS) {
                 refuse(reason);
             }
         }
     }
 
-    private void refuse(KvorumException reason) {
+    /** Fails the calls that wait for a link. */
+    void refuse(KvorumException reason) {
         for (Call<?> call : List.copyOf(unfinished)) {
             if (call.link == null) {
                 call.giveUp(reason);

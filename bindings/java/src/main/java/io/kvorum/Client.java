@@ -41,12 +41,16 @@ import java.util.stream.Stream;
  * Cancelling one stops its retries, but a write that was sent may still be applied. Calls in flight are not ordered.
  */
 public final class Client implements AutoCloseable {
-    private final Core core;
-    private final long timeoutNanos;
+    final Core core;
+    final long timeoutNanos;
+    final Namespace namespace;
+    private final boolean closesCore;
 
-    Client(Core core, long timeoutNanos) {
+    Client(Core core, long timeoutNanos, Namespace namespace, boolean closesCore) {
         this.core = core;
         this.timeoutNanos = timeoutNanos;
+        this.namespace = namespace;
+        this.closesCore = closesCore;
     }
 
     /** A client with the default settings. See {@link #builder}. */
@@ -61,13 +65,25 @@ public final class Client implements AutoCloseable {
 
     /** A view of this client whose calls have another deadline. It is cheap. Closing either closes both. */
     public Client withTimeout(Duration timeout) {
-        return new Client(core, Arguments.nanos("timeout", timeout));
+        return new Client(core, Arguments.nanos("timeout", timeout), namespace, closesCore);
+    }
+
+    /**
+     * A view of this client that adds the prefix to all keys and names, and strips it from results. It is cheap, views
+     * nest, and closing one does nothing. Users, roles and their permissions are not affected.
+     */
+    public Client namespace(ByteString prefix) {
+        return new Client(core, timeoutNanos, namespace.nested(Objects.requireNonNull(prefix, "prefix")), false);
+    }
+
+    public Client namespace(String prefix) {
+        return namespace(Arguments.utf8("prefix", prefix));
     }
 
     /** Reads one key. */
     public CompletableFuture<Optional<KeyValue>> get(ByteString key) {
-        return call(Method.RANGE, Keys.of(key).rangeRequest().build(), RangeResponse.parser(),
-                found -> found.getKvsCount() == 0 ? Optional.empty() : Optional.of(found.getKvs(0)));
+        return call(Method.RANGE, namespace.add(Keys.of(key)).rangeRequest().build(), RangeResponse.parser(),
+                found -> found.getKvsCount() == 0 ? Optional.empty() : Optional.of(namespace.strip(found.getKvs(0))));
     }
 
     public CompletableFuture<Optional<KeyValue>> get(String key) {
@@ -76,7 +92,8 @@ public final class Client implements AutoCloseable {
 
     /** Reads keys in one response. {@link Keys#rangeRequest} starts a request with options. */
     public CompletableFuture<RangeResponse> range(RangeRequest request) {
-        return call(Method.RANGE, request, RangeResponse.parser());
+        return call(Method.RANGE, namespace.add(Objects.requireNonNull(request, "request")),
+                RangeResponse.parser(), namespace::strip);
     }
 
     public CompletableFuture<RangeResponse> range(Keys keys) {
@@ -92,10 +109,12 @@ public final class Client implements AutoCloseable {
         long fixed = Arguments.revision(revision);
         if (fixed == 0) {
             // Only the last part has the revision, which is too late to continue at another member.
-            fixed = Errors.join(range(Keys.of(keys.key()).rangeRequest().setCountOnly(true).build()))
+            ByteString first = keys.key().isEmpty() && !keys.end().isEmpty() ? Keys.ZERO : keys.key();
+            fixed = Errors.join(range(Keys.of(first).rangeRequest().setCountOnly(true).build()))
                     .getHeader().getRevision();
         }
-        return RangeStream.open(core, keys.rangeRequest().setRevision(fixed).build(), timeoutNanos);
+        return RangeStream.open(core, namespace.add(keys).rangeRequest().setRevision(fixed).build(), timeoutNanos)
+                .map(namespace::strip);
     }
 
     public Stream<KeyValue> stream(Keys keys) {
@@ -103,7 +122,8 @@ public final class Client implements AutoCloseable {
     }
 
     public CompletableFuture<PutResponse> put(PutRequest request) {
-        return call(Method.PUT, request, PutResponse.parser());
+        return call(Method.PUT, namespace.add(Objects.requireNonNull(request, "request")),
+                PutResponse.parser(), namespace::strip);
     }
 
     public CompletableFuture<PutResponse> put(ByteString key, ByteString value) {
@@ -121,7 +141,8 @@ public final class Client implements AutoCloseable {
     }
 
     public CompletableFuture<DeleteRangeResponse> delete(DeleteRangeRequest request) {
-        return call(Method.DELETE_RANGE, request, DeleteRangeResponse.parser());
+        return call(Method.DELETE_RANGE, namespace.add(Objects.requireNonNull(request, "request")),
+                DeleteRangeResponse.parser(), namespace::strip);
     }
 
     public CompletableFuture<DeleteRangeResponse> delete(Keys keys) {
@@ -133,7 +154,7 @@ public final class Client implements AutoCloseable {
     }
 
     public CompletableFuture<TxnResponse> txn(Txn txn) {
-        return call(Txn.methodOf(txn.build()), txn.build(), TxnResponse.parser());
+        return call(Txn.methodOf(txn.build()), namespace.add(txn.build()), TxnResponse.parser(), namespace::strip);
     }
 
     /** Discards the history before the revision. */
@@ -146,8 +167,8 @@ public final class Client implements AutoCloseable {
     public CompletableFuture<Watch> watch(WatchCreateRequest request, WatchListener listener) {
         Arguments.revision(Objects.requireNonNull(request, "request").getStartRevision());
         Objects.requireNonNull(listener, "listener");
-        return core.loop.start(() -> Watch.start(core, request, List.of(), listener, timeoutNanos), watch -> watch,
-                Watch::close);
+        return core.loop.start(() -> Watch.start(core, namespace.add(request), List.of(), namespace, listener,
+                timeoutNanos), watch -> watch, Watch::close);
     }
 
     /** Watches the changes from now on. */
@@ -169,8 +190,9 @@ public final class Client implements AutoCloseable {
 
     /** Renews a lease once. The response's TTL is 0 if the lease has ended. */
     public CompletableFuture<LeaseKeepAliveResponse> keepAlive(long lease) {
-        return call(Method.LEASE_KEEP_ALIVE, LeaseKeepAliveRequest.newBuilder().setID(lease).build(),
-                LeaseKeepAliveResponse.parser());
+        return core.loop.start(() -> core.renewals.call(Method.LEASE_KEEP_ALIVE,
+                LeaseKeepAliveRequest.newBuilder().setID(lease).build(), LeaseKeepAliveResponse.parser(),
+                timeoutNanos));
     }
 
     public CompletableFuture<LeaseRevokeResponse> revoke(long lease) {
@@ -181,21 +203,17 @@ public final class Client implements AutoCloseable {
     /** The remaining TTL of a lease, which is -1 if it has ended, and its keys. */
     public CompletableFuture<LeaseTimeToLiveResponse> timeToLive(long lease) {
         return call(Method.LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest.newBuilder().setID(lease).setKeys(true).build(),
-                LeaseTimeToLiveResponse.parser());
+                LeaseTimeToLiveResponse.parser(), namespace::strip);
     }
 
     /**
      * Waits for a lock, in the order of arrival. The lock is not reentrant. If the holder dies, it is released after
      * {@code ttl}. The future fails with an {@link UnavailableException} after {@code maxWait}, and with a
-     * {@link RefusedException} if the waiter's lease is lost. Cancelling it leaves the queue.
+     * {@link RefusedException} if the waiter's lease is lost. Cancelling it leaves the queue. So does giving it up,
+     * as with a {@code get} that times out, unless a thread waits for it again within {@code ttl}.
      */
     public CompletableFuture<Lock> lock(ByteString name, Duration ttl, Duration maxWait) {
-        Keys queue = QueueEntry.queueOf(Objects.requireNonNull(name, "name"));
-        long seconds = Arguments.seconds("ttl", ttl);
-        long waitNanos = Arguments.nanos("maxWait", maxWait);
-        return core.loop.start(
-                () -> QueueEntry.acquire(core, queue, ByteString.EMPTY, seconds, waitNanos, timeoutNanos),
-                Lock::new, entry -> entry.lease.end());
+        return Contender.of(this, Contender.queueOf(this, name), ttl).await(ByteString.EMPTY, maxWait, Lock::new);
     }
 
     public CompletableFuture<Lock> lock(String name, Duration ttl, Duration maxWait) {
@@ -207,8 +225,45 @@ public final class Client implements AutoCloseable {
         return lock(name, ttl, Arguments.FOREVER);
     }
 
+    /**
+     * Waits for a lock on a lease of this client. The lock is lost when the lease ends, and releasing it leaves the
+     * lease alive. Contenders that share a lease exclude each other like any others.
+     */
+    public CompletableFuture<Lock> lock(ByteString name, Lease lease, Duration maxWait) {
+        return Contender.of(this, Contender.queueOf(this, name), lease).await(ByteString.EMPTY, maxWait, Lock::new);
+    }
+
+    public CompletableFuture<Lock> lock(String name, Lease lease, Duration maxWait) {
+        return lock(Arguments.utf8("name", name), lease, maxWait);
+    }
+
+    public CompletableFuture<Lock> lock(String name, Lease lease) {
+        return lock(name, lease, Arguments.FOREVER);
+    }
+
+    /** Takes a lock if it is free. Otherwise the result is empty, and nothing stays in the queue. */
+    public CompletableFuture<Optional<Lock>> tryLock(ByteString name, Duration ttl) {
+        return tryLock(Contender.of(this, Contender.queueOf(this, name), ttl));
+    }
+
+    public CompletableFuture<Optional<Lock>> tryLock(String name, Duration ttl) {
+        return tryLock(Arguments.utf8("name", name), ttl);
+    }
+
+    public CompletableFuture<Optional<Lock>> tryLock(ByteString name, Lease lease) {
+        return tryLock(Contender.of(this, Contender.queueOf(this, name), lease));
+    }
+
+    public CompletableFuture<Optional<Lock>> tryLock(String name, Lease lease) {
+        return tryLock(Arguments.utf8("name", name), lease);
+    }
+
+    private static CompletableFuture<Optional<Lock>> tryLock(Contender contender) {
+        return contender.tryOnce(entry -> Optional.ofNullable(entry).map(Lock::new));
+    }
+
     public Election election(ByteString name) {
-        return new Election(core, Objects.requireNonNull(name, "name"), timeoutNanos);
+        return new Election(this, name);
     }
 
     public Election election(String name) {
@@ -236,7 +291,9 @@ public final class Client implements AutoCloseable {
      */
     @Override
     public void close() {
-        core.close();
+        if (closesCore) {
+            core.close();
+        }
     }
 
     private <T> CompletableFuture<T> call(Method method, MessageLite request, Parser<T> parser) {

@@ -6,15 +6,18 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.Executor;
 
 /** The settings of a new client. Each method checks its arguments at once. */
 public final class ClientBuilder {
     private final List<Address> endpoints = new ArrayList<>();
     private long timeoutNanos = 10 * Loop.SECOND;
     private boolean discover = true;
+    private boolean spread = true;
     private boolean exactlyOnce = true;
     private AuthenticateRequest credentials;
     private CurveKeys curve;
+    private Executor executor;
 
     ClientBuilder(String... lists) {
         for (String list : lists) {
@@ -40,6 +43,21 @@ public final class ClientBuilder {
         return this;
     }
 
+    /** Whether to choose endpoints and addresses at random, not in the given order. The default is true. */
+    public ClientBuilder spread(boolean enabled) {
+        spread = enabled;
+        return this;
+    }
+
+    /**
+     * Completes futures and calls listeners on this executor, which the client does not shut down. The client's own
+     * threads still report losses, and run what the executor rejects or drops.
+     */
+    public ClientBuilder executor(Executor callbacks) {
+        executor = Objects.requireNonNull(callbacks, "executor");
+        return this;
+    }
+
     /** Whether to resend writes in a session, which applies them once. The default is true. */
     public ClientBuilder exactlyOnce(boolean enabled) {
         exactlyOnce = enabled;
@@ -62,7 +80,8 @@ public final class ClientBuilder {
 
     /** Creates the client. It connects when it is first used. */
     public Client build() {
-        return new Client(new Core(new Options(List.copyOf(endpoints), discover, exactlyOnce, credentials, curve)),
-                timeoutNanos);
+        Options options =
+                new Options(List.copyOf(endpoints), discover, spread, exactlyOnce, credentials, curve, executor);
+        return new Client(new Core(options), timeoutNanos, Namespace.NONE, true);
     }
 }

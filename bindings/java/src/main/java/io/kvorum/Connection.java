@@ -23,10 +23,10 @@ import org.zeromq.ZMQException;
  * that the connection works. Its owner sends nothing before that which is unsafe to repeat.
  */
 final class Connection {
+    static final long GREETING_NANOS = 2 * Loop.SECOND;
     private static final int BATCH_BYTES = 128 << 10;
     private static final int FRAMES_PER_TURN = 64;
     private static final int TOKEN_SLOT = 1;
-    private static final long GREETING_NANOS = 2 * Loop.SECOND;
     private static final long FIRST_RESPONSE_NANOS = 5 * Loop.SECOND;
     /** With -1, JeroMQ repeats a failed connect without any pause. The socket is closed long before this time. */
     private static final int NEVER_MILLIS = 1_000_000_000;
@@ -56,8 +56,8 @@ final class Connection {
     private String token = "";
     private Session batchSession;
 
-    /** Connects. If the host has several IP addresses, {@code attempt} selects one. */
-    Connection(Loop loop, Address address, int attempt, CurveKeys curve, Handler handler) {
+    /** Connects. If the host has several IP addresses, {@code turn} selects one. */
+    Connection(Loop loop, Address address, int turn, long greetingNanos, CurveKeys curve, Handler handler) {
         this.loop = loop;
         this.address = address;
         this.curve = curve;
@@ -67,14 +67,14 @@ final class Connection {
         loop.callbacks.threads.execute(() -> {
             try {
                 InetAddress[] found = InetAddress.getAllByName(address.host());
-                loop.execute(() -> connect(found[attempt % found.length]));
+                loop.execute(() -> connect(found[Math.floorMod(turn, found.length)], greetingNanos));
             } catch (UnknownHostException e) {
                 loop.execute(() -> end("unknown host"));
             }
         });
     }
 
-    private void connect(InetAddress host) {
+    private void connect(InetAddress host, long greetingNanos) {
         if (closed) {
             return;
         }
@@ -101,7 +101,7 @@ final class Connection {
             end("cannot connect: " + e);
             return;
         }
-        patience = loop.after(GREETING_NANOS, () -> end("no ZeroMQ greeting"));
+        patience = loop.after(greetingNanos, () -> end("no ZeroMQ greeting"));
     }
 
     private void monitor(int event) {

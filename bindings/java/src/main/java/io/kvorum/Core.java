@@ -1,7 +1,10 @@
 package io.kvorum;
 
+import com.google.protobuf.ByteString;
+import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
@@ -11,14 +14,22 @@ final class Core {
     private static final long DISCOVERY_NANOS = 30 * Loop.SECOND;
     private static final long CLOSE_STEP_NANOS = Loop.SECOND;
 
-    final Loop loop = new Loop();
+    final Loop loop;
     final Calls calls;
+    /** Renewals have their own connection, so that they never wait for a large request or response. */
+    final Calls renewals;
     final Watches watches;
+    /** The entry that uses a key. Contenders that share a lease would have the same key, so they take turns. */
+    final Map<ByteString, QueueEntry> entries = new HashMap<>();
     final Set<Lease> leases = new LinkedHashSet<>();
     private boolean closing;
 
     Core(Options options) {
-        calls = new Calls(loop, options, this::refused);
+        loop = new Loop(options.executor());
+        Members members = new Members(options.endpoints(), options.discover(), options.spread());
+        Login login = new Login(loop, options.credentials(), this::loginRefused);
+        calls = new Calls(loop, options, members, login, this::refused);
+        renewals = new Calls(loop, options, members, login, reason -> { });
         watches = new Watches(loop, calls, options.curve());
         every(PROGRESS_NANOS, watches::requestProgress);
         every(DISCOVERY_NANOS, calls::discover);
@@ -33,6 +44,7 @@ final class Core {
     }
 
     private void send() {
+        renewals.send();
         watches.send();
         calls.send();
     }
@@ -41,8 +53,19 @@ final class Core {
         watches.refuse(reason);
     }
 
+    private void loginRefused(KvorumException reason) {
+        calls.refuse(reason);
+        renewals.refuse(reason);
+    }
+
+    /** Whether the application has closed the client, as opposed to a failure of its I/O thread. */
+    boolean isClosing() {
+        return closing;
+    }
+
     private void abort() {
         calls.abort();
+        renewals.abort();
         watches.abort();
         List.copyOf(leases).forEach(Lease::lose);
     }

@@ -18,23 +18,30 @@ import java.util.function.Consumer;
 
 /** An election. A leader is reported as its key-value pair, whose create revision is its fencing token. */
 public final class Election {
+    private final Client client;
     private final Core core;
     private final Keys queue;
     private final long timeoutNanos;
 
-    Election(Core core, ByteString name, long timeoutNanos) {
-        this.core = core;
-        this.queue = QueueEntry.queueOf(name);
-        this.timeoutNanos = timeoutNanos;
+    Election(Client client, ByteString name) {
+        this.client = client;
+        core = client.core;
+        queue = Contender.queueOf(client, name);
+        timeoutNanos = client.timeoutNanos;
     }
 
     /** Becomes a candidate, and completes when it leads. See {@link Client#lock(ByteString, Duration, Duration)}. */
     public CompletableFuture<Leadership> campaign(ByteString value, Duration ttl, Duration maxWait) {
-        Objects.requireNonNull(value, "value");
-        long seconds = Arguments.seconds("ttl", ttl);
-        long waitNanos = Arguments.nanos("maxWait", maxWait);
-        return core.loop.start(() -> QueueEntry.acquire(core, queue, value, seconds, waitNanos, timeoutNanos),
-                Leadership::new, entry -> entry.lease.end());
+        return Contender.of(client, queue, ttl).await(value, maxWait, Leadership::new);
+    }
+
+    /** Campaigns on a lease of this client. See {@link Client#lock(ByteString, Lease, Duration)}. */
+    public CompletableFuture<Leadership> campaign(ByteString value, Lease lease, Duration maxWait) {
+        return Contender.of(client, queue, lease).await(value, maxWait, Leadership::new);
+    }
+
+    public CompletableFuture<Leadership> campaign(String value, Lease lease) {
+        return campaign(Arguments.utf8("value", value), lease, Arguments.FOREVER);
     }
 
     /** Campaigns without a time limit. */
@@ -47,7 +54,7 @@ public final class Election {
         RangeRequest request = queue.rangeRequest().setLimit(1).setSortTarget(RangeRequest.SortTarget.CREATE)
                 .setSortOrder(RangeRequest.SortOrder.ASCEND).build();
         return core.loop.start(() -> core.calls.call(Method.RANGE, request, RangeResponse.parser(), timeoutNanos),
-                found -> found.getKvsList().stream().findFirst(), found -> { });
+                found -> found.getKvsList().stream().findFirst().map(client.namespace::strip), found -> { });
     }
 
     /** Reports the current leader, and then each new leader and each proclaimed value, as a watch reports events. */
@@ -74,7 +81,7 @@ public final class Election {
         List<Event> present = found.getKvsList().stream().sorted(Comparator.comparingLong(KeyValue::getCreateRevision))
                 .map(pair -> Event.newBuilder().setKv(pair).build()).toList();
         return Watch.start(core, queue.watchRequest().setStartRevision(found.getHeader().getRevision() + 1).build(),
-                present, observer, timeoutNanos);
+                present, client.namespace, observer, timeoutNanos);
     }
 
     /** Keeps a copy of the queue, and reports its first key when a revision has changed that. */
@@ -107,7 +114,7 @@ public final class Election {
                     leaders.add(reported);
                 }
             }
-            leaders.forEach(onLeader);
+            leaders.forEach(leader -> Task.guarded(() -> onLeader.accept(leader)));
         }
 
         @Override

@@ -26,6 +26,7 @@ final class Errors {
     static final String NO_LEADER = "etcdserver: no leader";
     static final String TOO_MANY_REQUESTS = "etcdserver: too many requests";
     static final String LEASE_NOT_FOUND = "etcdserver: requested lease not found";
+    static final String OTHER_CLUSTER = "the node belongs to another cluster";
     static final String SESSION_NOT_FOUND = "kvorum: session not found";
     static final String AUTH_NOT_ENABLED = "etcdserver: authentication is not enabled";
     static final String USER_EMPTY = "etcdserver: user name is empty";
@@ -64,6 +65,10 @@ final class Errors {
         return rpc.matches()
                 ? new RefusedException(RPC_CODES.getOrDefault(rpc.group(1), FAILED_PRECONDITION), rpc.group(2))
                 : new RefusedException(FAILED_PRECONDITION, reason);
+    }
+
+    static RefusedException otherCluster(Address address) {
+        return new RefusedException(FAILED_PRECONDITION, address + ": " + OTHER_CLUSTER + " (its cluster ID differs)");
     }
 
     static UnavailableException closed() {

@@ -14,10 +14,11 @@ public final class Leadership extends Lock {
 
     /** Changes the leader's value. It fails with a {@link RefusedException} if the leadership has ended. */
     public CompletableFuture<Void> proclaim(ByteString value) {
-        TxnRequest request = Txn.when(held()).then(Op.put(
-                PutRequest.newBuilder().setKey(key()).setValue(value).setLease(entry.lease.id()).build())).build();
+        TxnRequest request = Txn.when(entry.exists()).then(Op.put(
+                PutRequest.newBuilder().setKey(entry.key).setValue(value).setLease(entry.lease.id()).build())).build();
         return entry.core.loop.start(() -> entry.core.calls
-                .call(Method.TXN, request, TxnResponse.parser(), entry.timeoutNanos).thenAccept(response -> {
+                .call(Method.TXN, request, TxnResponse.parser(), entry.contender.timeoutNanos())
+                .thenAccept(response -> {
                     if (!response.getSucceeded()) {
                         throw new RefusedException(Errors.FAILED_PRECONDITION, "election: not leader");
                     }

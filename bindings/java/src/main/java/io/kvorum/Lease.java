@@ -7,6 +7,9 @@ import io.kvorum.proto.LeaseKeepAliveResponse;
 import io.kvorum.proto.LeaseRevokeRequest;
 import io.kvorum.proto.LeaseRevokeResponse;
 import java.time.Duration;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 
@@ -23,8 +26,10 @@ public final class Lease implements AutoCloseable {
 
     /** Completes on the I/O thread when the lease is lost or its revocation starts. */
     final CompletableFuture<Void> ended = new CompletableFuture<>();
-    private final CompletableFuture<Void> lost = new CompletableFuture<>();
-    private final Core core;
+    final Core core;
+    /** The locks and elections that end with the lease. */
+    final Set<QueueEntry> entries = new LinkedHashSet<>();
+    private final Loss loss;
     private final long id;
     private final Duration ttl;
     private final long ttlNanos;
@@ -32,10 +37,11 @@ public final class Lease implements AutoCloseable {
     private volatile long validUntil;
     private Loop.Timer expiry;
     private Loop.Timer renewal;
-    private CompletableFuture<Void> revocation;
+    private Removal revocation;
 
     private Lease(Core core, LeaseGrantResponse granted, long timeoutNanos) {
         this.core = core;
+        loss = new Loss(core.loop);
         this.timeoutNanos = timeoutNanos;
         id = granted.getID();
         ttl = Duration.ofSeconds(granted.getTTL());
@@ -68,12 +74,13 @@ public final class Lease implements AutoCloseable {
                             new UnavailableException(Errors.UNAVAILABLE, "the lease expired before it was renewed")));
         }
         core.leases.add(this);
+        core.renewals.link();
         renewed(sentAt);
         return CompletableFuture.completedFuture(this);
     }
 
     private Call<LeaseKeepAliveResponse> keepAlive(long nanos) {
-        return core.calls.call(Method.LEASE_KEEP_ALIVE, LeaseKeepAliveRequest.newBuilder().setID(id).build(),
+        return core.renewals.call(Method.LEASE_KEEP_ALIVE, LeaseKeepAliveRequest.newBuilder().setID(id).build(),
                 LeaseKeepAliveResponse.parser(), nanos);
     }
 
@@ -108,8 +115,8 @@ public final class Lease implements AutoCloseable {
 
     void lose() {
         if (!ended.isDone()) {
-            core.loop.callbacks.add(() -> lost.complete(null));
             stop();
+            loss.report();
         }
     }
 
@@ -119,21 +126,26 @@ public final class Lease implements AutoCloseable {
         renewal.cancel();
         core.leases.remove(this);
         ended.complete(null);
+        List.copyOf(entries).forEach(QueueEntry::lose);
     }
 
-    /** Revokes the lease, on the I/O thread. If that fails, the lease expires. */
+    /** Stops the renewals and revokes the lease, on the I/O thread. The result is that of the first attempt. */
     CompletableFuture<Void> end() {
-        if (revocation == null || revocation.isCompletedExceptionally()) {
-            revocation = core.calls.call(Method.LEASE_REVOKE, LeaseRevokeRequest.newBuilder().setID(id).build(),
-                    LeaseRevokeResponse.parser(), timeoutNanos).handle((response, error) -> {
-                        if (error != null && !Errors.is(error, Errors.LEASE_NOT_FOUND)) {
-                            throw new CompletionException(error);
-                        }
-                        return null;
-                    });
+        if (revocation == null) {
+            revocation = new Removal(core, this::sendRevocation, error -> !(error instanceof RefusedException));
             stop();
         }
-        return revocation.copy();
+        return revocation.attempt();
+    }
+
+    private CompletableFuture<?> sendRevocation() {
+        return core.calls.call(Method.LEASE_REVOKE, LeaseRevokeRequest.newBuilder().setID(id).build(),
+                LeaseRevokeResponse.parser(), timeoutNanos).handle((response, error) -> {
+                    if (error != null && !Errors.is(error, Errors.LEASE_NOT_FOUND)) {
+                        throw new CompletionException(error);
+                    }
+                    return null;
+                });
     }
 
     /** The ID, for {@code PutRequest.lease}. */
@@ -156,10 +168,13 @@ public final class Lease implements AutoCloseable {
      * closed. It does not complete after {@link #revoke} or {@link #close}.
      */
     public CompletableFuture<Void> lost() {
-        return lost.copy();
+        return loss.future();
     }
 
-    /** Stops renewing, and revokes the lease, which deletes its keys. It succeeds if the lease has ended already. */
+    /**
+     * Stops renewing, and revokes the lease, which deletes its keys. It succeeds if the lease has ended already. If it
+     * fails, the client goes on trying in the background.
+     */
     public CompletableFuture<Void> revoke() {
         return core.loop.start(this::end);
     }

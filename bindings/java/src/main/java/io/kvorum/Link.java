@@ -1,10 +1,12 @@
 package io.kvorum;
 
+import io.kvorum.proto.Endpoint;
 import io.kvorum.proto.HelloRequest;
 import io.kvorum.proto.HelloResponse;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.function.Function;
 
 /** A connection to a member's request port: its Hello, and the calls in flight on it. */
 final class Link {
@@ -12,6 +14,8 @@ final class Link {
             HelloRequest.newBuilder().setProtocol(1).setClient("kvorum-java").setChunks(true).build();
 
     final Members.Member member;
+    /** The member's turn when the link was made, which selects its IP address. */
+    final int turn;
     final Connection connection;
     final Map<Long, Call<?>> inFlight = new LinkedHashMap<>();
     long bytesInFlight;
@@ -20,16 +24,24 @@ final class Link {
 
     Link(Members.Member member, Connection connection, long helloId) {
         this.member = member;
+        this.turn = member.turn;
         this.connection = connection;
         connection.send(Method.HELLO.number, WireRecord.CALL, 0, helloId, HELLO.toByteArray());
     }
 
     /** The member's watch port, unless it has not published it yet. */
     Optional<Address> watchAddress() {
+        return advertised(Endpoint::getWatch).map(address -> address.seenFrom(member.address));
+    }
+
+    /** Whether the link uses the port that the member advertises, and so probably no forwarded one. */
+    boolean isDirect() {
+        return advertised(Endpoint::getNative).filter(address -> address.port() == member.address.port()).isPresent();
+    }
+
+    private Optional<Address> advertised(Function<Endpoint, String> port) {
         return hello.getMembersList().stream()
                 .filter(endpoint -> endpoint.getMemberId() == hello.getHeader().getMemberId())
-                .findFirst()
-                .flatMap(endpoint -> Address.parse(endpoint.getWatch()))
-                .map(address -> address.seenFrom(member.address));
+                .findFirst().map(port).flatMap(Address::parse);
     }
 }

@@ -22,34 +22,36 @@ public sealed class Lock implements AutoCloseable permits Leadership {
         return entry.revision;
     }
 
-    /** The holder's key, which exists as long as the lock is held. */
+    /** The holder's key within its namespace, which exists as long as the lock is held. */
     public ByteString key() {
-        return entry.key;
+        return entry.contender.namespace().strip(entry.key);
     }
 
-    /** A comparison that holds while the lock is held, for {@link Txn#when}. */
+    /** A comparison that holds while the lock is held, for {@link Txn#when} in the same namespace. */
     public Compare held() {
-        return entry.exists();
+        return Cmp.createRevision(Keys.of(key())).equalTo(token());
     }
 
     /** Whether the lock is neither released nor known to be lost. */
     public boolean isHeld() {
-        return entry.lease.isAlive();
+        return entry.isHeld();
     }
 
     /** Completes when the lease is lost or the key is deleted, but not after a release. */
     public CompletableFuture<Void> lost() {
-        return entry.lease.lost();
+        return entry.loss.future();
     }
 
-    /** Releases the lock. If that fails, the lock is released when its TTL has passed. */
+    /** Releases the lock. If that fails, the client goes on trying in the background. */
     public CompletableFuture<Void> release() {
-        return entry.lease.revoke();
+        return entry.core.loop.start(entry::leave);
     }
 
     /** Releases the lock and waits for that. It does nothing if the lock was lost or released before. */
     @Override
     public void close() {
-        entry.lease.close();
+        if (!entry.ended.isDone()) {
+            Errors.join(release());
+        }
     }
 }

@@ -9,27 +9,25 @@ final class Login {
     private static final long DELAY_NANOS_MAX = 32 * Loop.SECOND;
 
     private final Loop loop;
-    private final Calls calls;
     private final AuthenticateRequest credentials;
     private final Consumer<KvorumException> refused;
     private String token;
     private boolean pending;
     private long delay = Loop.SECOND;
 
-    Login(Loop loop, Calls calls, AuthenticateRequest credentials, Consumer<KvorumException> refused) {
+    Login(Loop loop, AuthenticateRequest credentials, Consumer<KvorumException> refused) {
         this.loop = loop;
-        this.calls = calls;
         this.credentials = credentials;
         this.refused = refused;
         this.token = credentials == null ? "" : null;
     }
 
-    /** The token, which is empty if none is needed. Returns null and logs in if it is not known. */
-    String token() {
+    /** The token, which is empty if none is needed. If it is not known, returns null and logs in with these calls. */
+    String token(Calls calls) {
         if (token == null && !pending) {
             pending = true;
             calls.call(Method.AUTHENTICATE, credentials, AuthenticateResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
-                    .whenComplete(this::finished);
+                    .whenComplete((response, error) -> finished(calls, response, error));
         }
         return token;
     }
@@ -44,7 +42,7 @@ final class Login {
         return curable;
     }
 
-    private void finished(AuthenticateResponse response, Throwable error) {
+    private void finished(Calls calls, AuthenticateResponse response, Throwable error) {
         pending = false;
         if (error == null || Errors.is(error, Errors.AUTH_NOT_ENABLED)) {
             token = error == null ? response.getToken() : "";

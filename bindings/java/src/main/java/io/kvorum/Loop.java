@@ -7,6 +7,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -24,7 +26,7 @@ final class Loop {
     static final long MILLISECOND = 1_000_000;
     static final long SECOND = 1000 * MILLISECOND;
 
-    final Callbacks callbacks = new Callbacks();
+    final Callbacks callbacks;
     final ZMQ.Context context = ZMQ.context(1);
     final Selector selector;
     final List<Connection> connections = new ArrayList<>();
@@ -58,7 +60,8 @@ final class Loop {
         }
     }
 
-    Loop() {
+    Loop(Executor executor) {
+        callbacks = new Callbacks(executor);
         try {
             selector = Selector.open();
         } catch (IOException e) {
@@ -118,17 +121,21 @@ final class Loop {
      */
     <T, R> CompletableFuture<R> start(Supplier<CompletableFuture<T>> operation, Function<T, R> convert,
             Consumer<T> discard) {
-        CompletableFuture<R> outer = new CompletableFuture<>();
+        return start(new Result<>(), operation, convert, discard);
+    }
+
+    <T, R> CompletableFuture<R> start(Result<R> outer, Supplier<CompletableFuture<T>> operation,
+            Function<T, R> convert, Consumer<T> discard) {
         boolean accepted = execute(() -> {
             CompletableFuture<T> inner = operation.get();
-            inner.whenComplete((value, error) -> callbacks.add(() -> {
+            inner.whenComplete((value, error) -> callbacks.addResult(outer, () -> {
                 if (error != null) {
                     outer.completeExceptionally(Errors.unwrap(error));
-                } else if (!outer.complete(convert.apply(value))) {
-                    execute(() -> discard.accept(value));
+                } else {
+                    outer.deliver(value, convert, unseen -> execute(() -> discard.accept(unseen)));
                 }
             }));
-            outer.whenComplete((value, error) -> {
+            outer.whenDone(() -> {
                 if (!inner.isDone()) {
                     execute(() -> inner.cancel(false));
                 }
@@ -192,15 +199,17 @@ final class Loop {
             abort.run();
             runTasks();
             List.copyOf(connections).forEach(Connection::close);
-            while (callbacks.dispatch(now())) {
-                select(Callbacks.STALL_NANOS);
-            }
+            callbacks.dispatch(now());
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         } finally {
-            callbacks.threads.shutdown();
             stopped.complete(null);
         }
         context.term();
+        // Closing does not wait for this, because the callbacks may be blocked, or be the ones that close.
+        while (callbacks.dispatch(now())) {
+            LockSupport.parkNanos(Callbacks.STALL_NANOS);
+        }
+        callbacks.threads.shutdown();
     }
 }

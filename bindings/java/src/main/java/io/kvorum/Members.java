@@ -3,6 +3,7 @@ package io.kvorum;
 import io.kvorum.proto.Endpoint;
 import io.kvorum.proto.HelloResponse;
 import io.kvorum.proto.ResponseHeader;
+import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
@@ -11,7 +12,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** The known members, and the choice of the next one: the first whose back-off ends earliest. */
+/** The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. */
 final class Members {
     /** One request endpoint. A member can have several, such as a configured name and an advertised address. */
     static final class Member {
@@ -19,21 +20,35 @@ final class Members {
         long id;
         int failures;
         long notBefore;
+        /** Selects one of the host's IP addresses. It advances with each failure. */
+        int turn;
+        /** Decides between members with the same back-off: the lowest is next. */
+        double rank;
 
-        Member(Address address) {
+        Member(Address address, int turn, double rank) {
             this.address = address;
+            this.turn = turn;
+            this.rank = rank;
         }
     }
 
     private final List<Address> configured;
     private final boolean discover;
     private final Map<Address, Member> known = new LinkedHashMap<>();
+    private final boolean spread;
+    private Member working;
     private long clusterId;
 
-    Members(List<Address> configured, boolean discover) {
+    Members(List<Address> configured, boolean discover, boolean spread) {
         this.configured = configured;
         this.discover = discover;
-        configured.forEach(address -> known.put(address, new Member(address)));
+        this.spread = spread;
+        configured.forEach(address -> known.computeIfAbsent(address, this::create));
+    }
+
+    private Member create(Address address) {
+        ThreadLocalRandom random = ThreadLocalRandom.current();
+        return spread ? new Member(address, random.nextInt(1 << 20), random.nextDouble()) : new Member(address, 0, 0);
     }
 
     /** A delay with jitter that doubles from about 20 ms up to a second. */
@@ -42,16 +57,31 @@ final class Members {
         return ThreadLocalRandom.current().nextLong(limit / 2, limit);
     }
 
-    Member next() {
-        return known.values().stream().min(Comparator.comparingLong(member -> member.notBefore)).orElseThrow();
+    Collection<Member> all() {
+        return known.values();
     }
 
-    void failed(Member failed, long now) {
-        long notBefore = now + backoff(++failed.failures);
+    Member next() {
+        return working != null ? working : known.values().stream()
+                .min(Comparator.<Member>comparingLong(member -> member.notBefore).thenComparing(member -> member.rank))
+                .orElseThrow();
+    }
+
+    /** Several connections can report one failure. It counts once, so that no address is skipped. */
+    void failed(Member failed, int turn, long now) {
+        if (turn != failed.turn) {
+            return;
+        }
+        failed.turn++;
+        failed.notBefore = now + backoff(++failed.failures);
         for (Member member : known.values()) {
-            if (member == failed || member.id != 0 && member.id == failed.id) {
-                member.notBefore = notBefore;
+            if (member != failed && member.id != 0 && member.id == failed.id) {
+                // The endpoint that has just worked is tried again before the same member's others.
+                member.notBefore = failed.notBefore + (failed.failures == 1 ? 1 : -1);
             }
+        }
+        if (working == failed || working != null && working.id == failed.id) {
+            working = null;
         }
     }
 
@@ -63,7 +93,10 @@ final class Members {
         return header.getClusterId() == clusterId;
     }
 
-    void learn(Member from, HelloResponse hello) {
+    void learn(Member from, int turn, HelloResponse hello) {
+        if (turn == from.turn) {
+            working = from;
+        }
         from.id = hello.getHeader().getMemberId();
         if (!discover) {
             return;
@@ -72,7 +105,7 @@ final class Members {
         current.add(from.address);
         for (Endpoint endpoint : hello.getMembersList()) {
             Address.parse(endpoint.getNative()).map(address -> address.seenFrom(from.address)).ifPresent(address -> {
-                known.computeIfAbsent(address, Member::new).id = endpoint.getMemberId();
+                known.computeIfAbsent(address, this::create).id = endpoint.getMemberId();
                 current.add(address);
             });
         }

@@ -9,72 +9,97 @@ import io.kvorum.proto.TxnRequest;
 import io.kvorum.proto.TxnResponse;
 import io.kvorum.proto.WatchCreateRequest;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
 /**
- * A place in the queue of a lock or an election: the key {@code name/LEASE}, with its own lease. The key with the
+ * A place in the queue of a lock or an election: the key {@code name/LEASE}. The key with the
  * lowest create revision is first (docs/protocol.md, "Locks and elections"). All of this runs on the I/O thread.
  *
  * <p>An entry waits for the deletion of the key before it. One transaction reads that key and checks the entry's own,
  * so an entry whose lease has ended never becomes first. Every step is safe to repeat, and is repeated for as long as
  * the lease lives. The entry also watches its own key, to notice its loss at once.
+ *
+ * <p>It leaves by revoking its own lease, or on the application's lease by deleting its key. The deletion waits for the
+ * outcome of the put, which could otherwise overtake it and leave a key without an owner.
  */
 final class QueueEntry {
     private static final long RETRY_NANOS = 100 * Loop.MILLISECOND;
 
     final Core core;
-    final long timeoutNanos;
+    final Contender contender;
+    final Loss loss;
+    /** Completes when the entry is lost or starts to leave. */
+    final CompletableFuture<Void> ended = new CompletableFuture<>();
     Lease lease;
     ByteString key;
     long revision;
 
-    private final Keys queue;
+    private final ByteString value;
+    private final boolean waits;
     private final CompletableFuture<QueueEntry> first = new CompletableFuture<>();
     private final Set<Watcher> watchers = new HashSet<>();
-    /** Why the entry gave up waiting, or null. */
-    private Throwable failure;
+    /** The entries with the same key, which wait until this one has none. */
+    private final Set<QueueEntry> successors = new LinkedHashSet<>();
+    private CompletableFuture<Lease> granted;
+    /** The latest attempt to put the key, or null. */
+    private Call<TxnResponse> put;
+    /** Completes once {@code revision} and {@code putInDoubt} have the outcome of that attempt. */
+    private CompletableFuture<Void> putRecorded;
+    private boolean putInDoubt;
+    private Removal deletion;
 
-    private QueueEntry(Core core, Keys queue, long timeoutNanos) {
-        this.core = core;
-        this.queue = queue;
-        this.timeoutNanos = timeoutNanos;
+    /** Unless it {@code waits}, the entry gives up if another is before it. */
+    QueueEntry(Contender contender, ByteString value, boolean waits) {
+        this.contender = contender;
+        this.value = value;
+        this.waits = waits;
+        core = contender.core();
+        loss = new Loss(core.loop);
     }
 
-    static Keys queueOf(ByteString name) {
-        if (name.isEmpty()) {
-            throw new IllegalArgumentException("name must not be empty");
-        }
-        return Keys.prefix(name.concat(ByteString.copyFromUtf8("/")));
+    static RefusedException lostWhileWaiting() {
+        return new RefusedException(Errors.NOT_FOUND, "the lease or its key was lost while waiting");
     }
 
-    /** Joins the queue, and completes when the entry is first. Cancelling the result leaves the queue. */
-    static CompletableFuture<QueueEntry> acquire(Core core, Keys queue, ByteString value, long ttlSeconds,
-            long waitNanos, long timeoutNanos) {
-        QueueEntry entry = new QueueEntry(core, queue, timeoutNanos);
-        Loop.Timer limit = core.loop.after(waitNanos, () -> entry.abandon(
+    /** Joins the queue, and completes when the entry is first, or with null. Cancelling the result leaves it. */
+    CompletableFuture<QueueEntry> acquire(long limitNanos) {
+        Loop.Timer limit = core.loop.after(limitNanos, () -> giveUp(
                 new UnavailableException(Errors.DEADLINE_EXCEEDED, "deadline exceeded while waiting in the queue")));
-        CompletableFuture<Lease> granted = Lease.grant(core, ttlSeconds, timeoutNanos);
-        granted.whenComplete((lease, error) -> {
+        granted = ownsLease() ? Lease.grant(core, contender.ttlSeconds(), contender.timeoutNanos())
+                : CompletableFuture.completedFuture(contender.lease());
+        granted.whenComplete((given, error) -> {
             if (error == null) {
-                entry.join(lease, value);
-            } else {
+                lease = given;
+                key = contender.queue().key().concat(ByteString.copyFromUtf8(Long.toHexString(lease.id())));
+                lease.entries.add(this);
+                join();
+            } else if (!granted.isCancelled()) {
                 // A lease that may have been granted has no key, so the attempt had no effect on the queue.
-                entry.abandon(error instanceof AmbiguousException unknown
+                giveUp(error instanceof AmbiguousException unknown
                         ? new UnavailableException(unknown.code(), "cannot grant a lease: " + unknown.getMessage())
                         : error);
             }
         });
-        entry.first.whenComplete((same, error) -> {
+        first.whenComplete((same, error) -> {
             limit.cancel();
-            if (error != null) {
-                granted.cancel(false);
-                entry.abandon(error);
+            if (first.isCancelled()) {
+                leave();
             }
         });
-        return entry.first;
+        return first;
+    }
+
+    private boolean ownsLease() {
+        return contender.lease() == null;
+    }
+
+    /** For any thread, once the entry is first. */
+    boolean isHeld() {
+        return !ended.isDone() && lease.isAlive();
     }
 
     /** Holds while the key exists. */
@@ -82,35 +107,65 @@ final class QueueEntry {
         return Cmp.createRevision(Keys.of(key)).equalTo(revision);
     }
 
-    private void join(Lease granted, ByteString value) {
-        lease = granted;
-        key = queue.key().concat(ByteString.copyFromUtf8(Long.toHexString(lease.id())));
-        lease.ended.thenRun(() -> {
-            watchers.forEach(core.watches::remove);
-            if (failure == null) {
-                first.completeExceptionally(core.calls.isClosed() ? Errors.closed()
-                        : new RefusedException(Errors.NOT_FOUND, "the lease or its key was lost while waiting"));
+    private void join() {
+        if (lease.ended.isDone()) {
+            lose();
+            return;
+        }
+        QueueEntry other = core.entries.putIfAbsent(key, this);
+        if (other == null) {
+            putKey();
+        } else if (waits || other.ended.isDone()) {
+            other.successors.add(this);
+        } else {
+            giveUp(null);
+        }
+    }
+
+    /** The call has no deadline, so that its session resends it until the outcome is known. */
+    private void putKey() {
+        if (ended.isDone()) {
+            return;
+        }
+        Keys own = Keys.of(key);
+        TxnRequest request = Txn.when(Cmp.createRevision(own).equalTo(0))
+                .then(Op.put(PutRequest.newBuilder().setKey(key).setValue(value).setLease(lease.id()).build()))
+                .otherwise(Op.get(own)).build();
+        putRecorded = new CompletableFuture<>();
+        put = core.calls.call(Method.TXN, request, TxnResponse.parser(), Arguments.FOREVER_NANOS);
+        put.whenComplete((joined, error) -> {
+            putInDoubt |= error instanceof AmbiguousException;
+            if (error == null && (joined.getSucceeded() || putInDoubt)) {
+                revision = joined.getSucceeded() ? joined.getHeader().getRevision()
+                        : joined.getResponses(0).getResponseRange().getKvs(0).getCreateRevision();
+            }
+            putRecorded.complete(null);
+            if (ended.isDone()) {
+                return;
+            }
+            if (error != null) {
+                retry((KvorumException) error, this::putKey);
+            } else if (revision == 0) {
+                giveUp(waits ? new RefusedException(Errors.FAILED_PRECONDITION,
+                        "another contender uses the same lease for this name") : null);
+            } else {
+                onDeletion(key, joined, this::guard);
+                advance();
             }
         });
-        Keys own = Keys.of(key);
-        run(Txn.when(Cmp.createRevision(own).equalTo(0))
-                .then(Op.put(PutRequest.newBuilder().setKey(key).setValue(value).setLease(lease.id()).build()))
-                .otherwise(Op.get(own)), joined -> {
-                    revision = joined.getSucceeded() ? joined.getHeader().getRevision()
-                            : joined.getResponses(0).getResponseRange().getKvs(0).getCreateRevision();
-                    onDeletion(key, joined, this::guard);
-                    advance();
-                });
     }
 
     private void advance() {
-        RangeRequest before = queue.rangeRequest().setMaxCreateRevision(revision - 1).setLimit(1).setKeysOnly(true)
-                .setSortTarget(RangeRequest.SortTarget.CREATE).setSortOrder(RangeRequest.SortOrder.DESCEND).build();
+        RangeRequest before = contender.queue().rangeRequest().setMaxCreateRevision(revision - 1).setLimit(1)
+                .setKeysOnly(true).setSortTarget(RangeRequest.SortTarget.CREATE)
+                .setSortOrder(RangeRequest.SortOrder.DESCEND).build();
         run(Txn.when(exists()).then(Op.get(before)), found -> {
             if (!found.getSucceeded() || !lease.isAlive()) {
                 lose();
             } else if (found.getResponses(0).getResponseRange().getKvsCount() == 0) {
                 first.complete(this);
+            } else if (!waits) {
+                giveUp(null);
             } else {
                 onDeletion(found.getResponses(0).getResponseRange().getKvs(0).getKey(), found, this::advance);
             }
@@ -128,13 +183,13 @@ final class QueueEntry {
     }
 
     private void run(Txn txn, Consumer<TxnResponse> next) {
-        if (lease.ended.isDone()) {
+        if (ended.isDone()) {
             return;
         }
         TxnRequest request = txn.build();
         core.calls.call(Txn.methodOf(request), request, TxnResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
                 .whenComplete((response, error) -> {
-                    if (lease.ended.isDone()) {
+                    if (ended.isDone()) {
                         return;
                     }
                     if (error == null) {
@@ -175,28 +230,78 @@ final class QueueEntry {
         boolean lasting = error instanceof RefusedException && !(error instanceof CompactedException)
                 || error.code() == Errors.RESOURCE_EXHAUSTED;
         if (lasting && !first.isDone()) {
-            abandon(error);
+            giveUp(error);
+        } else if (error.getMessage().contains(Errors.OTHER_CLUSTER)) {
+            lose();
         } else {
             core.loop.after(lasting ? Calls.INTERNAL_TIMEOUT_NANOS : RETRY_NANOS, step);
         }
     }
 
-    private void lose() {
-        lease.lose();
-        lease.end();
+    /** The key or the lease has ended. */
+    void lose() {
+        if (!ended.isDone()) {
+            first.completeExceptionally(core.calls.isClosed() ? Errors.closed() : lostWhileWaiting());
+            leave();
+            loss.report();
+        } else if (lease.ended.isDone()) {
+            vacate();
+        }
     }
 
-    /** Leaves the queue, and then reports why. It waits only briefly for that, since the lease expires anyway. */
-    private void abandon(Throwable reason) {
-        if (failure != null) {
-            return;
+    /** Leaves the queue, and then reports the reason, or null. It waits only briefly, since leaving goes on. */
+    private void giveUp(Throwable reason) {
+        if (!ended.isDone()) {
+            Runnable report = reason == null ? () -> first.complete(null) : () -> first.completeExceptionally(reason);
+            leave().whenComplete((nothing, error) -> report.run());
+            core.loop.after(Loop.SECOND, report);
         }
-        failure = reason;
+    }
+
+    /** Releases the lock or stops waiting. If the result is a failure, that goes on in the background. */
+    CompletableFuture<Void> leave() {
+        if (ended.complete(null)) {
+            granted.cancel(false);
+            watchers.forEach(core.watches::remove);
+        }
         if (lease == null) {
-            first.completeExceptionally(reason);
-        } else {
-            lease.end().whenComplete((nothing, error) -> first.completeExceptionally(reason));
-            core.loop.after(Loop.SECOND, () -> first.completeExceptionally(reason));
+            return CompletableFuture.completedFuture(null);
+        }
+        if (ownsLease() || lease.ended.isDone() || put == null) {
+            CompletableFuture<Void> left = ownsLease() ? lease.end() : CompletableFuture.completedFuture(null);
+            vacate();
+            return left;
+        }
+        if (deletion == null) {
+            deletion = new Removal(core, this::deleteKey, error -> !lease.ended.isDone());
+        }
+        return deletion.attempt();
+    }
+
+    private CompletableFuture<?> deleteKey() {
+        return putRecorded.thenCompose(nothing -> {
+            if (revision == 0 && !putInDoubt || lease.ended.isDone()) {
+                return CompletableFuture.completedFuture(null);
+            }
+            Txn txn = (revision == 0 ? Txn.when() : Txn.when(exists())).then(Op.delete(Keys.of(key)));
+            return core.calls.call(Method.TXN, txn.build(), TxnResponse.parser(), contender.timeoutNanos());
+        }).thenRun(this::vacate);
+    }
+
+    /** The key is gone, or goes with its lease. */
+    private void vacate() {
+        lease.entries.remove(this);
+        if (put != null) {
+            put.cancel(false);
+        }
+        QueueEntry user = core.entries.get(key);
+        if (user == this) {
+            core.entries.remove(key);
+            List<QueueEntry> next = List.copyOf(successors);
+            successors.clear();
+            next.stream().filter(entry -> !entry.ended.isDone()).forEach(QueueEntry::join);
+        } else if (user != null) {
+            user.successors.remove(this);
         }
     }
 }

@@ -2,7 +2,6 @@ package io.kvorum;
 
 import io.kvorum.proto.Event;
 import io.kvorum.proto.WatchCreateRequest;
-import java.lang.System.Logger.Level;
 import java.util.ArrayDeque;
 import java.util.List;
 import java.util.Queue;
@@ -15,6 +14,7 @@ import java.util.concurrent.CompletableFuture;
  */
 public final class Watch implements AutoCloseable {
     private static final long QUEUED_BYTES_MAX = 8 << 20;
+    private static final int CALLS_PER_TASK = 64;
     private static final int EVENT_OVERHEAD_BYTES = 200;
 
     private final Core core;
@@ -28,13 +28,14 @@ public final class Watch implements AutoCloseable {
 
     private record Delivery(Runnable call, long bytes) { }
 
-    private Watch(Core core, WatchCreateRequest request, WatchListener listener) {
+    private Watch(Core core, WatchCreateRequest request, Namespace namespace, WatchListener listener) {
         this.core = core;
         this.listener = listener;
         watcher = new Watcher(request, new Watcher.Sink() {
             @Override
             public boolean deliver(List<Event> events, int bytes) {
-                return enqueue(() -> listener.onEvents(events), bytes + (long) EVENT_OVERHEAD_BYTES * events.size());
+                return enqueue(() -> listener.onEvents(namespace.strip(events)),
+                        bytes + (long) EVENT_OVERHEAD_BYTES * events.size());
             }
 
             @Override
@@ -46,8 +47,8 @@ public final class Watch implements AutoCloseable {
 
     /** Starts a watch, on the I/O thread. The listener first gets {@code initial}, unless that is empty. */
     static CompletableFuture<Watch> start(Core core, WatchCreateRequest request, List<Event> initial,
-            WatchListener listener, long timeoutNanos) {
-        Watch watch = new Watch(core, request, listener);
+            Namespace namespace, WatchListener listener, long timeoutNanos) {
+        Watch watch = new Watch(core, request, namespace, listener);
         CompletableFuture<Watch> started = watch.watcher.created.thenApply(nothing -> {
             if (!initial.isEmpty()) {
                 watch.watcher.sink.deliver(initial, 0);
@@ -64,7 +65,7 @@ public final class Watch implements AutoCloseable {
     }
 
     private void failed(KvorumException error) {
-        if (core.calls.isClosed()) {
+        if (core.calls.isClosed() && core.isClosing()) {
             closed = true;
         } else if (!watcher.created.isCompletedExceptionally()) {
             enqueue(() -> listener.onError(error), 0);
@@ -77,7 +78,7 @@ public final class Watch implements AutoCloseable {
         suspended |= queuedBytes >= QUEUED_BYTES_MAX;
         if (!draining) {
             draining = true;
-            core.loop.callbacks.add(this::drain);
+            core.loop.callbacks.addListener(this::drain);
         }
         return !suspended;
     }
@@ -93,14 +94,15 @@ public final class Watch implements AutoCloseable {
         return next;
     }
 
+    /** A busy watch gives up its thread now and then, because other watches may wait for one. */
     private void drain() {
+        int calls = 0;
         for (Delivery next = dequeue(); next != null; next = dequeue()) {
-            try {
-                if (!closed) {
-                    next.call().run();
-                }
-            } catch (RuntimeException | Error e) {
-                Loop.LOG.log(Level.ERROR, "a watch listener threw an exception", e);
+            if (!closed) {
+                Task.guarded(next.call());
+            }
+            if (++calls == CALLS_PER_TASK && core.loop.execute(() -> core.loop.callbacks.addListener(this::drain))) {
+                return;
             }
         }
     }

@@ -1,6 +1,7 @@
 package io.kvorum;
 
 import io.kvorum.proto.Event;
+import io.kvorum.proto.RangeRequest;
 import io.kvorum.proto.WatchCreateRequest;
 import io.kvorum.proto.WatchRequest;
 import io.kvorum.proto.WatchResponse;
@@ -25,6 +26,8 @@ final class Watcher {
     String token;
     int attempts;
     boolean ended;
+    /** The highest revision that the cluster is known to have had. */
+    long seen;
 
     private final WatchCreateRequest request;
     private final List<Event> fragments = new ArrayList<>();
@@ -48,8 +51,15 @@ final class Watcher {
                 request.toBuilder().setStartRevision(next).setFragment(true).clearWatchId().clearBroadcast()).build();
     }
 
+    /** A linearizable read that the watch's user may make, for its revision. */
+    RangeRequest probe() {
+        return Keys.of(request.getKey().isEmpty() ? Keys.ZERO : request.getKey()).rangeRequest().setCountOnly(true)
+                .build();
+    }
+
     /** Handles a response that does not cancel the watch. Returns false if the sink is full. */
     boolean receive(WatchResponse response, int bytes) {
+        seen = Math.max(seen, response.getHeader().getRevision());
         if (response.getCreated()) {
             next = next == 0 ? response.getHeader().getRevision() + 1 : next;
             attempts = 0;
@@ -74,6 +84,7 @@ final class Watcher {
         fragments.clear();
         fragmentBytes = 0;
         next = events.get(events.size() - 1).getKv().getModRevision() + 1;
+        seen = Math.max(seen, next - 1);
         return sink.deliver(events, total);
     }
 }

@@ -1,5 +1,7 @@
 package io.kvorum;
 
+import io.kvorum.proto.HelloResponse;
+import io.kvorum.proto.RangeResponse;
 import io.kvorum.proto.WatchProgressRequest;
 import io.kvorum.proto.WatchRequest;
 import io.kvorum.proto.WatchResponse;
@@ -13,10 +15,12 @@ import java.util.Optional;
 import java.util.Set;
 
 /**
- * The connection to a watch port, with one stream for each watch.
+ * The connection for watches, with one stream for each.
  *
  * <p>It is made to the member that serves the calls, whose Hello has the address. When it ends, or the member has no
  * leader, the calls leave that member too, and the watches resume at the next one.
+ *
+ * <p>A route that proves unusable leads to the next (docs/protocol.md, "Watches on the request port").
  */
 final class Watches implements Connection.Handler {
     private static final int METHOD = Method.WATCH.number;
@@ -24,6 +28,11 @@ final class Watches implements Connection.Handler {
             WatchStreamOptions.newBuilder().setRequireLeader(true).setChunks(true).build().toByteArray();
     private static final byte[] PROGRESS = WatchRequest.newBuilder()
             .setProgressRequest(WatchProgressRequest.getDefaultInstance()).build().toByteArray();
+    private static final byte[] HAND_OVER = Link.HELLO.toBuilder().setWatches(true).build().toByteArray();
+    /** How long watches wait for a member of an earlier release whose watch port is unreachable. */
+    private static final long UNREACHABLE_NANOS = 5 * Loop.SECOND;
+
+    private enum Route { WATCH_PORT, REQUEST_PORT, WATCH_PORT_OF_OLD_NODE }
 
     private final Loop loop;
     private final Calls calls;
@@ -32,8 +41,14 @@ final class Watches implements Connection.Handler {
     private final Set<Watcher> waiting = new LinkedHashSet<>();
     private final Map<Long, Watcher> streams = new LinkedHashMap<>();
     private Connection connection;
-    private Members.Member member;
-    private long requestBytesMax;
+    /** The link whose member the connection goes to. */
+    private Link link;
+    private Route route;
+    /** Whether the connection has reached a watch process of this cluster. */
+    private boolean established;
+    /** Why the watch port of an old node cannot be used, and since when. Null if the latest attempt ended otherwise. */
+    private KvorumException unreachable;
+    private long unreachableSince;
     private long lastId;
 
     Watches(Loop loop, Calls calls, CurveKeys curve) {
@@ -50,7 +65,8 @@ final class Watches implements Connection.Handler {
         }
         all.add(watcher);
         waiting.add(watcher);
-        Loop.Timer deadline = loop.after(timeoutNanos, () -> fail(watcher, Calls.deadlineExceeded(calls.obstacle)));
+        Loop.Timer deadline = loop.after(timeoutNanos,
+                () -> fail(watcher, Calls.deadlineExceeded(unreachable != null ? unreachable : calls.obstacle)));
         watcher.created.whenComplete((nothing, error) -> deadline.cancel());
     }
 
@@ -73,15 +89,15 @@ final class Watches implements Connection.Handler {
         if (waiting.isEmpty()) {
             return;
         }
-        String token = calls.login.token();
-        if (token == null || connection == null && !connect()) {
+        String token = calls.login.token(calls);
+        if (token == null || connection == null && !connect() || route == Route.REQUEST_PORT && !established) {
             return;
         }
         int slot = connection.slotOf(token);
         List<Watcher> oversized = new ArrayList<>();
         for (Watcher watcher : waiting) {
             byte[] request = watcher.restart().toByteArray();
-            if (request.length > requestBytesMax) {
+            if (request.length > link.hello.getRequestBytesMax()) {
                 oversized.add(watcher); // The node could close the connection, which all watches share.
                 continue;
             }
@@ -96,20 +112,48 @@ final class Watches implements Connection.Handler {
     }
 
     private boolean connect() {
-        Link link = calls.link();
-        if (link == null) {
+        Link current = calls.link();
+        if (current == null) {
             return false;
         }
-        Optional<Address> address = link.watchAddress();
-        if (address.isEmpty()) {
+        Optional<Address> watchPort = current.watchAddress();
+        if (current != link) {
+            link = current;
+            route = link.isDirect() && watchPort.isPresent() ? Route.WATCH_PORT : Route.REQUEST_PORT;
+        }
+        established = false;
+        if (route == Route.REQUEST_PORT) {
+            connection = new Connection(loop, link.member.address, link.turn, Connection.GREETING_NANOS, curve, this);
+            connection.send(Method.HELLO.number, WireRecord.CALL, 0, ++lastId, HAND_OVER);
+        } else if (watchPort.isPresent()) {
+            long patience = route == Route.WATCH_PORT ? Loop.SECOND : Connection.GREETING_NANOS;
+            connection = new Connection(loop, watchPort.get(), link.turn, patience, curve, this);
+        } else {
             calls.leave(link.member);
             calls.link();
-            return false;
         }
-        member = link.member;
-        requestBytesMax = link.hello.getRequestBytesMax();
-        connection = new Connection(loop, address.get(), member.failures, curve, this);
-        return true;
+        return connection != null;
+    }
+
+    private void greeted(WireRecord record) {
+        if (record.method() != Method.HELLO.number || record.kind() != WireRecord.REPLY) {
+            throw record.unexpected();
+        }
+        if (record.status() != 0) {
+            connection.end(record.error());
+            return;
+        }
+        HelloResponse hello = record.parse(HelloResponse.parser());
+        if (!calls.members.isOurs(hello.getHeader())) {
+            connection.end(Errors.otherCluster(connection.address));
+        } else if (hello.getWatches()) {
+            established = true;
+            unreachable = null;
+        } else {
+            connection.close();
+            connection = null;
+            route = Route.WATCH_PORT_OF_OLD_NODE;
+        }
     }
 
     /** Advances the position of quiet watches, so that they can resume after a compaction. */
@@ -122,6 +166,8 @@ final class Watches implements Connection.Handler {
         Watcher watcher = streams.get(record.id());
         if (record.id() == 0) {
             from.end("the node is shutting down");
+        } else if (route == Route.REQUEST_PORT && !established) {
+            greeted(record);
         } else if (watcher == null) {
             return; // The client has closed the stream.
         } else if (record.method() != METHOD) {
@@ -135,21 +181,51 @@ final class Watches implements Connection.Handler {
         } else if (record.status() == Errors.RESOURCE_EXHAUSTED) {
             calls.obstacle = record.error();
             retry(watcher);
-        } else {
+        } else if (record.status() == Errors.UNAVAILABLE || record.status() == 0) {
+            established = true;
             from.end(record.error());
+        } else {
+            fail(watcher, record.error());
         }
     }
 
     private void respond(Watcher watcher, WatchResponse response, int bytes) {
-        if (response.getCreated() && !response.getCanceled() && !calls.members.isOurs(response.getHeader())) {
-            connection.end("the node belongs to another cluster");
-        } else if (response.getCompactRevision() != 0) {
+        if (response.getHeader().getClusterId() != 0 && !calls.members.isOurs(response.getHeader())) {
+            established = false;
+            connection.end(Errors.otherCluster(connection.address));
+            return;
+        }
+        established = true;
+        unreachable = null;
+        if (response.getCreated() && !response.getCanceled() && response.getHeader().getRevision() < watcher.seen) {
+            checkHistory(watcher, watcher.stream, watcher.seen);
+        }
+        if (response.getCompactRevision() != 0) {
             fail(watcher, new CompactedException(response.getCompactRevision()));
         } else if (response.getCanceled()) {
             rejected(watcher, Errors.ofCancelReason(response.getCancelReason()));
         } else if (!watcher.receive(response, bytes)) {
             closeStream(watcher);
         }
+    }
+
+    /** The member is behind the watch. A linearizable read tells whether it lags, or the cluster has gone back. */
+    private void checkHistory(Watcher watcher, long stream, long seen) {
+        if (watcher.stream != stream) {
+            return;
+        }
+        calls.call(Method.RANGE, watcher.probe(), RangeResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
+                .whenComplete((found, error) -> {
+                    if (error instanceof RefusedException refusal) {
+                        fail(watcher, refusal);
+                    } else if (error != null) {
+                        loop.after(Loop.SECOND, () -> checkHistory(watcher, stream, seen));
+                    } else if (found.getHeader().getRevision() < seen) {
+                        fail(watcher, new RefusedException(Errors.FAILED_PRECONDITION,
+                                "the cluster's revision has gone back from " + seen + " to "
+                                        + found.getHeader().getRevision() + ", as after a restore"));
+                    }
+                });
     }
 
     private void rejected(Watcher watcher, KvorumException error) {
@@ -169,12 +245,27 @@ final class Watches implements Connection.Handler {
     public void ended(Connection ended, KvorumException reason) {
         connection = null;
         calls.obstacle = reason;
-        if (!streams.isEmpty()) {
-            calls.leave(member);
-        }
         streams.values().forEach(watcher -> watcher.stream = 0);
         waiting.addAll(streams.values());
         streams.clear();
+        if (waiting.isEmpty()) {
+            return;
+        }
+        if (route == Route.WATCH_PORT && !established) {
+            route = Route.REQUEST_PORT;
+            return;
+        }
+        calls.leave(link.member);
+        if (route != Route.WATCH_PORT_OF_OLD_NODE || established) {
+            unreachable = null;
+            return;
+        }
+        unreachableSince = unreachable == null ? loop.now() : unreachableSince;
+        unreachable = new UnavailableException(Errors.UNAVAILABLE, "cannot reach the watch port, and the member is too "
+                + "old to serve watches on its request port: " + reason.getMessage());
+        if (loop.now() - unreachableSince >= UNREACHABLE_NANOS) {
+            refuse(unreachable);
+        }
     }
 
     private void closeStream(Watcher watcher) {
@@ -192,7 +283,7 @@ final class Watches implements Connection.Handler {
         }
     }
 
-    /** Fails the watches that need a stream, because the cluster rejects the client. */
+    /** Fails the watches that need a stream, because none can be had. */
     void refuse(KvorumException reason) {
         List.copyOf(waiting).forEach(watcher -> fail(watcher, reason));
     }

@@ -5,6 +5,7 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.kvorum.Client;
 import io.kvorum.ClientBuilder;
+import io.kvorum.Election;
 import io.kvorum.KvorumException;
 import io.kvorum.Leadership;
 import io.kvorum.Lease;
@@ -17,20 +18,30 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
 
 /** Makes the client available to the conformance suite, on standard input and output (tests/bindings/DRIVER.md). */
 public final class Driver {
     private final Map<String, Client> clients = new ConcurrentHashMap<>();
+    /** The clients as they were built, since closing a namespace does nothing. */
+    private final Map<String, Client> roots = new ConcurrentHashMap<>();
+    /** What a listener that blocks waits for, by the name of its handle or client. */
+    private final Map<String, CompletableFuture<Void>> endings = new ConcurrentHashMap<>();
     private final Map<String, AutoCloseable> handles = new ConcurrentHashMap<>();
     private final Set<String> ended = new HashSet<>();
     private final Map<Long, CompletableFuture<?>> running = new ConcurrentHashMap<>();
@@ -47,7 +58,7 @@ public final class Driver {
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             driver.run(new Fields(JsonParser.parseString(line).getAsJsonObject()));
         }
-        driver.clients.values().forEach(Client::close);
+        driver.roots.values().forEach(Client::close);
         driver.threads.shutdown();
     }
 
@@ -69,7 +80,12 @@ public final class Driver {
 
     private Started start(Fields command) {
         switch (command.text("op")) {
-            case "open" -> clients.put(command.text("client"), open(command));
+            case "open" -> {
+                Client root = open(command);
+                roots.put(command.text("client"), root);
+                clients.put(command.text("client"),
+                        command.has("namespace") ? root.namespace(command.bytes("namespace")) : root);
+            }
             case "cancel" -> Optional.ofNullable(running.get(command.number("target")))
                     .ifPresent(target -> target.cancel(true));
             default -> {
@@ -83,6 +99,7 @@ public final class Driver {
     private static Client open(Fields command) {
         ClientBuilder builder =
                 Client.builder(command.list("endpoints").map(JsonElement::getAsString).toArray(String[]::new));
+        builder.spread(command.flag("spread"));
         if (command.has("timeout_ms")) {
             builder.timeout(command.timeout());
         }
@@ -105,7 +122,8 @@ public final class Driver {
         String handle = command.text("handle");
         Client untimed = clients.get(command.text("client"));
         return switch (command.text("op")) {
-            case "close" -> empty(CompletableFuture.runAsync(client::close, threads));
+            case "close" -> empty(CompletableFuture.runAsync(roots.get(command.text("client"))::close, threads)
+                    .thenRun(() -> ending("client " + command.text("client")).complete(null)));
             case "get" -> of(client.range(command.range()), got -> Results.at(got.getHeader(), Results.of(got)));
             case "put" -> of(client.put(command.put()), put -> Results.at(put.getHeader(), Results.of(put)));
             case "delete" -> of(client.delete(command.delete()), did -> Results.at(did.getHeader(), Results.of(did)));
@@ -122,28 +140,80 @@ public final class Driver {
                     "ttl", lease.getTTL(), "granted", lease.getGrantedTTL(), "keys", lease.getKeysList()));
             case "lease" -> of(client.lease(command.ttl()), lease -> {
                 handles.put(handle, lease);
-                lease.lost().thenRun(() -> notice(handle, "lost", true));
+                lease.lost().thenRun(() -> {
+                    notice(handle, "lost", true);
+                    misbehave(command);
+                });
                 return Results.object("lease", lease.id(), "ttl", lease.ttl().toSeconds());
             });
-            case "watch" -> watching(handle, client.watch(command.watch(), listener(handle)));
-            case "lock" -> holding(handle, untimed.lock(command.bytes("name"), command.ttl(), command.timeout()));
-            case "campaign" -> holding(handle, untimed.election(command.bytes("name"))
-                    .campaign(command.bytes("value"), command.ttl(), command.timeout()));
+            case "watch" -> watching(handle, client.watch(command.watch(), listener(command)));
+            case "lock" -> holding(handle, lock(command, untimed, command.timeout()));
+            case "try_lock" -> of(command.has("lease_handle") ? client.tryLock(command.bytes("name"), lease(command))
+                    : client.tryLock(command.bytes("name"), command.ttl()),
+                    lock -> lock.map(held -> hold(handle, held)).orElseGet(Results::object));
+            case "abandon" -> empty(CompletableFuture.runAsync(() -> abandon(command, untimed), threads));
+            case "held" -> of(CompletableFuture.completedFuture(((Lock) handles.get(handle)).isHeld()),
+                    held -> Results.object("held", held));
+            case "campaign" -> holding(handle, campaign(command, untimed.election(command.bytes("name"))));
             case "proclaim" -> empty(((Leadership) handles.get(handle)).proclaim(command.bytes("value")));
             case "leader" -> of(client.election(command.bytes("name")).leader(),
                     leader -> Results.object("leader", leader.map(Results::leader).orElse(null)));
             case "observe" -> watching(handle, client.election(command.bytes("name")).observe(
-                    leader -> notice(handle, "leader", Results.leader(leader)), listener(handle)::onError));
+                    leader -> notice(handle, "leader", Results.leader(leader)), listener(command)::onError));
             case "end" -> empty(end(handle));
             default -> throw command.unknown("op");
         };
     }
 
-    private WatchListener listener(String handle) {
+    private Lease lease(Fields command) {
+        return (Lease) handles.get(command.text("lease_handle"));
+    }
+
+    private CompletableFuture<Lock> lock(Fields command, Client client, Duration maxWait) {
+        return command.has("lease_handle") ? client.lock(command.bytes("name"), lease(command), maxWait)
+                : client.lock(command.bytes("name"), command.ttl(), maxWait);
+    }
+
+    private CompletableFuture<Leadership> campaign(Fields command, Election election) {
+        return command.has("lease_handle")
+                ? election.campaign(command.bytes("value"), lease(command), command.timeout())
+                : election.campaign(command.bytes("value"), command.ttl(), command.timeout());
+    }
+
+    /** A lock that arrives in time has an owner, who releases it. */
+    private void abandon(Fields command, Client client) {
+        try {
+            lock(command, client, ChronoUnit.FOREVER.getDuration())
+                    .get(command.number("timeout_ms"), TimeUnit.MILLISECONDS).release();
+        } catch (TimeoutException e) {
+            return;
+        } catch (InterruptedException | ExecutionException e) {
+            throw new CompletionException(e.getCause() == null ? e : e.getCause());
+        }
+    }
+
+    private CompletableFuture<Void> ending(String name) {
+        return endings.computeIfAbsent(name, key -> new CompletableFuture<>());
+    }
+
+    private void misbehave(Fields command) {
+        switch (command.text("listener")) {
+            case "" -> { }
+            case "raise" -> throw new IllegalStateException("thrown by the listener");
+            case "fatal" -> throw new AssertionError("thrown by the listener");
+            case "block" -> CompletableFuture
+                    .anyOf(ending(command.text("handle")), ending("client " + command.text("client"))).join();
+            default -> throw command.unknown("listener");
+        }
+    }
+
+    private WatchListener listener(Fields command) {
+        String handle = command.text("handle");
         return new WatchListener() {
             @Override
             public void onEvents(List<Event> events) {
                 notice(handle, "events", events);
+                misbehave(command);
             }
 
             @Override
@@ -161,14 +231,18 @@ public final class Driver {
     }
 
     private Started holding(String handle, CompletableFuture<? extends Lock> future) {
-        return of(future, lock -> {
-            handles.put(handle, lock);
-            return Results.object("token", lock.token(), "key", lock.key());
-        });
+        return of(future, lock -> hold(handle, lock));
+    }
+
+    private JsonObject hold(String handle, Lock lock) {
+        handles.put(handle, lock);
+        lock.lost().thenRun(() -> notice(handle, "lost", true));
+        return Results.object("token", lock.token(), "key", lock.key());
     }
 
     private synchronized CompletableFuture<Void> end(String handle) {
         ended.add(handle);
+        ending(handle).complete(null);
         AutoCloseable open = handles.get(handle);
         if (open instanceof Watch watch) {
             watch.close();
