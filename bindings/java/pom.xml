@@ -17,7 +17,7 @@
     <maven.compiler.source>17</maven.compiler.source>
     <maven.compiler.target>17</maven.compiler.target>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <!-- Generated code runs on later runtimes, including 4.x, but not on earlier ones. -->
+    <!-- Generated code runs on later runtimes, including 4.27.4 and up, but not on earlier ones. -->
     <protobuf.version>3.25.5</protobuf.version>
   </properties>
 
@@ -72,8 +72,6 @@
         <configuration>
           <protocArtifact>com.google.protobuf:protoc:${protobuf.version}:exe:${os.detected.classifier}</protocArtifact>
           <protoSourceRoot>${project.basedir}/../../kvorum</protoSourceRoot>
-          <!-- A third of the code. It also runs on the full runtime, which applications often have already. -->
-          <outputOptions>lite</outputOptions>
           <checkStaleness>true</checkStaleness>
           <attachProtoSources>false</attachProtoSources>
         </configuration>

@@ -16,6 +16,7 @@ from tests.system.harness.cluster import Cluster
 
 PAGE = (ROOT / "docs" / "java.md").read_text()
 JAR = JAVA / "target" / "kvorum.jar"
+LIBRARIES = JAVA / "target" / "lib"
 
 OUTPUTS = {
     "Worker": r"written: true\nreports/today = ready\n",
@@ -59,6 +60,13 @@ def run_programs(classpath: list[Path], folder: Path, names: list[str]) -> None:
             assert re.fullmatch(OUTPUTS[name], output), f"{name} printed:\n{output}"
 
 
+def compile_and_run(folder: Path, protobuf: Path, names: list[str]) -> None:
+    jars = [JAR, protobuf, *(jar for name in ("jeromq", "jnacl") for jar in LIBRARIES.glob(f"{name}-*.jar"))]
+    javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", os.pathsep.join(map(str, jars)), "-d", "classes"]
+    run([*javac, *write_programs(folder / "sources")], folder)
+    run_programs([folder / "classes", *jars], folder, names)
+
+
 def test_the_artifact_has_the_version_of_the_release() -> None:
     coordinates = rf"<artifactId>kvorum</artifactId>\s*<version>{re.escape(kvorum.__version__)}</version>"
     assert re.search(coordinates, (JAVA / "pom.xml").read_text())
@@ -76,11 +84,19 @@ def test_the_jar_has_the_license() -> None:
 def test_the_programs_run_with_the_jar(tmp_path: Path, names: list[str]) -> None:
     """All of them are compiled in either case."""
     require("java")
-    libraries = JAVA / "target" / "lib"
-    jars = [JAR, *(jar for name in ("jeromq", "jnacl", "protobuf-java") for jar in libraries.glob(f"{name}-*.jar"))]
-    javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", os.pathsep.join(map(str, jars)), "-d", "classes"]
-    run([*javac, *write_programs(tmp_path / "sources")], tmp_path)
-    run_programs([tmp_path / "classes", *jars], tmp_path, names)
+    (protobuf,) = LIBRARIES.glob("protobuf-java-*.jar")
+    compile_and_run(tmp_path, protobuf, names)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("version", ["3.25.0", "4.27.4", "4.37.1"])
+def test_the_programs_run_beside_other_versions_of_protobuf(tmp_path: Path, version: str) -> None:
+    """C20: the first 3.25, the first 4 that loads code generated for 3, and a recent one."""
+    require("java")
+    copy = ["org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy", f"-DoutputDirectory={tmp_path}"]
+    artifact = f"-Dartifact=com.google.protobuf:protobuf-java:{version}"
+    run(["mvn", "-B", "-q", *copy, artifact], tmp_path, seconds=600, MAVEN_OPTS=" ".join(QUICK_JVM))
+    compile_and_run(tmp_path, tmp_path / f"protobuf-java-{version}.jar", list(OUTPUTS))
 
 
 @pytest.mark.soak
