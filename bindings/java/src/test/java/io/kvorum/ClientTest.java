@@ -4,9 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.protobuf.ByteString;
 import io.kvorum.proto.LeaseGrantResponse;
 import io.kvorum.proto.LeaseRevokeRequest;
 import io.kvorum.proto.PutResponse;
+import io.kvorum.proto.RangeRequest;
 import io.kvorum.proto.RangeResponse;
 import io.kvorum.proto.TxnResponse;
 import java.time.Duration;
@@ -14,6 +16,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 /** Threads, cancellation and arguments. */
@@ -76,6 +79,39 @@ class ClientTest extends WithFakeNode {
     @Test
     void rangeFromEmptyKeyStartsAtTheFirstKey() {
         assertEquals(Keys.range("\0", "b"), Keys.range("", "b"));
+    }
+
+    @Test
+    void everyAddressOfANameHasItsTurnHoweverManyConnectionsFail() {
+        Members members = new Members(List.of(new Address("name", 1)), false, true);
+        Members.Member member = members.next();
+        int turn = member.turn;
+        members.failed(member, turn, 0);
+        members.failed(member, turn, 0);
+        assertEquals(turn + 1, member.turn);
+    }
+
+    @Test
+    void endpointsKeepTheirOrderUnlessSpread() {
+        List<Address> given = List.of(new Address("c", 1), new Address("a", 1), new Address("b", 1));
+        Members ordered = new Members(given, false, false);
+        for (Address expected : given) {
+            assertEquals(expected, ordered.next().address);
+            ordered.failed(ordered.next(), 0, 0);
+        }
+        assertEquals(3, Stream.generate(() -> new Members(given, false, true).next().address).limit(200).distinct()
+                .count());
+    }
+
+    @Test
+    void namespacesNestAndClosingOneLeavesTheClientOpen() {
+        Client view = client.namespace("a/").namespace("b/");
+        view.withTimeout(Duration.ofSeconds(1)).close();
+        view.range(Keys.range("k", "\0"));
+        assertEquals(Keys.range("a/b/k", "a/b0").rangeRequest().build(),
+                node.expect(Method.RANGE).record().parse(RangeRequest.parser()));
+        assertEquals(new Keys(ByteString.fromHex("ff00"), Keys.ZERO),
+                new Namespace(ByteString.fromHex("ff")).add(Keys.prefix("")));
     }
 
     @Test

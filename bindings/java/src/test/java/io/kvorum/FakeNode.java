@@ -3,6 +3,7 @@ package io.kvorum;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.MessageLite;
 import io.kvorum.proto.Endpoint;
+import io.kvorum.proto.HelloRequest;
 import io.kvorum.proto.HelloResponse;
 import io.kvorum.proto.SessionOpenResponse;
 import java.nio.ByteBuffer;
@@ -22,6 +23,8 @@ final class FakeNode implements AutoCloseable {
     private final ZMQ.Socket socket = context.socket(SocketType.ROUTER);
     private final Queue<Request> requests = new ArrayDeque<>();
     final String endpoint;
+    String watchEndpoint;
+    boolean handsOver = true;
     boolean sessions = true;
     boolean cancellation = true;
     int sessionsOpened;
@@ -33,6 +36,7 @@ final class FakeNode implements AutoCloseable {
         socket.setLinger(0);
         socket.setReceiveTimeOut(60_000);
         endpoint = "127.0.0.1:" + socket.bindToRandomPort("tcp://127.0.0.1");
+        watchEndpoint = endpoint;
     }
 
     /** The next record of this method and kind. Hello and SessionOpen are answered, and others are skipped. */
@@ -49,7 +53,8 @@ final class FakeNode implements AutoCloseable {
             } else if (number == Method.HELLO.number) {
                 reply(request, HelloResponse.newBuilder().setSessions(sessions).setRequestBytesMax(1 << 20)
                         .setCancellation(cancellation)
-                        .addMembers(Endpoint.newBuilder().setNative(endpoint).setWatch(endpoint)).build());
+                        .setWatches(handsOver && request.record().parse(HelloRequest.parser()).getWatches())
+                        .addMembers(Endpoint.newBuilder().setNative(endpoint).setWatch(watchEndpoint)).build());
             } else if (number == Method.SESSION_OPEN.number) {
                 reply(request, SessionOpenResponse.newBuilder()
                         .setSession(ByteString.copyFromUtf8("s" + ++sessionsOpened)).build());

@@ -1,6 +1,7 @@
 package io.kvorum;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
 import io.kvorum.proto.Event;
@@ -75,6 +76,42 @@ class StreamsTest extends WithFakeNode {
     }
 
     @Test
+    void watchOutlastsAMemberThatLagsButNotAClusterThatWentBack() {
+        CompletableFuture<KvorumException> failed = new CompletableFuture<>();
+        client.watch(Keys.of("k"), new WatchListener() {
+            @Override
+            public void onEvents(List<Event> events) { }
+
+            @Override
+            public void onError(KvorumException error) {
+                failed.complete(error);
+            }
+        });
+        FakeNode.Request stream = create(0, 10);
+        for (long revision : new long[] {10, 9}) {
+            node.fail(stream, 14, Errors.NO_LEADER);
+            stream = create(11, 8);
+            node.reply(node.expect(Method.RANGE), RangeResponse.newBuilder().setHeader(header(revision)).build());
+        }
+        assertTrue(failed.join().getMessage().contains("gone back from 10 to 9"));
+    }
+
+    @Test
+    void watchUsesTheRequestPortIfTheWatchPortIsClosedAndFailsForAPermanentError() {
+        try (FakeNode gone = new FakeNode()) {
+            node.watchEndpoint = gone.endpoint;
+        }
+        CompletableFuture<Watch> watch = client.watch(Keys.of("k"), delivered::add);
+        node.fail(creation(0), 13, "internal");
+        assertEquals("internal", failure(KvorumException.class, watch).getMessage());
+    }
+
+    @SuppressWarnings("unchecked")
+    private static <E extends Throwable> void sneak(Throwable error) throws E {
+        throw (E) error;
+    }
+
+    @Test
     void oversizedWatchIsRefusedAndNotSent() {
         CompletableFuture<Watch> oversized = client.watch(Keys.of("k".repeat(2 << 20)), delivered::add);
         client.watch(Keys.of("k").watchRequest().setStartRevision(5).build(), delivered::add);
@@ -89,7 +126,7 @@ class StreamsTest extends WithFakeNode {
             unblock.join();
             delivered.add(events);
             if (delivered.size() == 1) {
-                throw new IllegalStateException("thrown by the test");
+                sneak(new Exception("thrown by the test"));
             }
         });
         FakeNode.Request stream = create(0, 1);
