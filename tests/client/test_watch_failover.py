@@ -16,7 +16,7 @@ from kvorum.core.watch import State, Watch
 from kvorum.core.watch_routes import LEADERLESS_SECONDS
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.queue import EntryLost, QueueEntry
-from kvorum.recipes.steps import Steps, WatchOnce
+from kvorum.recipes.steps import Pause, Steps, WatchOnce
 from kvorum.wire import Kind
 from tests.client.watch_harness import Harness, events, header, revisions
 
@@ -99,7 +99,17 @@ def found(revision: int, *created: int) -> pb.RangeResponse:
     return pb.RangeResponse(header=header(revision), kvs=[pb.KeyValue(key=b"k", create_revision=at) for at in created])
 
 
-def compact_during_wait(steps: Steps[bool]) -> None:
+NO_KEEPER: Any = None
+
+
+def waiting(lease: Any, timeout: float | None) -> Steps[int]:
+    """The wait of an entry that was created at revision 5."""
+    entry = QueueEntry(NO_KEEPER, b"q/", lease.ttl, lease)
+    entry.key, entry.revision = b"q/1", 5
+    return entry._wait(timeout)
+
+
+def compact_during_wait(steps: Steps[Any]) -> None:
     """The recipe reads a key that was created at revision 3, and its watch ends with Compacted."""
     next(steps)
     assert isinstance(steps.send(found(10, 3)), WatchOnce)
@@ -108,7 +118,7 @@ def compact_during_wait(steps: Steps[bool]) -> None:
 
 def test_a_waiter_reads_again_if_its_history_is_compacted_while_it_moves() -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
-    for steps in (QueueEntry(b"q/", lease, 5, b"").wait(None), BaseBarrier(b"k")._wait(None)):
+    for steps in (waiting(lease, None), BaseBarrier(b"k")._wait(None)):
         compact_during_wait(steps)
         step = steps.send(found(50, 3))
         assert isinstance(step, WatchOnce)
@@ -127,7 +137,7 @@ def test_a_barrier_that_opened_in_the_compacted_history_lets_its_waiter_pass(now
 @pytest.mark.parametrize(("written", "passes"), [([], False), ([4], False), ([20], True)])
 def test_a_double_barrier_reads_the_ready_key_after_a_compaction(written: list[int], passes: bool) -> None:
     lease: Any = SimpleNamespace(id=1)
-    steps = BaseDoubleBarrier(b"b", 2, lease)._wait_ready(10, None)
+    steps = BaseDoubleBarrier(NO_KEEPER, b"b", 2, lease)._wait_ready(10, None)
     assert isinstance(next(steps), WatchOnce)
     assert isinstance(steps.throw(errors.Compacted()), Request)
     now = pb.RangeResponse(header=header(50), kvs=[pb.KeyValue(mod_revision=at) for at in written])
@@ -140,15 +150,18 @@ def test_a_double_barrier_reads_the_ready_key_after_a_compaction(written: list[i
 
 def test_a_waiter_outlasts_an_outage_while_its_lease_lives() -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
-    steps = QueueEntry(b"q/", lease, 5, b"").wait(None)
+    steps = waiting(lease, None)
     read = next(steps)
     for error in errors.NoLeader(), errors.DeadlineExceeded(), errors.Unreachable():
-        assert steps.throw(error) == read
+        assert isinstance(steps.throw(error), Pause)
+        assert next(steps) == read
     steps.send(found(10))
-    assert steps.throw(errors.NoLeader()) == read
+    assert isinstance(steps.throw(errors.NoLeader()), Pause)
+    assert next(steps) == read
     lease.lost = True
+    assert isinstance(steps.throw(errors.NoLeader()), Pause)
     with pytest.raises(EntryLost):
-        steps.throw(errors.NoLeader())
+        next(steps)
 
 
 @pytest.mark.parametrize(
@@ -156,7 +169,7 @@ def test_a_waiter_outlasts_an_outage_while_its_lease_lives() -> None:
 )
 def test_other_errors_and_the_timeout_end_the_wait(error: type[errors.KvorumError], timeout: float | None) -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
-    steps = QueueEntry(b"q/", lease, 5, b"").wait(timeout)
+    steps = waiting(lease, timeout)
     next(steps)
     with pytest.raises(error):
         steps.throw(error())
