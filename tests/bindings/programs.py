@@ -25,7 +25,7 @@ DRIVERS = {
     "java": ["java", *QUICK_JVM, "-cp", _CLASSPATH, "io.kvorum.driver.Driver"],
 }
 """`python` is the asyncio client."""
-LANGUAGES = tuple(os.environ.get("KVORUM_TEST_LANGUAGES", ",".join(DRIVERS)).split(","))
+LANGUAGES = tuple(DRIVERS)
 _NEEDS = {
     "node": ("Node 18.18 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
     "java": ("JDK 17 and Maven", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),
