@@ -71,7 +71,7 @@ def test_a_single_node_acknowledges_and_shows_nothing_before_it_is_on_disk(lone:
             time.sleep(1.0)
             assert not call.done
             assert client.get("a", serializable=True)[0] == b"before"
-            assert responses._queue.empty(), "and no watcher is told"  # type: ignore[attr-defined]
+            assert not responses._queue.items, "and no watcher is told"  # type: ignore[attr-defined]
         finally:
             lone.heal(0)
         eventually(lambda: call.done, 10.0, "the answer")
