@@ -42,7 +42,7 @@ def _counting(seen: Counter[str]) -> Shells:
 
 
 def _failover(run: Run, restart_after: int) -> int:
-    """Kill the leader's raft process while requests are under way. Returns the time until all are answered."""
+    """Kill the leader's raft process while requests are in flight. Returns the time until all are answered."""
     leader, others = roles(run)
     probes = [Probe(run, others[0].id), Probe(run, others[-1].id, pb.RangeRequest(key=b"probe"))]
     for probe in [Probe(run, leader.id), *probes]:
