@@ -9,6 +9,7 @@ from kvorum.core.ending import Ending
 
 
 def wait(ending: Ending, timeout: float | None) -> None:
+    ending.check_process()
     waiter = threading.Lock()
     waiter.acquire()
     ending.listen(waiter.release)
@@ -21,6 +22,7 @@ def wait(ending: Ending, timeout: float | None) -> None:
 async def wait_in_loop(ending: Ending) -> None:
     import asyncio  # lazily, to keep the import of the synchronous client fast
 
+    ending.check_process()
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:

@@ -31,6 +31,7 @@ from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.connection import Connection
+from kvorum.core.ending import ClientClosed
 from kvorum.core.login import Login
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.range_stream import Stream
@@ -140,7 +141,7 @@ class Client(BrowseMethods):
 
     async def _answer(self, request: Request[T], idempotent: bool, stream: Stream | None = None) -> bytes:
         if self._closed:
-            raise RuntimeError("this client is closed")
+            raise ClientClosed()
         loop = self._driver.loop()
         now = loop.time()
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
@@ -301,13 +302,13 @@ class Client(BrowseMethods):
         ttl: int,
         lease_id: int | None = None,
         *,
-        on_lost: Callable[[Lease], None] | None = None,
+        on_lost: Callable[[Lease], object] | None = None,
         timeout: float | None = None,
     ) -> Lease:
         """Grant a lease of `ttl` seconds and keep it alive. An `async with` revokes it at the end.
 
         Args:
-          on_lost: called once, by the event loop, if the lease is lost.
+          on_lost: called once, by the event loop, if the lease is lost. It may be `async`.
         Raises:
           LeaseExists: `lease_id` is in use.
           LeaseTTLTooLarge: `ttl` is over 9,000,000,000 s.

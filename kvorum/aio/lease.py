@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 from collections.abc import Awaitable, Callable
 from time import monotonic
 from typing import Any, cast
@@ -16,7 +17,7 @@ from typing import Any, cast
 from kvorum import _waiting, errors
 from kvorum.core import api
 from kvorum.core.api import Request
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import RenewerClient
 from kvorum.core.lease import HeldLease, LeaseHandle, grant
 from kvorum.sync.lease import BaseKeeper
@@ -30,7 +31,7 @@ SendCall = Callable[[Request[Any]], Awaitable[Any]]
 class Lease(LeaseHandle):
     """A lease that is kept alive until it is revoked or lost, let_go() is called, or the client is closed."""
 
-    def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], None] | None) -> None:
+    def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], object] | None) -> None:
         super().__init__(held, monotonic)
         self._keeper = keeper
         if on_lost is not None:
@@ -62,7 +63,7 @@ class Lease(LeaseHandle):
 
     async def __aexit__(self, *_: object) -> None:
         """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
-        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous):
+        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
             await self.revoke()
 
 
@@ -83,7 +84,7 @@ class LeaseKeeper(BaseKeeper):
             super().__init__(Renewer(connect), b"")
 
     async def grant(
-        self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], None] | None, timeout: float | None
+        self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], object] | None, timeout: float | None
     ) -> Lease:
         calls = grant(ttl, lease_id, timeout, monotonic)
         try:
@@ -102,7 +103,7 @@ class LeaseKeeper(BaseKeeper):
         def tell() -> None:
             if ending.lost:
                 with contextlib.suppress(RuntimeError):  # the loop is closed
-                    loop.call_soon_threadsafe(callback)
+                    loop.call_soon_threadsafe(_call, callback)
 
         ending.listen(tell)
 
@@ -110,3 +111,12 @@ class LeaseKeeper(BaseKeeper):
         """After close(): wait until the renewer's connections are closed."""
         while self.renewer.running:
             await asyncio.sleep(0.002)
+
+
+_running_callbacks: set[asyncio.Future[Any]] = set()  # the event loop keeps only weak references to tasks
+
+
+def _call(callback: Callable[[], object]) -> None:
+    if inspect.isawaitable(result := callback()):
+        _running_callbacks.add(task := asyncio.ensure_future(result))
+        task.add_done_callback(_running_callbacks.discard)

@@ -10,6 +10,7 @@ from random import Random
 from kvorum import errors
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.core.channel import Channel
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient
 from kvorum.core.recovery import INTERRUPTED
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
@@ -54,7 +55,7 @@ class Watcher:
         if self._channel.needs_hello:
             await self._learn()
         if self._closed:
-            raise RuntimeError("this client is closed")
+            raise ClientClosed()
         created: asyncio.Future[None] = loop.create_future()
 
         def receive_first(first: Delivery) -> None:

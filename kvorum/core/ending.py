@@ -1,11 +1,19 @@
 """The end of a lease or of a lock: an event that happens once.
 
-It takes no mutex, so any thread or signal handler may use it at any moment. Pure.
+It takes no mutex, so any thread or signal handler may use it at any moment.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
+
+
+class ClientClosed(RuntimeError):
+    """A call on a closed client. A cleanup ignores it, because the client's leases expire."""
+
+    def __init__(self, message: str = "this client is closed") -> None:
+        super().__init__(message)
 
 
 class Ending:
@@ -14,6 +22,12 @@ class Ending:
     def __init__(self) -> None:
         self._reports: list[bool] = []
         self._listeners: dict[Callable[[], object], None] = {}
+        self._pid = os.getpid()
+
+    def check_process(self) -> None:
+        """Raises RuntimeError in a forked child, where no thread reports the end."""
+        if self._pid != os.getpid():
+            raise RuntimeError("this lease or lock was taken before the process forked, so the child does not hold it")
 
     @property
     def happened(self) -> bool:

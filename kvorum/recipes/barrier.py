@@ -13,7 +13,7 @@ from kvorum import txn
 from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
-from kvorum.recipes.queue import QueueEntry, queue_prefix, wait_deleted, wait_event
+from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
 from kvorum.recipes.steps import Steps, run
 from kvorum.txn import AnyLease, Key, to_bytes
 
@@ -73,11 +73,14 @@ class BaseDoubleBarrier:
         self._keeper, self._count, self._lease = keeper, count, lease
         self._entry: QueueEntry | None = None
 
-    def _enter(self, timeout: float | None) -> Steps[bool]:
+    def _new_entry(self) -> QueueEntry:
+        return QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
+
+    def _enter(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
         """Enter the barrier. On a timeout or an error before all have entered, remove this participant's key."""
         if self._entry is not None:
             yield from self._entry.withdraw()
-        entry = self._entry = QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
+        self._entry = entry
         try:
             yield from entry.join(b"")
             there = yield api.get_prefix_response(self._waiting, count_only=True)
@@ -94,10 +97,6 @@ class BaseDoubleBarrier:
             raise
         yield from entry.withdraw()
         return False
-
-    def _abandon(self) -> None:
-        if (entry := self._entry) is not None:
-            entry.abandon()
 
     def _wait_ready(self, entered: int, timeout: float | None) -> Steps[bool]:
         """Wait until the last participant has written the ready key, after the revision `entered`."""
@@ -141,9 +140,10 @@ class DoubleBarrier(BaseDoubleBarrier):
 
     def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        return run(self._client, self._enter(timeout), self._abandon)
+        entry = self._new_entry()
+        return run(self._client, self._enter(entry, timeout), entry.abandon)
 
     def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return run(self._client, self._leave(timeout), self._abandon)
+        return run(self._client, self._leave(timeout), abandoning(self._entry))

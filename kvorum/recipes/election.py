@@ -22,7 +22,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
-from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
+from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
 from kvorum.recipes.steps import Steps, WatchOnce, run
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, prefix_range
@@ -46,20 +46,21 @@ class BaseElection:
     """The election's state and steps, for both clients."""
 
     def __init__(
-        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], None] | None
+        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], object] | None
     ) -> None:
         self._prefix = queue_prefix(name)
         self._new_entry = partial(QueueEntry, keeper, self._prefix, ttl, lease)
         self._on_lost = on_lost
         self._entry: QueueEntry | None = None  # from the start of a campaign until a resignation succeeds
 
-    def _campaign(self, value: Key, timeout: float | None) -> Steps[bool]:
+    def _campaign(self, entry: QueueEntry, value: Key, timeout: float | None) -> Steps[bool]:
         if self.leads:
             with contextlib.suppress(NotLeading):
                 yield from self._proclaim(value)
                 return True
-        self._abandon()
-        entry = self._entry = self._new_entry()
+        if (earlier := self._entry) is not None:
+            earlier.abandon()
+        self._entry = entry
         try:
             return (yield from entry.take(value, timeout, self._on_lost and partial(self._on_lost, self)))
         except EntryLost as lost:
@@ -77,21 +78,16 @@ class BaseElection:
             entry.abandon()
             raise NotLeading("the lease has ended")
 
-    def _resign(self) -> Steps[None]:
-        entry = self._entry
+    def _resign(self, entry: QueueEntry | None) -> Steps[None]:
         if entry is not None and entry.revision and (entry.granted or entry.ending.happened):
             yield from entry.leave()
             if self._entry is entry:
                 self._entry = None
 
-    def _close(self) -> Steps[None]:
-        yield from self._resign()
-        if self._entry is not None:  # another thread or task is campaigning
-            yield from self._entry.withdraw()
-
-    def _abandon(self) -> None:
-        if (entry := self._entry) is not None:
-            entry.abandon()
+    def _close(self, entry: QueueEntry | None) -> Steps[None]:
+        yield from self._resign(entry)
+        if entry is not None and self._entry is entry:  # another thread or task is campaigning
+            yield from entry.withdraw()
 
     @property
     def leads(self) -> bool:
@@ -159,7 +155,8 @@ class Election(BaseElection):
 
         Raises NotLeading: the lease ended while waiting.
         """
-        return run(self._client, self._campaign(value, timeout), self._abandon)
+        entry = self._new_entry()
+        return run(self._client, self._campaign(entry, value, timeout), entry.abandon)
 
     def proclaim(self, value: Key) -> None:
         """Change the leader's value. Raises NotLeading."""
@@ -168,7 +165,8 @@ class Election(BaseElection):
     def resign(self) -> None:
         """Give up the leadership. Does nothing if this candidate does not lead. After an error, the resignation is
         finished in the background."""
-        run(self._client, self._resign(), self._abandon)
+        entry = self._entry
+        run(self._client, self._resign(entry), abandoning(entry))
 
     def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the leadership is lost. Returns False after a resignation, or after `timeout` seconds."""
@@ -216,16 +214,20 @@ class Election(BaseElection):
 
     def close(self) -> None:
         """Resign, or end a campaign."""
-        run(self._client, self._close(), self._abandon)
+        entry = self._entry
+        run(self._client, self._close(entry), abandoning(entry))
 
     def __enter__(self) -> Election:
         return self
 
     def __exit__(self, *_: object) -> None:
+        entry = None
         try:
+            entry = self._entry
             self.close()
         except BaseException:  # also an interrupt before the first step
-            self._abandon()
+            if (entry := entry or self._entry) is not None:
+                entry.abandon()
             raise
 
 

@@ -13,14 +13,16 @@ token that is older than one it has seen. If the resource is a key in this store
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
-from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
+from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
 from kvorum.recipes.steps import Steps, run
 from kvorum.txn import Key
 
@@ -35,41 +37,56 @@ class BaseLock:
     """The lock's state and steps, for both clients."""
 
     def __init__(
-        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], None] | None
+        self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], object] | None
     ) -> None:
         self._new_entry = partial(QueueEntry, keeper, queue_prefix(name), ttl, lease)
         self._on_lost = on_lost
-        self._entry: QueueEntry | None = None  # from the grant until a release succeeds
+        self._latest: QueueEntry | None = None  # from the grant until a release succeeds
+        self._taken: WeakKeyDictionary[object, QueueEntry] = WeakKeyDictionary()  # by thread or task
+        self._exited: WeakSet[QueueEntry] = WeakSet()
+
+    def _caller(self) -> object:
+        return threading.current_thread()
+
+    @property
+    def _entry(self) -> QueueEntry | None:
+        """The entry that the caller has acquired and not released, or else the latest. So a caller that has lost a
+        shared Lock cannot use the next holder's entry, and a lock can still be released by another thread."""
+        own = self._taken.get(self._caller())
+        return own if own is not None and own.granted else self._latest
 
     def _acquire(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
-        if self.is_acquired():
-            raise RuntimeError("this lock is held already")
-        if self._entry is not None and self._entry.granted:  # lost, and not released
-            self._entry.abandon()
+        caller = self._caller()
+        if (earlier := self._taken.get(caller)) is not None and earlier.granted:
+            if earlier.holds:
+                raise RuntimeError("this lock is held already")
+            earlier.abandon()
         try:
             got = yield from entry.take(b"", timeout, self._on_lost and partial(self._on_lost, self))
         except EntryLost as lost:
             raise LockLost(str(lost)) from None
         if got:
-            self._entry = entry
+            self._latest = self._taken[caller] = entry
         return got
 
-    def _release(self) -> Steps[bool]:
-        entry = self._entry
+    def _release(self, entry: QueueEntry | None) -> Steps[bool]:
         if entry is None:
             raise RuntimeError("this lock is not held")
         released = yield from entry.leave()
-        if self._entry is entry:
-            self._entry = None
+        if self._latest is entry:
+            self._latest = None
         return released
 
-    def _exit(self) -> Steps[None]:
-        if self._entry is not None and self._entry.granted:
-            yield from self._release()
+    def _entry_of_block(self) -> QueueEntry | None:
+        """The entry that the end of a `with` block releases. A thread pool may end a block in another thread."""
+        own = self._taken.get(self._caller())
+        return self._latest if own is None or own in self._exited else own
 
-    def _abandon(self) -> None:
-        if (entry := self._entry) is not None:
-            entry.abandon()
+    def _exit(self, entry: QueueEntry | None) -> Steps[None]:
+        if entry is not None:
+            self._exited.add(entry)
+            if entry.granted:  # not released inside the block
+                yield from self._release(entry)
 
     def _check(self) -> Steps[None]:
         try:
@@ -105,7 +122,7 @@ class BaseLock:
 
 
 class Lock(BaseLock):
-    """A lock. Each thread needs a Lock of its own. It can be acquired again after its release.
+    """A lock. Threads that share it wait for each other. It is not reentrant, but can be acquired again.
 
     Args:
       name: the name of the lock, the same for all processes.
@@ -136,7 +153,8 @@ class Lock(BaseLock):
 
     def release(self) -> bool:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        return run(self._client, self._release(), self._abandon)
+        entry = self._entry
+        return run(self._client, self._release(entry), abandoning(entry))
 
     def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the lock is lost. Returns False if it is released, or after `timeout` seconds."""
@@ -154,8 +172,11 @@ class Lock(BaseLock):
         return self
 
     def __exit__(self, *_: object) -> None:
+        entry = None
         try:
-            run(self._client, self._exit())
+            entry = self._entry_of_block()
+            run(self._client, self._exit(entry))
         except BaseException:  # also an interrupt before the first step
-            self._abandon()
+            if (entry := entry or self._entry_of_block()) is not None:
+                entry.abandon()
             raise

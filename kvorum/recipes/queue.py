@@ -31,7 +31,7 @@ from typing import Any
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum.core import api
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease
 from kvorum.core.lease import Cleanup, LeaseHandle
 from kvorum.errors import Code, Compacted, KvorumError, LeaseNotFound, Refused, Unavailable
@@ -77,6 +77,7 @@ class QueueEntry:
 
     @property
     def holds(self) -> bool:
+        self.ending.check_process()
         return self.granted and self._alive
 
     @property
@@ -93,9 +94,10 @@ class QueueEntry:
 
         Raises EntryLost.
         """
+        until = None if timeout is None else monotonic() + timeout
         try:
             yield from self.join(value)
-            if seen := (yield from self._wait(timeout)):
+            if seen := (yield from self._wait(until)):
                 self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
                 self.ending.listen(self._free_lease_if_lost)
                 if on_lost is not None:
@@ -138,12 +140,11 @@ class QueueEntry:
         if not created:
             self._unclaim()
 
-    def _wait(self, timeout: float | None) -> Steps[int]:
-        """Returns a revision at which the entry was the first, or 0 after `timeout` seconds.
+    def _wait(self, until: float | None) -> Steps[int]:
+        """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
 
         The wait outlasts an outage of the cluster as long as the lease does.
         """
-        until = None if timeout is None else monotonic() + timeout
         while self._alive:
             try:
                 ahead: pb.RangeResponse = yield api.get_prefix_response(
@@ -183,7 +184,10 @@ class QueueEntry:
     def leave(self) -> Steps[bool]:
         """Delete the entry. False if it was lost. After an error, call abandon()."""
         self._give_up()
-        deleted, _ = yield self._delete(self.key)
+        try:
+            deleted, _ = yield self._delete(self.key)
+        except ClientClosed:
+            return False
         if self._owns_lease:
             yield from self.withdraw()
         self._removed = True
@@ -200,7 +204,7 @@ class QueueEntry:
             elif self.revision:
                 yield self._delete(self.key, WITHDRAW_SECONDS)
                 self._removed = True
-        except KvorumError:
+        except (KvorumError, ClientClosed):
             pass  # see below
         self.abandon()
 
@@ -259,6 +263,11 @@ class QueueEntry:
     @property
     def _whole_key(self) -> bytes:
         return self._keeper.prefix + self.key
+
+
+def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:
+    """The `undo` of a call (kvorum.recipes.steps). It must not touch an entry that a later call has made."""
+    return None if entry is None else entry.abandon
 
 
 def _is_response(outcome: object) -> bool:

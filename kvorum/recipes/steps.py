@@ -31,7 +31,7 @@ from typing import Any, NamedTuple, TypeVar
 from kvorum import errors
 from kvorum.core import api
 from kvorum.core.api import Request
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import WatchTimedOut
@@ -139,7 +139,7 @@ def _watch_once(client: SyncClient, step: WatchOnce) -> Any:
             with contextlib.suppress(WatchTimedOut):
                 return responses.get(seconds)
     except StopIteration:  # must not be thrown into the recipe's generator
-        raise RuntimeError("this client is closed") from None
+        raise ClientClosed() from None
     finally:
         cancel()
     return None
@@ -148,5 +148,5 @@ def _watch_once(client: SyncClient, step: WatchOnce) -> Any:
 def end(lease: KeptLease) -> Steps[None]:
     """Revoke a lease that the recipe has granted. An unreachable cluster is not an error: the lease expires anyway."""
     lease.let_go()
-    with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous):
+    with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
         yield api.revoke_lease(lease.id)

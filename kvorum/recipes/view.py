@@ -27,7 +27,7 @@ __all__ = ["View"]
 
 RETRY_SECONDS = 0.5
 
-Changed = Callable[[dict[bytes, bytes | None]], None]
+Changed = Callable[[dict[bytes, bytes | None]], object]
 
 
 class BaseView(Mapping[bytes, bytes]):
@@ -72,15 +72,19 @@ class BaseView(Mapping[bytes, bytes]):
     def _show(self, kvs: dict[bytes, pb.KeyValue], revision: int, changed: dict[bytes, bytes | None]) -> None:
         """Install a new state. The callbacks run before the waiters are woken, so they have run when wait() returns."""
         self._kvs = kvs
+        self._tell(changed, max(self.revision, revision))
+
+    def _tell(self, changed: dict[bytes, bytes | None], revision: int) -> None:
         if changed:
             for callback in self._callbacks:
                 callback(changed)
-        self._notify(max(self.revision, revision))
+        self._notify(revision)
 
     def on_change(self, callback: Changed) -> None:
         """After each change, call `callback` with a dict of the changed keys and their values. A deleted key has None.
 
-        The callback runs in the view's own thread or task. If it raises, the view ends.
+        The callback runs in the view's own thread or task. If it raises, the view ends. With the asyncio client, it
+        may be `async`.
         """
         self._callbacks.append(callback)
 

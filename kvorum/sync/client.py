@@ -18,6 +18,7 @@ from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
+from kvorum.core.ending import ClientClosed
 from kvorum.core.endpoints import parse
 from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
@@ -150,7 +151,7 @@ class Client(WatchMethods, BrowseMethods):
     def call(self, request: Request[T]) -> T:
         """Send a request of kvorum.core.api and wait for its response."""
         if self._closed:
-            raise RuntimeError("this client is closed")
+            raise ClientClosed()
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
         call = Call(request.method, request.payload, monotonic() + timeout, idempotent=request.idempotent)
         self._engine.run(call)
@@ -310,7 +311,7 @@ class Client(WatchMethods, BrowseMethods):
         try:
             while True:
                 if self._closed:
-                    raise RuntimeError("this client is closed")
+                    raise ClientClosed()
                 call = Call(request.method, request.payload, monotonic() + timeout, idempotent=first, stream=stream)
                 engine.run(call)
                 if call.error is not None:

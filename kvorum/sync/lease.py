@@ -17,7 +17,7 @@ from typing import Any
 
 from kvorum import _waiting, errors
 from kvorum.core import api
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import RenewerClient, SyncClient
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle, grant
 from kvorum.sync.renewer import Renewer
@@ -76,7 +76,7 @@ class Lease(LeaseHandle):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
-        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous):
+        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
             self.revoke()
 
 

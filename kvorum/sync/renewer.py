@@ -3,7 +3,8 @@
     any thread ──(commands)──▶ the renewer's thread ──▶ a second client, with its own connections
                                         └──(Ending)──▶ waiters, and the application's callbacks in other threads
 
-The thread and the second client start with the first lease, and run none of the application's code. So neither a
+The thread and the second client start with the first lease, and end when they have been idle for a while, so a client
+that the application has dropped leaves nothing behind. They run none of the application's code. So neither a
 callback, a blocked event loop nor a large message delays a renewal, or the news of a loss (docs/protocol.md, C3 to C8).
 No method but join() waits or takes a mutex, so they are safe in signal handlers and after asynchronous exceptions.
 
@@ -27,7 +28,7 @@ from kvorum import errors
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import RenewerClient
 from kvorum.core.lease import Cleanup, HeldLease, KeepAlives, Renewal
 from kvorum.results import WatchResponse
@@ -44,6 +45,7 @@ TURN_SECONDS = 0.02
 """The thread takes new commands at most this often, so that many short locks cost few turns."""
 GUARD_SECONDS = 0.05
 """A holder's key is watched after this time, from the revision of the grant. So a short lock needs no watch."""
+IDLE_SECONDS = 5.0
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.05, 1.0
 
 
@@ -113,7 +115,7 @@ class Renewer:
         self._endings[ending] = None
         ending.listen(lambda: self._endings.pop(ending, None))
         if self._closed:
-            raise RuntimeError("this client is closed")
+            raise ClientClosed()
 
     def _end_all(self, end: Callable[[Ending], None]) -> None:
         """A lease comes before the keys on it, whose holders thus learn of a loss."""
@@ -131,18 +133,28 @@ class Renewer:
     # ---- the thread
 
     def _run(self) -> None:
-        if not self._running.acquire(False):  # several were started at the same time
-            return
-        self._thread = threading.current_thread()
-        try:
-            with contextlib.closing(self._connect()) as self._client:
-                self._send(api.hello(), lambda _: None)  # connects before the first renewal is due
-                while not self._closed:
-                    self._turn()
-        finally:
-            self._end_all(Ending.lose)
-            self._running.release()
-            self._thread = None
+        # Several threads may be started at once. A command that is posted while this one ends starts none.
+        while self._commands and not self._closed and self._running.acquire(False):
+            self._thread = threading.current_thread()
+            try:
+                self._serve()
+            except BaseException:
+                self._end_all(Ending.lose)
+                raise
+            finally:
+                self._thread = None
+                self._running.release()
+
+    def _serve(self) -> None:
+        with contextlib.closing(self._connect()) as self._client:
+            self._send(api.hello(), lambda _: None)  # connects before the first renewal is due
+            busy_at = monotonic()
+            while not self._closed:
+                if self._commands or self._endings or self._timers or self._unanswered:
+                    busy_at = monotonic()
+                elif monotonic() >= busy_at + IDLE_SECONDS:
+                    return
+                self._turn()
 
     def _turn(self) -> None:
         if self.orphaned():
@@ -164,7 +176,7 @@ class Renewer:
             time.sleep(TURN_SECONDS)
         else:
             waits = [self._keepalives.wait(now + EARLY_SECONDS), self._timers[0][0] - now if self._timers else None]
-            self._bell.wait(min([3600.0, *(wait for wait in waits if wait is not None)]))
+            self._bell.wait(min([IDLE_SECONDS, *(wait for wait in waits if wait is not None)]))
 
     def _later(self, seconds: float, action: Callable[[], object]) -> None:
         heapq.heappush(self._timers, (monotonic() + seconds, next(self._order), action))

@@ -19,6 +19,7 @@ from time import monotonic
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
+from kvorum.core.ending import ClientClosed
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
@@ -157,7 +158,7 @@ class WatchThread:
             answer = self._hello(timeout, self._channel.refused_token)
             self._command(lambda _: self._learn(*answer))
         if self._closed:
-            raise RuntimeError("this client is closed")
+            raise ClientClosed()
         self._worker.start(self._run)
 
     def _command(self, command: Callable[[float], None]) -> None:

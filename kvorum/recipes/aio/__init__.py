@@ -31,6 +31,7 @@ from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.counter import BaseCounter
 from kvorum.recipes.election import BaseElection, Leader, NotLeading, leader_from, leader_of, proclaimed_in
 from kvorum.recipes.lock import BaseLock, LockLost
+from kvorum.recipes.queue import abandoning
 from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing
 from kvorum.recipes.steps import end
 from kvorum.txn import Key, to_bytes
@@ -51,7 +52,7 @@ __all__ = [
 
 
 class Lock(BaseLock):
-    """Like kvorum.recipes.Lock. Each task needs a Lock of its own. The event loop calls `on_lost`."""
+    """Like kvorum.recipes.Lock. Tasks may share it. The event loop calls `on_lost`, which may be `async`."""
 
     def __init__(
         self,
@@ -60,10 +61,16 @@ class Lock(BaseLock):
         ttl: int = 60,
         *,
         lease: KeptLease | None = None,
-        on_lost: Callable[[Lock], None] | None = None,
+        on_lost: Callable[[Lock], object] | None = None,
     ) -> None:
         super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
+
+    def _caller(self) -> object:
+        try:
+            return asyncio.current_task() or super()._caller()
+        except RuntimeError:  # a thread without an event loop
+            return super()._caller()
 
     async def acquire(self, timeout: float | None = None) -> bool:
         """Wait for the lock. False after `timeout` seconds; 0 takes the lock only if it is free.
@@ -75,7 +82,8 @@ class Lock(BaseLock):
 
     async def release(self) -> bool:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        return await run(self._client, self._release(), self._abandon, shielded=True)
+        entry = self._entry
+        return await run(self._client, self._release(entry), abandoning(entry), shielded=True)
 
     async def wait_lost(self) -> bool:
         """Wait until the lock is lost. Returns False if it is released."""
@@ -93,11 +101,12 @@ class Lock(BaseLock):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await run(self._client, self._exit(), self._abandon, shielded=True)
+        entry = self._entry_of_block()
+        await run(self._client, self._exit(entry), abandoning(entry), shielded=True)
 
 
 class Election(BaseElection):
-    """Like kvorum.recipes.Election. The event loop calls `on_lost`."""
+    """Like kvorum.recipes.Election. The event loop calls `on_lost`, which may be `async`."""
 
     def __init__(
         self,
@@ -106,7 +115,7 @@ class Election(BaseElection):
         ttl: int = 60,
         *,
         lease: KeptLease | None = None,
-        on_lost: Callable[[Election], None] | None = None,
+        on_lost: Callable[[Election], object] | None = None,
     ) -> None:
         super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
@@ -117,7 +126,8 @@ class Election(BaseElection):
 
         Raises NotLeading: the lease ended while waiting.
         """
-        return await run(self._client, self._campaign(value, timeout), self._abandon)
+        entry = self._new_entry()
+        return await run(self._client, self._campaign(entry, value, timeout), entry.abandon)
 
     async def proclaim(self, value: Key) -> None:
         """Change the leader's value. Raises NotLeading."""
@@ -125,7 +135,8 @@ class Election(BaseElection):
 
     async def resign(self) -> None:
         """Give up the leadership. Does nothing if this candidate does not lead."""
-        await run(self._client, self._resign(), self._abandon, shielded=True)
+        entry = self._entry
+        await run(self._client, self._resign(entry), abandoning(entry), shielded=True)
 
     async def wait_lost(self) -> bool:
         """Wait until the leadership is lost. Returns False after a resignation."""
@@ -168,7 +179,8 @@ class Election(BaseElection):
 
     async def close(self) -> None:
         """Resign, or end a campaign."""
-        await run(self._client, self._close(), self._abandon, shielded=True)
+        entry = self._entry
+        await run(self._client, self._close(entry), abandoning(entry), shielded=True)
 
     async def __aenter__(self) -> Election:
         return self
@@ -206,12 +218,13 @@ class DoubleBarrier(BaseDoubleBarrier):
 
     async def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        return await run(self._client, self._enter(timeout), self._abandon)
+        entry = self._new_entry()
+        return await run(self._client, self._enter(entry, timeout), entry.abandon)
 
     async def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return await run(self._client, self._leave(timeout), self._abandon)
+        return await run(self._client, self._leave(timeout), abandoning(self._entry))
 
 
 class Counter(BaseCounter):

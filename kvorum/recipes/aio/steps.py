@@ -1,7 +1,8 @@
 """Runs a recipe with the asyncio client, and rolls it back when its task is cancelled.
 
 A cancellation never interrupts a write: the task waits for the response, up to the client's timeout, so that the recipe
-can undo the write. The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
+can undo the write. A recipe with an `undo`, which works in the background, waits only CANCEL_SECONDS for each step.
+The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
 During a write, it is raised in place of the next step. That next step must therefore not be a cleanup step: a recipe
 yields None before it starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the
 cleanup.
@@ -16,12 +17,15 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from kvorum.core.api import Request
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient
 from kvorum.recipes.steps import Blocking, Grant, NextPart, Pause, Step, Steps, WatchOnce
 
 __all__: list[str] = []
 
 T = TypeVar("T")
+
+CANCEL_SECONDS = 1.0
 
 
 async def run(
@@ -35,14 +39,14 @@ async def run(
       shielded: a cancellation does not stop the recipe, for recipes that only clean up.
     """
     try:
-        return await _run(client, steps, shielded)
+        return await _run(client, steps, shielded, None if undo is None else CANCEL_SECONDS)
     except BaseException:
         if undo is not None:
             undo()
         raise
 
 
-async def _run(client: AsyncClient, steps: Steps[T], shielded: bool) -> T:
+async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
     cancelled: asyncio.CancelledError | None = None
     resume: Callable[[Any], Step] = steps.send
     what: Any = None
@@ -67,7 +71,8 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool) -> T:
                 task = asyncio.get_running_loop().create_task(_do(client, step))
                 while not task.done():
                     try:
-                        await asyncio.wait([task])
+                        await asyncio.wait([task], timeout=None if cancelled is None else patience)
+                        task.cancel()  # if it is not done
                     except asyncio.CancelledError as stop:
                         cancelled = stop
                 what = task.result()
@@ -109,5 +114,5 @@ async def _do(client: AsyncClient, step: Step) -> Any:
                 except TimeoutError:
                     continue
                 except StopAsyncIteration:
-                    raise RuntimeError("this client is closed") from None
+                    raise ClientClosed() from None
     return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 from collections.abc import Callable, Mapping
 
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
@@ -27,6 +28,7 @@ class View(BaseView):
         self._changed = asyncio.Event()  # replaced after each change
         self._closed = False
         self._task: asyncio.Task[None] | None = None
+        self._untold: tuple[dict[bytes, bytes | None], int] = ({}, 0)
 
     async def start(self) -> None:
         """Read all keys and follow their changes. May be called once."""
@@ -37,6 +39,7 @@ class View(BaseView):
 
     async def _read(self) -> AsyncWatch:
         options = self._begin(await self._client.get_prefix_response(self._prefix))
+        await self._run_callbacks()
         responses = self._client.watch_prefix_response(self._prefix, **options)
         await responses.start()
         return responses
@@ -48,6 +51,7 @@ class View(BaseView):
                     async with responses:
                         async for response in responses:
                             self._follow(response)
+                            await self._run_callbacks()
                     return  # the client was closed
                 except Compacted:
                     responses = await self._reload()
@@ -62,6 +66,16 @@ class View(BaseView):
                 return await self._read()
             except (Unavailable, Ambiguous):
                 await asyncio.sleep(RETRY_SECONDS)
+
+    def _tell(self, changed: dict[bytes, bytes | None], revision: int) -> None:
+        self._untold = changed, revision
+
+    async def _run_callbacks(self) -> None:
+        changed, revision = self._untold
+        for callback in self._callbacks if changed else ():
+            if inspect.isawaitable(result := callback(changed)):
+                await result
+        self._notify(revision)
 
     def _notify(self, revision: int) -> None:
         self.revision = revision

@@ -7,6 +7,8 @@ import itertools
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -200,3 +202,89 @@ def test_the_responses_of_a_transaction_are_typed(client: kvorum.Client) -> None
     assert responses.delete(2).deleted == 0
     with pytest.raises(TypeError, match="operation 0 is not a get"):
         responses.get(0)
+
+
+def test_a_thread_that_lost_a_shared_lock_does_not_release_the_next_holder(client: kvorum.Client) -> None:
+    lock = Lock(client, "shared", TTL)
+    with ThreadPoolExecutor(1) as other:
+        with lock:
+            waiting = other.submit(lock.acquire)
+            client.delete(lock.key)
+            assert waiting.result(WAIT)
+            assert lock.wait_lost(WAIT)
+            assert not lock.is_acquired()
+            assert not client.transaction([lock.held])[0]
+        assert not client.lock("shared").acquire(0)
+        assert other.submit(lock.is_acquired).result()
+    assert lock.release(), "any thread may release it"
+
+
+def test_a_failed_repeat_of_a_campaign_keeps_the_leadership(client: kvorum.Client) -> None:
+    with Election(client, "repeated", TTL) as election:
+        assert election.campaign("v")
+        with pytest.raises(errors.KvorumError):
+            election.campaign(b"v" * (3 << 20))
+        assert election.leads
+        assert client.transaction([election.mandate])[0]
+
+
+def test_a_cancelled_campaign_does_not_end_the_next(cluster: Cluster) -> None:
+    async def main() -> None:
+        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client:
+            leader, election = (aio_recipes.Election(client, "again", TTL) for _ in range(2))
+            await leader.campaign("leader")
+            first = asyncio.create_task(election.campaign("first"))
+            while len(await client.get_prefix("again/")) < 2:
+                await asyncio.sleep(0.01)
+            first.cancel()
+            second = asyncio.create_task(election.campaign("second"))
+            await asyncio.wait([first])
+            await leader.resign()
+            assert await second
+            assert election.leads
+
+    asyncio.run(main())
+
+
+def test_async_callbacks_are_awaited(cluster: Cluster) -> None:
+    async def main() -> None:
+        told: asyncio.Queue[Any] = asyncio.Queue()
+        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client, asyncio.timeout(WAIT):
+            async with aio_recipes.Lock(client, "awaited", TTL, on_lost=told.put) as lock:
+                await client.delete(lock.key)
+                assert await told.get() is lock
+            async with aio_recipes.View(client, "awaited/", on_change=told.put) as view:
+                assert await view.wait((await client.put("awaited/k", "v")).header.revision)
+                assert told.get_nowait() == {b"k": b"v"}
+
+    asyncio.run(main())
+
+
+def test_a_forked_child_is_told_that_it_holds_nothing(client: kvorum.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    lease = client.lease(TTL)
+    with client.lock("forked") as lock, monkeypatch.context() as child:
+        child.setattr("kvorum.core.ending.os", SimpleNamespace(getpid=lambda: -1))
+        for ask in (lock.is_acquired, lock.wait_lost, lease.wait_lost):
+            with pytest.raises(RuntimeError, match="forked"):
+                ask()
+
+
+def test_closing_the_client_inside_a_block_does_not_replace_the_exception(client: kvorum.Client) -> None:
+    def program() -> None:
+        with client.lease(TTL), client.lock("closed/lock"), Election(client, "closed/election") as election:
+            election.campaign("v")
+            with Service(client, "closed").register("here"):
+                client.close()
+                sys.exit(0)
+
+    with pytest.raises(SystemExit):
+        program()
+
+
+def test_the_renewer_ends_when_idle_and_starts_again(client: kvorum.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.sync.renewer.IDLE_SECONDS", 0.01)
+    for _ in range(3):
+        with client.lock("idle") as lock:
+            client.delete(lock.key)
+            assert lock.wait_lost(WAIT)
+        eventually(lambda: not client._keeper.renewer.running)
