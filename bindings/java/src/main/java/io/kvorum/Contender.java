@@ -44,12 +44,11 @@ record Contender(Core core, Namespace namespace, long timeoutNanos, Keys queue, 
 
     private <R> CompletableFuture<R> start(ByteString value, long limitNanos, boolean waits,
             Function<QueueEntry, R> convert) {
-        Wait<R> wait = new Wait<>(core.loop, Arguments.nanos("ttl", Duration.ofSeconds(ttlSeconds)));
-        return core.loop.start(wait.future, () -> {
+        long deadline = core.loop.now() + limitNanos;
+        return new Wait<R>(this, wait -> core.loop.start(wait.future, () -> {
             QueueEntry entry = new QueueEntry(this, value, waits);
-            wait.supervise(entry::leave);
-            entry.ended.thenRun(wait::close);
-            return entry.acquire(limitNanos);
+            wait.use(entry);
+            return entry.acquire(Math.max(0, deadline - core.loop.now()));
         }, entry -> {
             if (entry != null && !entry.isHeld()) {
                 throw QueueEntry.lostWhileWaiting(); // The result has waited for a thread, or was held back.
@@ -59,6 +58,6 @@ record Contender(Core core, Namespace namespace, long timeoutNanos, Keys queue, 
             if (entry != null) {
                 entry.leave();
             }
-        });
+        })).start();
     }
 }

@@ -21,6 +21,7 @@ final class Core {
     final Watches watches;
     /** The entry that uses a key. Contenders that share a lease would have the same key, so they take turns. */
     final Map<ByteString, QueueEntry> entries = new HashMap<>();
+    final Waits waits = new Waits();
     final Set<Lease> leases = new LinkedHashSet<>();
     private boolean closing;
 
@@ -68,6 +69,7 @@ final class Core {
         renewals.abort();
         watches.abort();
         List.copyOf(leases).forEach(Lease::lose);
+        waits.abort();
     }
 
     /** Gives unfinished writes a second, frees the session, and waits for the I/O thread. */

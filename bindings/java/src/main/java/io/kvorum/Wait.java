@@ -1,5 +1,7 @@
 package io.kvorum;
 
+import com.google.protobuf.ByteString;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -16,26 +18,88 @@ import java.util.function.Function;
  * <p>The future and the stages derived from it form a tree. A stage is given up when a {@code get} on it times out or
  * is interrupted, or when it is cancelled. While no stage is wanted, the lock is held back, and after one TTL of that
  * the future fails and the lock is released. So a lock that reached the application is never taken from it.
+ *
+ * <p>A program that retries with new futures would always be behind its own given-up entries. So a new wait displaces
+ * them from its queue. Their futures may be between two polls: they stay pending, and queue again when the application
+ * returns to them. After that they yield only to the thread that started them, so others cannot starve them.
  */
 final class Wait<R> {
     final Stage<R> future = new Stage<>();
 
     private final Loop loop;
     private final long ttlNanos;
+    private final Waits waits;
+    private final ByteString queue;
+    private final Consumer<Wait<R>> enqueue;
+    private final Thread starter = Thread.currentThread();
+    /** Null before the wait has joined the queue, and while it is displaced. */
+    private QueueEntry entry;
+    private boolean wasDisplaced;
     private long wantedAt;
+    /** What happens when the application returns: the delivery of the lock, or joining the queue again. */
     private Runnable heldBack;
     /** Whether the future is about to complete, with the lock or as abandoned. */
     private boolean decided;
     private boolean closed;
 
-    Wait(Loop loop, long ttlNanos) {
-        this.loop = loop;
-        this.ttlNanos = ttlNanos;
+    /** {@code enqueue} starts an entry that completes the future, and passes it to {@link #use}. */
+    Wait(Contender contender, Consumer<Wait<R>> enqueue) {
+        this.enqueue = enqueue;
+        loop = contender.core().loop;
+        waits = contender.core().waits;
+        queue = contender.queue().key();
+        ttlNanos = Arguments.nanos("ttl", Duration.ofSeconds(contender.ttlSeconds()));
         wantedAt = loop.now();
     }
 
-    /** Checks the wait until it has ended, on the I/O thread. {@code leave} gives up its place or its lock. */
-    synchronized void supervise(Runnable leave) {
+    CompletableFuture<R> start() {
+        enqueue.accept(this);
+        return future;
+    }
+
+    /** The entry is about to join the queue. On the I/O thread. */
+    synchronized void use(QueueEntry joining) {
+        entry = joining;
+        if (!wasDisplaced) {
+            waits.makeRoom(queue, this);
+            future.whenDone(() -> loop.execute(() -> waits.remove(queue, this)));
+            supervise();
+        }
+        if (!future.isSettled()) {
+            waits.add(queue, this);
+        }
+        joining.ended.thenRun(() -> {
+            if (entry == joining) {
+                close();
+            }
+        });
+    }
+
+    /** Leaves the queue if the wait is given up, and returns whether it did. On the I/O thread. */
+    synchronized boolean yieldTo(Wait<?> newer) {
+        if (decided || closed || future.isSettled() || future.isWanted() || wasDisplaced && newer.starter != starter) {
+            return false;
+        }
+        QueueEntry leaving = entry;
+        entry = null;
+        wasDisplaced = true;
+        heldBack = this::rejoin;
+        leaving.leave();
+        return true;
+    }
+
+    private void rejoin() {
+        if (!future.isSettled()) {
+            try {
+                enqueue.accept(this);
+            } catch (IllegalStateException clientClosed) {
+                future.completeExceptionally(Errors.closed());
+            }
+        }
+    }
+
+    /** Checks the wait until it has ended, on the I/O thread. */
+    private synchronized void supervise() {
         if (!decided && !future.isSettled()) {
             if (future.isWanted()) {
                 wantedAt = loop.now();
@@ -43,10 +107,12 @@ final class Wait<R> {
             } else if (loop.now() - wantedAt >= ttlNanos) {
                 decided = true;
                 loop.callbacks.addResult(future, () -> future.completeExceptionally(abandonment()));
-                leave.run();
+                if (entry != null) {
+                    entry.leave();
+                }
                 return;
             }
-            loop.after(Math.min(ttlNanos / 4, Loop.SECOND), () -> supervise(leave));
+            loop.after(Math.min(ttlNanos / 4, Loop.SECOND), this::supervise);
         }
     }
 
@@ -54,7 +120,7 @@ final class Wait<R> {
         return new UnavailableException(Errors.CANCELLED, "the wait was abandoned: nobody waited for one TTL");
     }
 
-    /** The lock is gone, so nothing is held back any more. On the I/O thread. */
+    /** The lock or the client is gone, so nothing is held back any more. On the I/O thread. */
     synchronized void close() {
         closed = true;
         passOn();
@@ -106,6 +172,9 @@ final class Wait<R> {
         <V> void deliver(V value, Function<V, T> convert, Consumer<V> discard) {
             boolean late;
             synchronized (Wait.this) {
+                if (value != null && value != entry) {
+                    return; // The entry was displaced, and has left.
+                }
                 late = decided;
                 if (!late && !closed && !isSettled() && !isWanted()) {
                     heldBack = () -> deliver(value, convert, discard);

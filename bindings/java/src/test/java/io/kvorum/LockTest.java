@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.kvorum.proto.LeaseGrantResponse;
 import io.kvorum.proto.LeaseKeepAliveResponse;
+import io.kvorum.proto.LeaseRevokeRequest;
 import io.kvorum.proto.RangeResponse;
 import io.kvorum.proto.ResponseOp;
 import io.kvorum.proto.TxnRequest;
@@ -27,6 +28,7 @@ import org.junit.jupiter.api.Test;
 /** Locks whose steps are interrupted at chosen points. The node grants a longer TTL than the one asked for. */
 class LockTest extends WithFakeNode {
     private static final Duration TTL = Duration.ofSeconds(1);
+    private static final Duration LONG_TTL = Duration.ofSeconds(600);
     private static final TxnResponse FIRST = TxnResponse.newBuilder().setSucceeded(true).setHeader(header(5))
             .addResponses(ResponseOp.newBuilder().setResponseRange(RangeResponse.getDefaultInstance())).build();
 
@@ -65,7 +67,7 @@ class LockTest extends WithFakeNode {
     private List<CompletableFuture<Lock>> grantAfter(List<Consumer<CompletableFuture<Lock>>> ways) {
         List<CompletableFuture<Lock>> locks = new ArrayList<>();
         for (Consumer<CompletableFuture<Lock>> way : ways) {
-            CompletableFuture<Lock> lock = client.lock("name", TTL);
+            CompletableFuture<Lock> lock = client.lock("name" + leases, TTL);
             locks.add(lock);
             grant(++leases);
             node.reply(node.expect(Method.TXN), FIRST);
@@ -104,6 +106,68 @@ class LockTest extends WithFakeNode {
         assertEquals(3, received.size());
         kept.forEach(each -> received.add(each.join()));
         assertTrue(received.stream().allMatch(Lock::isHeld));
+    }
+
+    /** Grants the lease of a wait, which is then given up and becomes first. */
+    private void giveUp(CompletableFuture<?> wait, long lease) {
+        grant(lease);
+        node.reply(node.expect(Method.TXN), FIRST);
+        FakeNode.Request last = node.expect(Method.TXN);
+        timeOut(wait);
+        node.reply(last, FIRST);
+    }
+
+    private void expectRevocation(long lease) {
+        FakeNode.Request request = node.expect(Method.LEASE_REVOKE);
+        assertEquals(lease, request.record().parse(LeaseRevokeRequest.parser()).getID());
+        node.reply(request, DONE);
+    }
+
+    @Test
+    void retryDisplacesTheWaitThatWasGivenUp() {
+        CompletableFuture<Lock> first = client.lock("name", LONG_TTL);
+        giveUp(first, 1);
+        CompletableFuture<Leadership> second = client.election("name").campaign("v", LONG_TTL);
+        expectRevocation(1);
+        giveUp(second, 2);
+        CompletableFuture<Leadership> third = client.election("name").campaign("v", LONG_TTL);
+        expectRevocation(2);
+        grant(3);
+        letIn();
+        assertTrue(third.join().isHeld());
+        CompletableFuture<?> both = CompletableFuture.allOf(first, second);
+        client.close();
+        failure(KvorumException.class, both);
+    }
+
+    @Test
+    void displacedWaitQueuesAgainWhenPolledAndThenKeepsItsPlace() {
+        CompletableFuture<Lock> polled = client.lock("name", LONG_TTL);
+        giveUp(polled, 1);
+        client.lock("name", LONG_TTL);
+        expectRevocation(1);
+        node.expect(Method.LEASE_GRANT);
+        timeOut(polled);
+        giveUp(polled, 2);
+        CompletableFuture.runAsync(() -> client.lock("name", LONG_TTL)).join();
+        node.expect(Method.LEASE_GRANT);
+        assertTrue(polled.join().isHeld());
+        assertEquals("name/2", polled.join().key().toStringUtf8());
+    }
+
+    @Test
+    void retryOnTheSameLeaseGetsTheKey() {
+        Lease lease = lease();
+        CompletableFuture<Lock> givenUp = client.lock("name", lease);
+        FakeNode.Request put = node.expect(Method.TXN);
+        timeOut(givenUp);
+        CompletableFuture<Lock> retry = client.lock("name", lease);
+        client.get("k");
+        node.expect(Method.RANGE);
+        node.reply(put, FIRST);
+        node.reply(expectDeletion(), FIRST);
+        letIn();
+        assertTrue(retry.join().isHeld());
     }
 
     @Test
