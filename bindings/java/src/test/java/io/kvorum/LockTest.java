@@ -171,6 +171,32 @@ class LockTest extends WithFakeNode {
     }
 
     @Test
+    void pollingForALossKeepsFewFutures() {
+        Lease lease = lease();
+        CompletableFuture<Lock> wait = client.lock("name", lease);
+        letIn();
+        Lock lock = wait.join();
+        CompletableFuture<Void> kept = lock.lost();
+        lock.lost().cancel(false);
+        CompletableFuture<Void> polled = lock.lost();
+        assertFalse(polled.isDone());
+        CompletableFuture<?> combined = CompletableFuture.anyOf(polled, new CompletableFuture<>());
+        for (int i = 0; i < 100; i++) {
+            lock.lost().cancel(false);
+        }
+        for (int i = 0; i < 100; i++) {
+            assertFalse(lock.lost().isDone());
+            lock.lost().getNow(null);
+            assertThrows(TimeoutException.class, () -> lock.lost().get(0, TimeUnit.SECONDS));
+        }
+        assertTrue(lock.entry.loss.size() < 10);
+        CompletableFuture<Void> reused = lock.lost();
+        lease.revoke();
+        CompletableFuture.allOf(kept, combined, reused).join();
+        assertTrue(lock.lost().isDone());
+    }
+
+    @Test
     void deletionWaitsForThePutAndIsRepeatedBeforeTheKeyIsUsedAgain() {
         node.sessions = true;
         Lease lease = lease();
