@@ -42,13 +42,16 @@ export function choice<T>(name: string, value: string, choices: Record<string, T
   throw invalid(name, `one of ${Object.keys(choices).join(", ")}`, value);
 }
 
-/** A lease, or its ID. */
-export type LeaseRef = bigint | { readonly id: bigint };
+/** A lease, or its ID. An ID can be the decimal string that JSON.stringify writes. */
+export type LeaseRef = bigint | string | { readonly id: bigint } | { readonly id: string };
+
+const DECIMAL = /^(0|-?[1-9]\d{0,18})$/;
 
 export function leaseId(lease: LeaseRef): bigint {
-  const id = typeof lease === "object" && lease !== null ? lease.id : lease;
+  const given = typeof lease === "object" && lease !== null ? lease.id : lease;
+  const id = typeof given === "string" && DECIMAL.test(given) ? BigInt(given) : given;
   if (typeof id === "bigint" && BigInt.asIntN(64, id) === id) return id;
-  throw invalid("lease", "a lease or a signed 64-bit bigint", lease);
+  throw invalid("lease", "a lease, or a signed 64-bit ID as a bigint or decimal string", lease);
 }
 
 /** Rejects misspelled options, which would otherwise change the meaning of a request silently. */

@@ -43,7 +43,10 @@ export class Leases {
   }
 
   /** Grants a lease of at least `ttl` seconds. By default, the cluster chooses the ID. */
-  async grant(ttl: number, options: CallOptions & { id?: bigint } = {}): Promise<{ id: bigint; ttl: number }> {
+  grant(ttl: number, options?: CallOptions & { id?: bigint }): Promise<{ id: bigint; ttl: number }>;
+  /** The ID can also be the decimal string that JSON.stringify writes. */
+  grant(ttl: number, options: CallOptions & { id?: bigint | string }): Promise<{ id: bigint; ttl: number }>;
+  async grant(ttl: number, options: CallOptions & { id?: bigint | string } = {}): Promise<{ id: bigint; ttl: number }> {
     checkOptions(options, ["id", ...CALL_OPTIONS]);
     const request = { TTL: integer("ttl", ttl), ID: leaseId(options.id ?? 0n) };
     const { ID, TTL } = await this.#channel.call(methods.leaseGrant, request, options);

@@ -75,41 +75,45 @@ export const op = {
   },
   txn(nested: Txn): Operation {
     if (!(nested instanceof Txn)) throw invalid("a nested transaction", "made by client.txn()", nested);
-    return new Operation({ requestTxn: nested.request });
+    return new Operation({ requestTxn: Txn.message(nested) });
   },
 };
 
 /** Builds a transaction. Each method adds to it. There is no `then`, because `await` would call it. */
 export class Txn {
   readonly #channel: Caller;
-  /** @internal */
-  request: pb.TxnRequest = { compare: [], success: [], failure: [] };
+  #request: pb.TxnRequest = { compare: [], success: [], failure: [] };
 
   /** @internal */
   constructor(channel: Caller) {
     this.#channel = channel;
   }
 
+  /** @internal */
+  static message(this: void, txn: Txn): pb.TxnRequest {
+    return txn.#request;
+  }
+
   if(...comparisons: Comparison[]): this {
-    this.request = { ...this.request, compare: this.request.compare.concat(comparisons.map(Comparison.message)) };
+    this.#request = { ...this.#request, compare: this.#request.compare.concat(comparisons.map(Comparison.message)) };
     return this;
   }
 
   /** Adds operations that run if all comparisons hold. */
   do(...operations: Operation[]): this {
-    this.request = { ...this.request, success: this.request.success.concat(operations.map(Operation.message)) };
+    this.#request = { ...this.#request, success: this.#request.success.concat(operations.map(Operation.message)) };
     return this;
   }
 
   /** Adds operations that run otherwise. */
   else(...operations: Operation[]): this {
-    this.request = { ...this.request, failure: this.request.failure.concat(operations.map(Operation.message)) };
+    this.#request = { ...this.#request, failure: this.#request.failure.concat(operations.map(Operation.message)) };
     return this;
   }
 
   async commit(options: CallOptions = {}): Promise<TxnResult> {
     checkOptions(options, CALL_OPTIONS);
-    const readOnly = [...this.request.success, ...this.request.failure].every((each) => each.requestRange);
-    return txnResult(await this.#channel.call(readOnly ? methods.readOnlyTxn : methods.txn, this.request, options));
+    const readOnly = [...this.#request.success, ...this.#request.failure].every((each) => each.requestRange);
+    return txnResult(await this.#channel.call(readOnly ? methods.readOnlyTxn : methods.txn, this.#request, options));
   }
 }

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, compare, prefix } from "../src";
+import { Client, compare, op, prefix } from "../src";
+import { leaseId } from "../src/arguments";
+import { serializable } from "../src/results";
 import { reachable } from "../src/transport/addresses";
 import { setUp } from "./fake-node";
 
@@ -36,6 +38,22 @@ test("bad arguments name their cause, and nothing is sent", async (t) => {
   assert.throws(() => compare.value("k", wrong("=="), ""), /operator must be/);
   assert.throws(() => client.txn().do(wrong(compare.value("k", "=", ""))), /operation must be/);
   assert.deepEqual(a.inbox, []);
+});
+
+test("a lease ID is accepted as JSON.stringify writes it", () => {
+  for (const id of [0n, 5n, -5n, 2n ** 63n - 1n, -(2n ** 63n)]) {
+    const parsed = JSON.parse(JSON.stringify(serializable({ id }))) as { id: string };
+    assert.equal(leaseId(parsed), id);
+    assert.equal(leaseId(parsed.id), id);
+  }
+  for (const id of ["", " 5", "5\n", "05", "0x5", "5n", "1e3", "1.0", "-", String(2n ** 63n)])
+    assert.throws(() => leaseId(id), /lease must be/);
+});
+
+test("JSON.stringify accepts an uncommitted transaction", async (t) => {
+  const { client } = await setUp(t);
+  const txn = client.txn().if(compare.lease("k", "=", "5"));
+  assert.equal(JSON.stringify(txn.do(op.range("k")).else(op.txn(client.txn().do(op.range("k"))))), "{}");
 });
 
 test("the end of a prefix", () => {
