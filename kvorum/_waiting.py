@@ -3,9 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 
 from kvorum.core.ending import Ending
+
+
+def _enter_child() -> None:
+    Ending.process = object()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_enter_child)
 
 
 def wait(ending: Ending, timeout: float | None) -> None:

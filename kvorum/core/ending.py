@@ -1,12 +1,12 @@
 """The end of a lease or of a lock: an event that happens once.
 
-It takes no mutex, so any thread or signal handler may use it at any moment.
+It takes no mutex, so any thread or signal handler may use it at any moment. Pure.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
+from typing import ClassVar
 
 
 class ClientClosed(RuntimeError):
@@ -19,14 +19,17 @@ class ClientClosed(RuntimeError):
 class Ending:
     """Something is either lost or given up, whichever is reported first."""
 
+    process: ClassVar[object] = object()
+    """Stands for the running process. kvorum/_waiting.py replaces it in a forked child."""
+
     def __init__(self) -> None:
         self._reports: list[bool] = []
         self._listeners: dict[Callable[[], object], None] = {}
-        self._pid = os.getpid()
+        self._process = Ending.process
 
     def check_process(self) -> None:
         """Raises RuntimeError in a forked child, where no thread reports the end."""
-        if self._pid != os.getpid():
+        if self._process is not Ending.process:
             raise RuntimeError("this lease or lock was taken before the process forked, so the child does not hold it")
 
     @property

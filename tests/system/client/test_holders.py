@@ -8,7 +8,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -263,7 +262,7 @@ def test_async_callbacks_are_awaited(cluster: Cluster) -> None:
 def test_a_forked_child_is_told_that_it_holds_nothing(client: kvorum.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     lease = client.lease(TTL)
     with client.lock("forked") as lock, monkeypatch.context() as child:
-        child.setattr("kvorum.core.ending.os", SimpleNamespace(getpid=lambda: -1))
+        child.setattr("kvorum.core.ending.Ending.process", object())
         for ask in (lock.is_acquired, lock.wait_lost, lease.wait_lost):
             with pytest.raises(RuntimeError, match="forked"):
                 ask()
