@@ -124,7 +124,7 @@ class Watcher:
             self._login.refused(refused)
         hello = await self._client.hello(timeout=timeout)
         token = self._login.token if self._login is not None else b""
-        self._channel.learn(hello, self._calls.address, others=self._discover, token=token)
+        self._channel.learn(hello, self._calls.address, others=self._discover, token=token, replaces=refused)
 
     def _deliver(self) -> None:
         deliveries = self._channel.deliveries

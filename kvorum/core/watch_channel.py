@@ -149,13 +149,23 @@ class WatchChannel:
         """Whether the client must call learn()."""
         return self.needs_endpoints or self.refused_token is not None
 
-    def learn(self, hello: pb.HelloResponse, via: str, *, others: bool = True, token: bytes = b"") -> None:
+    def learn(
+        self,
+        hello: pb.HelloResponse,
+        via: str,
+        *,
+        others: bool = True,
+        token: bytes = b"",
+        replaces: bytes | None = None,
+    ) -> None:
         """Learn the watch endpoints from a response to Hello, which came over `via`. With `others`, include the other
-        members' endpoints. `token` is the client's auth token, empty without a user."""
+        members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
+        `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
         self._cluster = hello.header.cluster_id
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
-        self.refused_token = None
+        if token != self.refused_token or token == replaces:
+            self.refused_token = None
         if token != self._token:
             self._token = token
             if self.current is not None and self.current.phase is Phase.READY:

@@ -155,8 +155,8 @@ class WatchThread:
 
     def _start(self, timeout: float) -> None:
         if self._channel.needs_hello:
-            answer = self._hello(timeout, self._channel.refused_token)
-            self._command(lambda _: self._learn(*answer))
+            learn = self._ask_hello(timeout)
+            self._command(lambda _: learn())
         if self._closed:
             raise ClientClosed()
         self._worker.start(self._run)
@@ -238,12 +238,15 @@ class WatchThread:
                 self._check_at = monotonic() + HELLO_SECONDS
             return
         try:
-            self._learn(*self._hello(HELLO_SECONDS, channel.refused_token))
+            self._ask_hello(HELLO_SECONDS)()
         except errors.Refused as refusal:
             channel.refuse(refusal)
         except KvorumError:
             pass
         self._hello_at = monotonic() + HELLO_SECONDS
 
-    def _learn(self, hello: pb.HelloResponse, via: str, token: bytes) -> None:
-        self._channel.learn(hello, via, others=self._discover, token=token)
+    def _ask_hello(self, timeout: float) -> Callable[[], None]:
+        """Send Hello, from any thread. The watch thread must call the result."""
+        refused = self._channel.refused_token
+        hello, via, token = self._hello(timeout, refused)
+        return lambda: self._channel.learn(hello, via, others=self._discover, token=token, replaces=refused)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +14,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.core.endpoints import BACKOFF_MAX
 from kvorum.core.watch import State, Watch
+from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_routes import LEADERLESS_SECONDS
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.queue import EntryLost, QueueEntry
@@ -173,3 +175,14 @@ def test_other_errors_and_the_timeout_end_the_wait(error: type[errors.KvorumErro
     next(steps)
     with pytest.raises(error):
         steps.throw(error())
+
+
+def test_a_hello_from_before_a_refusal_does_not_count_as_a_new_login() -> None:
+    harness = Harness()
+    core = harness.core = WatchChannel(Random(0), has_user=True)
+    core.learn(harness.hello, "tcp://n1:1", token=b"old")
+    harness.close(harness.live(Watch(b"k")), errors.InvalidAuthToken())
+    core.learn(harness.hello, "tcp://n1:1", token=b"old")
+    assert core.needs_hello
+    core.learn(harness.hello, "tcp://n1:1", token=b"old", replaces=b"old")
+    assert not core.needs_hello, "a login may return the same token"
