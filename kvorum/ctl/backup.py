@@ -1,4 +1,4 @@
-"""The `backup` group, with `backup run` and `backup list`. kvorum/backup_agent/ does the work."""
+"""The `backup` group, with `backup run`. kvorum/backup_agent/ does the work."""
 
 from __future__ import annotations
 
@@ -9,23 +9,22 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from datetime import UTC, datetime
 
 import click
 
 from kvorum import errors
 from kvorum.backup import encryption
-from kvorum.backup.archive import Archive, Catalogue, Chain
+from kvorum.backup.archive import Archive
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
 from kvorum.backup_agent import agent, metrics
 from kvorum.backup_agent.service import Service
 from kvorum.backup_agent.source import ClusterSource
-from kvorum.ctl import go_format
 from kvorum.ctl.backup_keygen import keygen
-from kvorum.ctl.backup_options import archive_errors, opened
+from kvorum.ctl.backup_list import list_chains
+from kvorum.ctl.backup_options import archive_errors
 from kvorum.ctl.backup_verify import verify
-from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
 
 PROBE_SECONDS = 1.0
@@ -125,81 +124,6 @@ def _logging() -> Iterator[None]:
         agent.log.removeHandler(handler)
 
 
-@backup.command("list", cls=Command, short_help="Lists what an archive can restore")
-@click.argument("location", metavar="ARCHIVE")
-@click.option("--age-identity", multiple=True, hidden=True, expose_value=False)
-@with_settings
-def list_chains(settings: Settings, location: str) -> None:
-    """Prints one line for each snapshot in ARCHIVE, with the revisions and times that can be restored from it. Needs
-    neither a cluster nor a private key. Fails if a piece is missing or truncated; `backup verify` also finds altered
-    ones."""
-    printer = settings.printer()
-    printer.refuse("protobuf", "fields")
-    with opened(location) as archive:
-        catalogue = archive.catalogue()
-    if printer.format == "json":
-        print(go_format.dumps(_as_json(catalogue)))
-    elif catalogue.chains:
-        header = ["history", "cluster id", "revisions", "from", "to", "snapshot", "changes", "state"]
-        print(go_format.table(header, [_row(chain) for chain in catalogue.chains]).rstrip("\n"))
-        end = catalogue.chains[-1].end
-        print(f"Newest restorable point: revision {end.revision} at {_time(end.time)}, {_age(end.time)} s ago")
-    for damage in catalogue.damage:
-        good = damage.last_good
-        warn(f"{damage}; the last good point before it is revision {good.revision}" if good else str(damage))
-    if catalogue.damage:
-        raise Failure(Exit.ERROR, f"the archive {archive.location} is damaged")
-
-
-def _row(chain: Chain) -> list[str]:
-    snapshot = chain.snapshot
-    return [
-        str(chain.generation),
-        f"{snapshot.cluster_id:x}",
-        f"{snapshot.point.revision} to {chain.end.revision}",
-        _time(snapshot.point.time),
-        _time(chain.end.time),
-        go_format.size(snapshot.size),
-        go_format.size(chain.change_bytes),
-        ("broken" if chain.broken else "complete") + (", encrypted" if snapshot.encrypted else ""),
-    ]
-
-
-def _as_json(catalogue: Catalogue) -> dict[str, object]:
-    chains = [
-        {
-            "history": chain.generation,
-            "cluster_id": f"{chain.snapshot.cluster_id:x}",
-            "snapshot": chain.snapshot.name,
-            "encrypted": chain.snapshot.encrypted,
-            "first_revision": chain.snapshot.point.revision,
-            "last_revision": chain.end.revision,
-            "first_time": _time(chain.snapshot.point.time),
-            "last_time": _time(chain.end.time),
-            "snapshot_bytes": chain.snapshot.size,
-            "segments": chain.segments,
-            "change_bytes": chain.change_bytes,
-            "broken": chain.broken is not None,
-        }
-        for chain in catalogue.chains
-    ]
-    damage = [
-        {"name": each.name, "problem": each.reason, "last_good_revision": each.last_good and each.last_good.revision}
-        for each in catalogue.damage
-    ]
-    end = catalogue.chains[-1].end if chains else None
-    newest = end and {"revision": end.revision, "time": _time(end.time), "age_seconds": _age(end.time)}
-    return {"newest": newest, "chains": chains, "damage": damage}
-
-
-def _time(seconds: float) -> str:
-    """With milliseconds, so that the ends of a range can be given to --to-time."""
-    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
-def _age(seconds: float) -> float:
-    return round(time.time() - seconds, 1)
-
-
+backup.add_command(list_chains)
 backup.add_command(verify)
 backup.add_command(keygen)
