@@ -22,20 +22,10 @@ from kvorum.backup.chains import Linker, between
 from kvorum.backup.layout import ArchiveError as ArchiveError
 from kvorum.backup.layout import DamagedPiece as DamagedPiece
 from kvorum.backup.layout import Head, History, Position, RecordedHash, Segment, SegmentBody, Snapshot
+from kvorum.backup.layout import Index as Index
 from kvorum.backup.objects import ObjectMissing, Store
 
 READ_AHEAD_SEGMENTS = 8
-
-
-class Index(NamedTuple):
-    """The archive without its segments."""
-
-    snapshots: list[Snapshot]
-    """Oldest first. Their files exist and have the right size."""
-    heads: dict[History, Head]
-    damage: list[DamagedPiece]
-    generation: int
-    """The newest one that has had a snapshot, or 0."""
 
 
 class Catalogue(NamedTuple):
@@ -69,10 +59,11 @@ class Archive:
     # ---- listing
 
     def index(self) -> Index:
-        heads, damage, generation = {}, [], 0
+        heads, damage, generation, times = {}, [], 0, {}
         for stored in self.store.list(layout.HEADS):
             if history := layout.parse_head_name(stored.name):
                 generation = max(generation, history.generation)
+                times[stored.name] = stored.modified
                 try:
                     heads[history] = layout.decode_head(stored.name, self._read(stored.name))
                 except DamagedPiece as error:
@@ -81,6 +72,7 @@ class Archive:
         for stored in self.store.list(layout.SNAPSHOTS):
             if stored.name.endswith(".json") and (named := layout.parse_snapshot_name(stored.name)):
                 generation = max(generation, named[0].generation)
+                times[stored.name] = stored.modified
                 try:
                     snapshots.append(layout.decode_manifest(stored.name, named[0], self._read(stored.name)))
                 except DamagedPiece as error:
@@ -96,7 +88,7 @@ class Archive:
             elif snapshot.manifest in sizes:
                 damage.append(DamagedPiece(snapshot.name, "is missing"))
         complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point, snapshot.name))
-        return Index(complete, heads, damage, generation)
+        return Index(complete, heads, damage, generation, times)
 
     def catalogue(self) -> Catalogue:
         """Raises ArchiveError if there is no trace of a backup."""
@@ -129,7 +121,7 @@ class Archive:
         """The segments that end at or after `start`, each with the damage that its size shows."""
         prefix = layout.segments_prefix(history)
         for stored in self.store.list(prefix, after=f"{prefix}{start}"):
-            if segment := layout.parse_segment_name(stored.name):
+            if segment := layout.parse_segment_name(stored.name, stored.modified):
                 intact = stored.size == segment.size
                 yield segment, None if intact else layout.wrong_size(segment.name, stored.size, segment.size)
 

@@ -17,6 +17,8 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvorum import etcd_pb2 as pb
@@ -120,6 +122,8 @@ class Segment(NamedTuple):
     first: bool
     """The writer began here without the earlier changes, so a gap before this segment is not damage."""
     size: int
+    stored: float | None = None
+    """When it was written, by the storage's clock."""
 
 
 class SegmentBody(NamedTuple):
@@ -141,6 +145,19 @@ class RecordedHash(NamedTuple):
     revision: int
     compact_revision: int
     hash: int
+
+
+class Index(NamedTuple):
+    """The archive without its segments."""
+
+    snapshots: list[Snapshot]
+    """Oldest first. Their files exist and have the right size."""
+    heads: dict[History, Head]
+    damage: list[DamagedPiece]
+    generation: int
+    """The newest one that has had a snapshot, or 0."""
+    stored: Mapping[str, float] = MappingProxyType({})
+    """When each manifest and head was written, by the storage's clock."""
 
 
 def restored_id(history: History, snapshot_id: int) -> int:
@@ -229,12 +246,12 @@ def encode_segment(history: History, after: Position, end: Point, first: bool, b
     return f"{stem}-{_checksum(stem, data)}.seg", data
 
 
-def parse_segment_name(name: str) -> Segment | None:
+def parse_segment_name(name: str, stored: float | None = None) -> Segment | None:
     found = _SEGMENT.fullmatch(name)
     if not found:
         return None
     end = Point(_position(found, 3), int(found[9]) / 1000)
-    return Segment(name, _history(found), _position(found, 6), end, found[10] == "first", int(found[11]))
+    return Segment(name, _history(found), _position(found, 6), end, found[10] == "first", int(found[11]), stored)
 
 
 def decode_segment(segment: Segment, data: bytes) -> SegmentBody:
