@@ -1,43 +1,41 @@
-"""Points in time on the command line, as seconds since the epoch."""
+"""Points in time on the command line, as seconds since the epoch (docs/history.md#times-and-durations)."""
 
 from __future__ import annotations
 
 import re
+import sys
 import time
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 
 import click
 
-from kvorum._durations import nanoseconds
+from kvorum import _durations
+from kvorum._cli import dates
 
-HELP = "RFC 3339, a local time such as '2026-12-26 14:05', or an age such as 10m or 2d12h"
+HELP = "a time such as '2026-12-26 14:05 UTC', 09:14:39 or @1798286400, or an age such as '10m ago'"
 
+_LENGTH_MAX = 200
 _YEAR_9999 = 253_370_764_800
 """Any earlier time can be shown in every time zone."""
-_DATE_AND_TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]+)?)? ?(Z|[+-][0-9]{2}:?[0-9]{2})?"
+_EPOCH_UNITS = {13: 10**3, 16: 10**6, 19: 10**9}
+"""Milliseconds, microseconds and nanoseconds, by their number of digits."""
 
 
 def parse(text: str, now: float | None = None) -> float:
-    """The time that `text` names. An age counts back from `now`, by default from the present.
+    """The time that `text` names. Ages and times of day are relative to `now`, by default to the present.
 
     Raises:
-      ValueError: `text` has another form, is before 1970 or after 9998, or is a local time that a clock change repeats
-        or skips.
+      ValueError: `text` is no time, is ambiguous, or is before 1970 or after 9998.
     """
-    text = text.strip()
-    if (age := nanoseconds(text, days=True)) is not None:
-        seconds = (time.time() if now is None else now) - age / 1e9
-    elif re.fullmatch(_DATE_AND_TIME, text.upper()):
-        try:
-            moment = datetime.fromisoformat(re.sub(" (?=[Z+-])", "", text.upper()))
-            seconds, other = moment.timestamp(), moment.replace(fold=1).timestamp()
-        except (ValueError, OverflowError) as error:
-            raise ValueError(f"{text!r} is not a time: {error}") from None
-        if seconds != other:
-            raise ValueError(f"a clock change repeats or skips the local time {text!r}: add an offset such as +01:00")
-    else:
-        raise ValueError(f"{text!r} is not a time: expected {HELP}")
+    if len(text) > _LENGTH_MAX:
+        raise ValueError(f"{text[:40]!r}... is not a time: it has more than {_LENGTH_MAX} characters")
+    try:
+        seconds = _instant(" ".join(text.split()).strip("\"' "), time.time() if now is None else now)
+    except dates.NoDate:
+        raise ValueError(f"{text!r} is not a time: expected {HELP}") from None
+    except ValueError as error:
+        raise ValueError(f"{text!r} {error}") from None
     if seconds <= 0:
         raise ValueError(f"{text!r} is before 1970")
     if seconds >= _YEAR_9999:
@@ -45,9 +43,38 @@ def parse(text: str, now: float | None = None) -> float:
     return seconds
 
 
+def _instant(text: str, now: float) -> float:
+    if text.lower() == "now":
+        return now
+    if number := re.fullmatch(r"(@?)([0-9]+)(?:[.,]([0-9]+))?", text):
+        if not number[1]:
+            raise ValueError(f"is not a time, but a number: write @{text} for Unix time, or an age such as {text}m")
+        return float(f"{number[2]}.{number[3] or 0}") / _EPOCH_UNITS.get(len(number[2]), 1)
+    try:
+        return now - _durations.seconds(re.sub(r"(?i)^(now ?)?- ?| ago$", "", text))
+    except _durations.NoDuration:
+        return dates.instant(text, now)
+
+
 def show(seconds: float) -> str:
     """RFC 3339 in the local time zone, in whole seconds. parse() accepts it."""
-    return datetime.fromtimestamp(int(seconds)).astimezone().isoformat().replace("+00:00", "Z")
+    return _local(int(seconds), "seconds")
+
+
+def describe(seconds: float, now: float | None = None) -> str:
+    """The instant with its offset and its age, such as `2026-12-26T13:05:00+01:00 (10m ago)`. parse() accepts it."""
+    age = (time.time() if now is None else now) - seconds
+    distance = f"{_durations.show(age)} ago" if age >= 0 else f"{_durations.show(-age)} from now"
+    return f"{_local(seconds, 'milliseconds' if seconds % 1 else 'seconds')} ({distance})"
+
+
+def announce(flag: str, seconds: float) -> None:
+    """Tell the user, on stderr, which instant the value of `flag` was taken for."""
+    print(f"{flag} is {describe(seconds)}", file=sys.stderr, flush=True)
+
+
+def _local(seconds: float, precision: str) -> str:
+    return datetime.fromtimestamp(seconds, UTC).astimezone().isoformat(timespec=precision).replace("+00:00", "Z")
 
 
 class Time(click.ParamType[float]):

@@ -19,8 +19,7 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from kvorum import errors
-from kvorum._durations import nanoseconds
+from kvorum import _durations, errors
 from kvorum.core.endpoints import DEFAULT_PORT
 from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
@@ -159,18 +158,22 @@ class Revision(click.ParamType[int]):
 
 
 class Duration(click.ParamType[float]):
+    """A positive duration in seconds, in Go's syntax or as people write it: 1m30s, 30days."""
+
     name = "duration"
-    days = False
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
-        found = nanoseconds(str(value), days=self.days)
-        if found is None:
+        try:
+            found = _durations.seconds(str(value))
+        except _durations.NoDuration:
             self.fail(f"{value!r} is not a duration like 5s, 250ms or 1m30s", param, ctx)
+        except ValueError as error:
+            self.fail(f"{value!r} {error}", param, ctx)
         if found <= 0:
             self.fail(f"{value!r} is not positive", param, ctx)
-        return found / 1e9
+        return found
 
 
 class Endpoints(click.ParamType[list[str]]):

@@ -74,7 +74,7 @@ def test_durations_are_read_as_go_reads_them(written: str, seconds: float) -> No
     assert Duration().convert(written, None, None) == pytest.approx(seconds)
 
 
-@pytest.mark.parametrize("bad", ["", "5", "s", "5 s", "5x", "5s5", "-5s", "1..5s", "1d"])
+@pytest.mark.parametrize("bad", ["", "5", "s", "5x", "5s5", "-5s", "1..5s", "P", "5s and"])
 def test_a_malformed_duration_is_refused(bad: str) -> None:
     with pytest.raises(click.BadParameter, match="not a duration"):
         Duration().convert(bad, None, None)
