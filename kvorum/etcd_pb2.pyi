@@ -1318,14 +1318,22 @@ class RevisionTimeRequest(_message.Message):
     def __init__(self, revisions: _Optional[_Iterable[int]] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class RevisionTimeResponse(_message.Message):
-    __slots__ = ("header", "times_ms", "revision")
+    __slots__ = ("header", "times_ms", "revision", "earliest_revision", "latest_revision", "overruled", "now_ms")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     TIMES_MS_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    LATEST_REVISION_FIELD_NUMBER: _ClassVar[int]
+    OVERRULED_FIELD_NUMBER: _ClassVar[int]
+    NOW_MS_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     times_ms: _containers.RepeatedScalarFieldContainer[int]
     revision: int
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., times_ms: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ...) -> None: ...
+    earliest_revision: int
+    latest_revision: int
+    overruled: bool
+    now_ms: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., times_ms: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ..., earliest_revision: _Optional[int] = ..., latest_revision: _Optional[int] = ..., overruled: bool = ..., now_ms: _Optional[int] = ...) -> None: ...
 
 class Endpoint(_message.Message):
     __slots__ = ("member_id", "name", "native", "watch")

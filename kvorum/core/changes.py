@@ -44,7 +44,8 @@ def revision_times(revisions: Iterable[int], *, timeout: float | None = None) ->
 
 
 def revision_at(time: float, *, timeout: float | None = None) -> Request[int | None]:
-    """The last revision that was made at or before a Unix time in seconds, or None if that is unknown.
+    """The last revision that was made at or before a Unix time in seconds, or None if that is unknown, or uncertain
+    because a clock was wrong.
 
     Raises:
       Refused: with the code UNIMPLEMENTED, if the member runs an older release.
@@ -53,5 +54,13 @@ def revision_at(time: float, *, timeout: float | None = None) -> Request[int | N
     def read(reply: bytes) -> int | None:
         return pb.RevisionTimeResponse.FromString(reply).revision or None
 
-    request = pb.RevisionTimeRequest(time_ms=int(time * 1000)).SerializeToString()
-    return Request(Method.REVISION_TIME, request, read, True, timeout)
+    return Request(Method.REVISION_TIME, _time_request(time), read, True, timeout)
+
+
+def locate_time(time: float, *, timeout: float | None = None) -> Request[pb.RevisionTimeResponse]:
+    """Like `revision_at`, but returns the whole response, which says how certain the revision is."""
+    return Request(Method.REVISION_TIME, _time_request(time), pb.RevisionTimeResponse.FromString, True, timeout)
+
+
+def _time_request(time: float) -> bytes:
+    return pb.RevisionTimeRequest(time_ms=int(time * 1000)).SerializeToString()
