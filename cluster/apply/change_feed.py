@@ -70,10 +70,8 @@ class ChangeFeedCalls:
         else:
             response, fetched = feed.current(), self._keyspace.revision
         response.snapshot_id = self._node.snapshot_id
-        if response.more:
-            response.complete_ms = response.position.time_ms
-        else:
-            response.complete_ms = self._raft.wall_clock.now_ms() - int((now - caller.arrived) * 1000)
+        arrived_ms = self._raft.now_ms() - int((now - caller.arrived) * 1000)
+        response.complete_ms = min(response.position.time_ms, arrived_ms) if response.more else arrived_ms
         if caller.identity in self._followers or len(self._followers) < FOLLOWERS_MAX:
             self._followers[caller.identity] = (now, fetched + 1)
             self._limit_sweep(now)
@@ -123,7 +121,13 @@ class ChangeFeedCalls:
     def _times(self, revisions: list[int], time_ms: int) -> Steps[bytes]:
         keyspace = self._keyspace
         newest, times = keyspace.revision, keyspace.times
-        response = pb.RevisionTimeResponse(revision=times.revision_at(time_ms, newest))
+        response = pb.RevisionTimeResponse(now_ms=self._raft.now_ms())
+        if time_ms:
+            found = times.revision_at(time_ms, newest, response.now_ms)
+            if found.first == found.last:
+                response.revision, response.overruled = found.first, found.overruled
+            else:
+                response.earliest_revision, response.latest_revision = found.first, found.last
         for at, revision in enumerate(revisions):
             if at and at % SLICE_REVISIONS == 0:
                 yield

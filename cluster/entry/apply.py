@@ -32,6 +32,7 @@ from cluster.applyd import Applyd, MemberOptions, Options, Superseded
 from cluster.config import tokens
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
+from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.transport import ApplyLink
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
@@ -129,7 +130,7 @@ def _options(
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
             clock=time.monotonic,
-            wall_clock=time.time,
+            wall_clock=SharedClock(config.run_dir).now,
             rng=random.SystemRandom(),
         ),
         CallOptions(address=link.address, audit=audit, work_clock=time.thread_time),

@@ -30,6 +30,7 @@ SNAPSHOT_NEEDED: Final = 10
 MEMBERS: Final = 11
 PING: Final = 12
 PONG: Final = 13
+"""Returns the number of a PING. If that has the bit WANTS_CLOCKS, the body has the sender's clocks."""
 FETCH: Final = 14
 """A request for a snapshot, or a chunk of one (cluster/replica/snapshot_relay.py)."""
 VERIFY_TICKET: Final = 15
@@ -38,6 +39,9 @@ QUORUM_SILENCE: Final = 17
 RAFT_WITH_SESSIONS: Final = 18
 """Replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice, drops this
 type, so it gets neither entries nor votes."""
+
+WANTS_CLOCKS: Final = 1 << 63
+"""Releases before 0.3.0 never set this bit, and return it without a body."""
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

@@ -10,22 +10,14 @@ After a restart, apply's store is older than this revision until it has replayed
 
 from __future__ import annotations
 
-import mmap
-import os
-
-_BYTES = 8
+from cluster.ipc.shared_cell import shared_cell
 
 
 class VisibleRevision:
-    """Only apply writes it, and an aligned 64-bit store is atomic. Raises OSError if the file can't be created."""
+    """Only apply writes it. Raises OSError if the file can't be created."""
 
     def __init__(self, run_dir: str) -> None:
-        fd = os.open(os.path.join(run_dir, "shown-revision"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            os.posix_fallocate(fd, 0, _BYTES)  # on a full disk, writing to an unallocated mapped page raises SIGBUS
-            self._cell = memoryview(mmap.mmap(fd, _BYTES)).cast("q")
-        finally:
-            os.close(fd)
+        self._cell = shared_cell(run_dir, "shown-revision")
 
     def get(self) -> int:
         return self._cell[0]

@@ -37,6 +37,7 @@ from storage.log import configuration
 
 _NUMBER: Final = struct.Struct("<Q")
 _INTRODUCED_BODY: Final = struct.Struct("<BQ")
+_CLOCKS: Final = struct.Struct("<qq")
 _CANNOT_LEAD: Final = b"\1"
 """The body of a DURABLE_INDEX message whose sender is not eligible to lead."""
 _VERDICTS: Final = tuple(Verdict)
@@ -45,12 +46,19 @@ Encoded = tuple[int, bytes, bytes]
 """The message type, the bytes that follow the header in the first frame, and the second frame."""
 
 
-class Echo(NamedTuple):
-    """A ping or its pong. `sent`: when the ping was sent, in nanoseconds of its sender's clock."""
+class Ping(NamedTuple):
+    sender: int
+    number: int
+
+
+class Pong(NamedTuple):
+    """`sent`: when the ping was sent, by its sender's monotonic clock. `wall` and `cluster`: the responder's own clock
+    and the cluster's as it knows it, or 0. All are nanoseconds."""
 
     sender: int
     sent: int
-    returned: bool
+    wall: int
+    cluster: int
 
 
 class VerifyTicket(NamedTuple):
@@ -68,7 +76,7 @@ class TicketVerified(NamedTuple):
     number: int
 
 
-LinkMessage = Echo | VerifyTicket | TicketVerified
+LinkMessage = Ping | Pong | VerifyTicket | TicketVerified
 """Messages that the link handles itself. Raftd never sees them."""
 
 
@@ -82,6 +90,15 @@ def encode_durable_index(index: int, can_lead: bool) -> Encoded:
 
 def encode_introduced(log_id: int, verdict: Verdict, held: int) -> Encoded:
     return encode_control(protocol.INTRODUCED, log_id, _INTRODUCED_BODY.pack(verdict, held))
+
+
+def encode_ping(sent: int) -> Encoded:
+    return encode_control(protocol.PING, sent | protocol.WANTS_CLOCKS)
+
+
+def encode_pong(ping: Ping, wall: int, cluster: int) -> Encoded:
+    body = _CLOCKS.pack(wall, cluster) if ping.number & protocol.WANTS_CLOCKS else b""
+    return encode_control(protocol.PONG, ping.number, body)
 
 
 def encode_refusal(number: int, refusal: int) -> Encoded:
@@ -124,8 +141,12 @@ def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPee
         return QuorumSilence(sender, number)
     if kind == protocol.INTRODUCTION and not body:
         return Introduction(sender, number)
-    if kind in (protocol.PING, protocol.PONG) and not body:
-        return Echo(sender, number, kind == protocol.PONG)
+    if kind == protocol.PING and not body:
+        return Ping(sender, number)
+    if kind == protocol.PONG and len(body) in (0, _CLOCKS.size):
+        wall, cluster = _CLOCKS.unpack(body) if body else (0, 0)
+        if wall >= 0 and cluster >= 0:
+            return Pong(sender, number % protocol.WANTS_CLOCKS, wall, cluster)
     if kind == protocol.VERIFY_TICKET:
         return VerifyTicket(sender, number, body)
     if kind == protocol.TICKET_VERIFIED and not body:

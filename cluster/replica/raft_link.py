@@ -23,12 +23,14 @@ from cluster.ipc.message_types import (
     Tick,
 )
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
+from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_codec as codec
+from cluster.replica.cluster_clock import AGREEMENT, ClusterClock
 from cluster.replica.links import FromPeer, Input
-from cluster.replica.peer_codec import Echo, Encoded, LinkMessage, TicketVerified, encode_control
+from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
@@ -38,7 +40,7 @@ from cluster.runtime.metrics import RaftMetrics
 from storage.log.configuration import decode
 
 PING_SECONDS = 5.0
-"""How often the round trip to each peer is measured."""
+"""How often the round trip to each peer and its clock are measured."""
 ECHO_SECONDS_MAX = 600.0
 REMOVED_LINKS_MAX = 8
 """The limit on connections to removed members. Together with LINKS_MAX peer connections, the snapshot relay's
@@ -60,6 +62,17 @@ _unpack_head: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = HEAD.un
 _JOIN_REQUEST: Final = _pack_head(VERSION, JOIN, 0, 0, 0)
 
 
+def _own_offset() -> int:
+    """This machine's wall clock minus its monotonic clock, in nanoseconds. A pause between two readings makes their
+    difference too large, so the smaller of two differences is taken."""
+    first = int((-time.monotonic() + time.time()) * 1e9)
+    return min(first, int((-time.monotonic() + time.time()) * 1e9))
+
+
+def _in_range(time_ns: int) -> int:
+    return min(max(time_ns, 0), (1 << 63) - 1)
+
+
 class _Peer:
     """The connection to a member, and the bytes sent and received since the last tick."""
 
@@ -70,6 +83,7 @@ class _Peer:
         self.identity = b""  # of the connection at the peer port that brought its last message
         self.sent = self.received = 0
         self.send_failed = False
+        self.has_ponged = False
 
 
 class RaftLink:
@@ -104,6 +118,8 @@ class RaftLink:
         self._refusals = sockets.Refusals()
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
         self._ping_at = 0.0
+        self._clock, self._shared_clock = ClusterClock(node.member_id), SharedClock(node.run_dir)
+        self._own_offset = 0  # of this machine's wall clock at the last round of pings
         self._raft_type = RAFT  # the type with which the core's messages are sent
         self.connect({member.id: ",".join(member.peer_urls) for member in node.peers}, {})
 
@@ -120,6 +136,7 @@ class RaftLink:
                     route, self._add_peer(route.address), self._head(self._raft_type, id), PeerFailures(id)
                 )
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
+        self._clock.set_peers(urls)
 
     def require_sessions(self) -> None:
         if self._raft_type == RAFT:
@@ -188,14 +205,14 @@ class RaftLink:
         if self._ticker.due():
             self._log_connection_failures()
             self._switch_addresses()
+            self._ping()
+            self._publish_clock()
             self._report_bytes()
             if self._ticker.late and self._metrics.is_leader.value:
                 self._metrics.heartbeat_send_failures.add()
             self._snapshots.forget_closed(lambda identity: self._sockets.address(self._listener, identity) is None)
             for challenge in self._snapshots.challenges():
                 self._send_challenge(challenge)
-            if time.monotonic() >= self._ping_at:
-                self._ping()
             yield Tick()
 
     def _lost(self, id: int, other: _Peer) -> PeerLost:
@@ -266,9 +283,21 @@ class RaftLink:
                 other.failures.connected()
 
     def _ping(self) -> None:
-        self._ping_at = time.monotonic() + PING_SECONDS
-        for id in self._peers:
-            self._send_control(id, encode_control(protocol.PING, time.monotonic_ns()))
+        """Ping all peers periodically, and when this machine's clock steps: after a suspension, the readings of theirs
+        are outdated. A peer that has just appeared is pinged at once."""
+        now, own = time.monotonic(), _own_offset()
+        is_due = now >= self._ping_at or abs(own - self._own_offset) > AGREEMENT
+        if is_due:
+            self._ping_at, self._own_offset = now + PING_SECONDS, own
+        for id, other in self._peers.items():
+            if is_due or (other.received and not other.has_ponged):
+                self._send_control(id, codec.encode_ping(time.monotonic_ns()))
+
+    def _publish_clock(self) -> None:
+        own = _own_offset()
+        offset = self._clock.offset(own)
+        self._shared_clock.set(offset if self._peers else 0)
+        self._metrics.clock_skew_seconds.set((own - offset) / 1e9)
 
     def _send_challenge(self, challenge: Challenge | None) -> None:
         if challenge:
@@ -277,8 +306,10 @@ class RaftLink:
             )
 
     def _handle_link_message(self, item: LinkMessage) -> None:
-        if isinstance(item, Echo):
-            self._echo(item)
+        if isinstance(item, Ping):
+            self._on_ping(item)
+        elif isinstance(item, Pong):
+            self._on_pong(item)
         elif isinstance(item, TicketVerified):
             self._snapshots.on_verified(item.sender, item.number)
         elif is_own_ticket(self._node.node_token, item.ticket):
@@ -288,13 +319,20 @@ class RaftLink:
                 f"member {item.sender:x} refused a snapshot to an unauthenticated client that claimed to be this member"
             )
 
-    def _echo(self, echo: Echo) -> None:
-        if not echo.returned:
-            self._send_control(echo.sender, encode_control(protocol.PONG, echo.sent))
-            return
-        seconds = (time.monotonic_ns() - echo.sent) / 1e9
+    def _on_ping(self, ping: Ping) -> None:
+        now, chosen = time.monotonic_ns(), self._clock.chosen
+        cluster = 0 if chosen is None else now + chosen
+        self._send_control(ping.sender, codec.encode_pong(ping, _in_range(now + _own_offset()), _in_range(cluster)))
+
+    def _on_pong(self, pong: Pong) -> None:
+        now = time.monotonic_ns()
+        seconds = (now - pong.sent) / 1e9
         if 0 <= seconds < ECHO_SECONDS_MAX:  # not from before a restart of this machine
-            self._metrics.peer_round_trip_seconds[echo.sender].observe(seconds)
+            self._peers[pong.sender].has_ponged = True
+            self._metrics.peer_round_trip_seconds[pong.sender].observe(seconds)
+            if pong.wall:
+                self._clock.observe(pong.sender, pong.sent, now, pong.wall, pong.cluster)
+                self._publish_clock()
 
     def _peer_item(self, frames: list[bytes]) -> FromPeer | peer.Message | LinkMessage | SnapshotCall | None:
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:

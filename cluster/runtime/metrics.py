@@ -106,6 +106,10 @@ class RaftMetrics(MemberMetricSet):
             "Round-trip time to the raft process of a peer, in seconds.",
             (("To", ""),),
         )
+        self.clock_skew_seconds = self.gauge(
+            "kvorum_clock_skew_seconds",
+            "How far this member's clock is ahead of the median of the members' clocks. Negative if it is behind.",
+        )
         self.heartbeat_send_failures = self.counter(
             "etcd_server_heartbeat_send_failures_total",
             "Heartbeats that this leader sent more than one interval late because its raft process was stalled.",
@@ -392,6 +396,10 @@ class ApplyMetrics(MemberMetricSet):
         )
 
     def _declare_maintenance(self) -> None:
+        self.reclaimable_bytes = self.gauge(
+            "kvorum_reclaim_available_bytes",
+            "Bytes of history that --auto-reclaim frees when it needs them. Counted only near the quota.",
+        )
         self.reclaim_compactions = self.counter(
             "kvorum_reclaim_compactions_total", "Compactions that --auto-reclaim made from this member."
         )

@@ -38,7 +38,7 @@ SOCKET_PATH_MAX = 107
 """sun_path of Linux has 108 bytes with the final zero."""
 _NAME_MAX = 20
 """Bytes reserved for the names of sockets."""
-_FILES = frozenset({MARK, "node.json", "metrics", "secret", "shown-revision"})
+_FILES = frozenset({MARK, "node.json", "metrics", "secret", "shown-revision", "clock-offset"})
 LOST_SECONDS = 1.0
 """An entry is lost after it has been missing for this long. A restarted process removes its sockets and binds them
 again."""

@@ -39,6 +39,8 @@ ROW_HEAD: Final = struct.Struct("<QQ")
 _ROWS: Final = b"j"
 _STATE_ROW: Final = b"mjournal"
 _STATE: Final = struct.Struct("<16s7Q")
+_STEPS_BACK: Final = struct.Struct("<2Q")
+"""Follows _STATE once time has gone back."""
 _OFFSET: Final = struct.Struct(">Q")
 
 
@@ -57,7 +59,9 @@ def stored(engine: Engine) -> JournalState:
     row = engine.get(_STATE_ROW)
     if row is None:
         return JournalState()
-    history, start, last, end, *rings = _STATE.unpack(row)
+    history, start, last, end, *rings = _STATE.unpack_from(row)
+    if len(row) > _STATE.size:
+        rings.extend(_STEPS_BACK.unpack_from(row, _STATE.size))
     return JournalState(history, start, last, end, Rings(*rings))
 
 
@@ -83,8 +87,8 @@ class Journal:
 
     # ---- entries
 
-    def begin_entry(self, index: int, revision: int, time_ms: int, data: bytes) -> None:
-        """`time_ms` is 0 if the entry has no time. `data` is the entry's."""
+    def begin_entry(self, index: int, revision: int, time_ms: int, level: int, data: bytes) -> None:
+        """`time_ms` is 0 if the entry has no time. `level` and `data` are the entry's."""
         self._index, self._due_revision = index, revision
         if not time_ms:
             return
@@ -92,7 +96,7 @@ class Journal:
             self.state = JournalState(sha256(_OFFSET.pack(index) + data).digest()[:16])
             self._due_ms = time_ms
             self._record_time()
-        elif time_ms >= self.state.rings.fine_ms + times.STEP_MS:
+        elif times.is_due(self.state.rings, time_ms, level):
             self._due_ms = time_ms
 
     def end_entry(self, revision: int) -> None:
@@ -112,8 +116,11 @@ class Journal:
         """Complete the batch."""
         state = self.state
         if state is not self._before and state.history:
-            numbers = (state.start, state.last, state.end, *state.rings)
-            self._batch.put(_STATE_ROW, _STATE.pack(state.history, *numbers))
+            rings = state.rings
+            row = _STATE.pack(state.history, state.start, state.last, state.end, *rings[:4])
+            if rings.back_count:
+                row += _STEPS_BACK.pack(rings.back_count, rings.back_paid_ms)
+            self._batch.put(_STATE_ROW, row)
 
     # ---- changes
 

@@ -1,27 +1,41 @@
 """The map between revisions and wall-clock times.
 
     w | level u8 | number u64 BE   -> first revision u64, time u64 (Unix milliseconds): a mark
+    w | 2 | number u64 BE          -> the numbers in levels 0 and 1 of a mark at which time went back, u64 each
 
 A mark says that the revisions from its first one up to that of the next mark were made within one step from its time.
 storage.state.journal writes the marks from the times in log entries, so all members have the same ones. Each level is a
-ring of its newest marks: level 0 is precise, and level 1 reaches further back. Compaction does not affect them. Pure.
+ring of its newest marks: level 0 is precise, and level 1 reaches further back. Compaction does not affect them.
+
+When a wrong clock is corrected, time goes back. The marks ascend between such steps, so each run can be searched, and
+kvorum._time_marks chooses among the runs. Pure.
 """
 
 from __future__ import annotations
 
 import struct
+from itertools import pairwise
 from typing import Final, NamedTuple
 
+from kvorum._time_marks import BACK_MS, Cut, cut
 from storage.engine.base import Batch, Engine
 
 ROWS, ROWS_END = b"w", b"x"
 STEP_MS: Final = 200
 COARSE_STEP_MS: Final = 60_000
 MARKS_MAX = (500_000, 200_000)
-"""The size of each level's ring. All members must use the same values."""
+"""The size of each level's ring. All members must use the same values, also of the following."""
+BACK_LEVEL: Final = 4
+"""The feature level from which a step back gets a mark."""
+STEPS_BACK_MAX = 1000
+"""The times before the oldest of these steps are unknown."""
+BACK_COST_MS: Final = 60_000
+BACK_CREDIT_MS: Final = 16 * BACK_COST_MS
+"""Clocks that alternate must not flood the rings: after a burst of 16, one step back a minute gets a mark."""
 
 _FINE: Final = 0
 _COARSE: Final = 1
+_BACK: Final = 2
 _REVISION: Final = 0
 _TIME: Final = 1
 _KEY: Final = struct.Struct(">cBQ")
@@ -35,56 +49,100 @@ class Rings(NamedTuple):
     fine_ms: int = 0
     coarse_count: int = 0
     coarse_ms: int = 0
+    back_count: int = 0
+    back_paid_ms: int = 0
+    """The time at which the credit for steps back is full again."""
+
+
+def is_due(rings: Rings, time_ms: int, level: int) -> bool:
+    """Whether a change with this time and feature level needs a mark."""
+    if time_ms > rings.fine_ms - BACK_MS:
+        return time_ms >= rings.fine_ms + STEP_MS
+    debt = rings.back_paid_ms - time_ms  # a far larger one was run up by another clock
+    return level >= BACK_LEVEL and not BACK_CREDIT_MS <= debt < 2 * BACK_CREDIT_MS
 
 
 def add_mark(rings: Rings, batch: Batch, first_revision: int, time_ms: int) -> Rings:
-    """Write a mark that is at least STEP_MS after the newest one."""
+    """Write the first mark, or one that is due."""
     mark = _MARK.pack(first_revision, time_ms)
+    coarse_count, coarse_ms = rings.coarse_count, rings.coarse_ms
+    back_count, paid_ms = rings.back_count, rings.back_paid_ms
+    is_back = time_ms < rings.fine_ms
     _append(batch, _FINE, rings.fine_count, mark)
-    if rings.coarse_count and time_ms < rings.coarse_ms + COARSE_STEP_MS:
-        return Rings(rings.fine_count + 1, time_ms, rings.coarse_count, rings.coarse_ms)
-    _append(batch, _COARSE, rings.coarse_count, mark)
-    return Rings(rings.fine_count + 1, time_ms, rings.coarse_count + 1, time_ms)
+    if is_back:
+        _append(batch, _BACK, back_count, _MARK.pack(rings.fine_count, coarse_count))
+        back_count += 1
+        paid_ms = (paid_ms if 0 < paid_ms - time_ms < BACK_CREDIT_MS else time_ms) + BACK_COST_MS
+    if is_back or not coarse_count or time_ms >= coarse_ms + COARSE_STEP_MS:
+        _append(batch, _COARSE, coarse_count, mark)
+        coarse_count, coarse_ms = coarse_count + 1, time_ms
+    return Rings(rings.fine_count + 1, time_ms, coarse_count, coarse_ms, back_count, paid_ms)
 
 
-def _append(batch: Batch, level: int, number: int, mark: bytes) -> None:
-    batch.put(_KEY.pack(ROWS, level, number), mark)
-    if number >= MARKS_MAX[level]:
-        batch.delete(_KEY.pack(ROWS, level, number - MARKS_MAX[level]))
+def _ring_size(level: int) -> int:
+    return STEPS_BACK_MAX if level == _BACK else MARKS_MAX[level]
+
+
+def _append(batch: Batch, level: int, number: int, row: bytes) -> None:
+    batch.put(_KEY.pack(ROWS, level, number), row)
+    if number >= _ring_size(level):
+        batch.delete(_KEY.pack(ROWS, level, number - _ring_size(level)))
 
 
 class Times:
     """Lookups in the marks of one commit. The object is invalid after the next commit."""
 
     def __init__(self, engine: Engine, rings: Rings) -> None:
-        self._engine, self._counts = engine, (rings.fine_count, rings.coarse_count)
+        self._engine, self._counts = engine, (rings.fine_count, rings.coarse_count, rings.back_count)
         self._read: dict[tuple[int, int], tuple[int, int]] = {}
 
     def time_of(self, revision: int) -> int:
         """The time of an existing revision, or 0 if it is unknown."""
         for level in (_FINE, _COARSE):
-            number = self._last(level, _REVISION, revision)
-            if number >= 0:
-                return self._mark(level, number)[_TIME]
+            oldest = self._oldest(level)
+            end = self._search(level, oldest, self._counts[level], _REVISION, revision)
+            if end > oldest:
+                return self._mark(level, end - 1)[_TIME]
         return 0
 
-    def revision_at(self, time_ms: int, newest: int) -> int:
-        """The last revision at or before this time, or 0 if it is unknown. It has no write that was made STEP_MS or
-        more after that time. `newest` is the store's revision."""
-        level, number = _FINE, self._last(_FINE, _TIME, time_ms)
-        if number < 0:
-            level, number = _COARSE, self._last(_COARSE, _TIME, time_ms)
-            if number < 0:
-                return 0
-            first, began = self._mark(level, number)
-            if time_ms < began + COARSE_STEP_MS:  # the mark's revisions can be later
-                return first - 1
-        return newest if number + 1 == self._counts[level] else self._mark(level, number + 1)[_REVISION] - 1
+    def revision_at(self, time_ms: int, newest: int, now_ms: int) -> Cut[int]:
+        """The last revision at or before this time, or the range in which it lies; 0 if it is unknown. With correct
+        clocks it has no write that was made STEP_MS or more after that time. `newest` is the store's revision."""
+        if not self._counts[_FINE]:
+            return Cut(0, 0, False)
+        fine = self._samples(_FINE, self._counts[_FINE], time_ms)
+        marks: list[tuple[int, int]] = []
+        if self._oldest(_FINE):
+            first_fine, fine_ms = fine[0]
+            end = self._search(_COARSE, self._oldest(_COARSE), self._counts[_COARSE], _REVISION, first_fine - 1)
+            for first, began in self._samples(_COARSE, end, time_ms):  # its revisions can be a whole step later
+                ended = began + COARSE_STEP_MS
+                marks += [(first - 1, began), (first - 1, fine_ms if began <= fine_ms < ended else ended)]
+        marks += [(first - 1, began) for first, began in fine]
+        marks[0] = (0, marks[0][1])
+        marks.append((newest, time_ms + 1 if now_ms <= time_ms < now_ms + BACK_MS else now_ms))
+        return cut(marks, newest, time_ms)
 
-    def _last(self, level: int, column: int, bound: int) -> int:
-        """The number of the level's last mark whose revision or time is at most `bound`, or -1."""
-        high = self._counts[level]
-        low = oldest = max(high - MARKS_MAX[level], 0)
+    def _samples(self, level: int, end: int, time_ms: int) -> list[tuple[int, int]]:
+        """Of each ascending run among the marks before number `end`: the first, the last, and those around the time."""
+        steps = [self._mark(_BACK, number) for number in range(self._oldest(_BACK), self._counts[_BACK])]
+        starts = [step[_FINE] if level == _FINE else step[_COARSE] for step in steps]
+        oldest = max(self._oldest(level), starts[0] if self._oldest(_BACK) else 0)
+        if oldest >= end:
+            return []
+        numbers: set[int] = set()
+        for low, high in pairwise([oldest, *[start for start in starts if oldest < start < end], end]):
+            numbers.update((low, high - 1))
+            if self._mark(level, low)[_TIME] <= time_ms < self._mark(level, high - 1)[_TIME]:
+                later = self._search(level, low, high, _TIME, time_ms)
+                numbers.update((later - 1, later))
+        return [self._mark(level, number) for number in sorted(numbers)]
+
+    def _oldest(self, level: int) -> int:
+        return max(self._counts[level] - _ring_size(level), 0)
+
+    def _search(self, level: int, low: int, high: int, column: int, bound: int) -> int:
+        """The number of the first of these marks whose revision or time exceeds `bound`, or `high`."""
         while low < high:
             middle = (low + high) // 2
             first, time_ms = self._mark(level, middle)
@@ -92,7 +150,7 @@ class Times:
                 low = middle + 1
             else:
                 high = middle
-        return low - 1 if low > oldest else -1
+        return low
 
     def _mark(self, level: int, number: int) -> tuple[int, int]:
         if (level, number) not in self._read:

@@ -139,7 +139,7 @@ class WriteTxn(Changes):
         self._one_by_one = batch.startswith(ONE_BY_ONE)
         time_ms = proposal_format.time_in(batch, len(limits.MARK)) if self._limited else 0
         self.level = proposal_format.level_in(batch, len(limits.MARK)) if time_ms else 0
-        self.journal.begin_entry(index, self.revision, time_ms, data)
+        self.journal.begin_entry(index, self.revision, time_ms, self.level, data)
         if self._one_by_one:
             batch = batch[len(ONE_BY_ONE) :]
         elif self._limited:

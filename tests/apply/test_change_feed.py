@@ -9,12 +9,12 @@ from google.protobuf.message import Message
 
 from cluster.apply.change_feed import HOLD_SECONDS, REVISIONS_MAX
 from cluster.apply.session.features import JOURNAL
-from cluster.apply.session.wall_clock import WallClock
 from cluster.ipc.message_types import ReadIndex, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
+from storage.state.times import BACK_LEVEL
 from tests.apply.harness import TIMEOUT, ApplydHarness, proposals
 
 METHOD_OF = {shape.request: method for method, shape in wire.METHODS.items()}
@@ -22,12 +22,12 @@ START = 1_700_000_000
 
 
 class Bench(ApplydHarness):
-    def __init__(self, other_level: int = JOURNAL) -> None:
-        self.now = 0.0
-        super().__init__(clock=lambda: self.now, wall_clock=lambda: START + self.now)
+    def __init__(self, other_level: int = JOURNAL, own_level: int = JOURNAL) -> None:
+        self.now = self.error = 0.0
+        super().__init__(clock=lambda: self.now, wall_clock=lambda: START + self.now + self.error)
         self.attach(leader=2)
         self.catch_up()
-        for id, level in ((2, other_level), (1, JOURNAL)):
+        for id, level in ((2, other_level), (1, own_level)):
             self.as_node(Method.MEMBER_PUBLISH, pb.MemberPublish(member=pb.Member(ID=id), feature_level=level))
 
     def as_node(self, method: Method, request: Message) -> None:
@@ -170,11 +170,13 @@ def test_an_overtaken_batch_is_applied_with_one_time() -> None:
     assert bench.response(put).header.revision == 2
 
 
-@pytest.mark.parametrize(("steps", "error"), [([-3600], 0), ([3600], 3600), ([3600, -3600], 0)])
-def test_the_clock_follows_forward_steps_only(steps: list[int], error: int) -> None:
-    now, offset = 0, START
-    clock = WallClock(lambda: now + offset, lambda: now)
-    for step in steps:
-        now, offset = now + 10, offset + step
-        found = clock.now_ms()
-    assert abs(found / 1000 - (START + now + error)) < 0.2
+def test_a_corrected_clock_is_followed_and_doubt_is_reported() -> None:
+    bench = Bench(other_level=BACK_LEVEL, own_level=BACK_LEVEL)
+    for error in (0, 86_400, 0, 0, 0):  # revisions 2 to 6, at 10 to 50 s
+        bench.now, bench.error = bench.now + 10, error
+        bench.put()
+    assert bench.call(pb.ChangesRequest()).complete_ms == (START + 50) * 1000
+    found = bench.call(pb.RevisionTimeRequest(time_ms=(START + 45) * 1000))
+    assert (found.revision, found.overruled, found.now_ms) == (5, True, (START + 50) * 1000)
+    found = bench.call(pb.RevisionTimeRequest(time_ms=(START + 25) * 1000))
+    assert (found.revision, found.earliest_revision, found.latest_revision) == (0, 2, 3)

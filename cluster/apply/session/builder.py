@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.raft_client import RaftClient
-from cluster.apply.session.wall_clock import WallClock
 from cluster.config.identity import Node
 from cluster.ipc.message_types import Message
 from cluster.runtime.metrics import ApplyMetrics
@@ -25,7 +24,7 @@ class SessionOptions(NamedTuple):
     clock: Callable[[], float]
     """Monotonic seconds."""
     wall_clock: Callable[[], float]
-    """Unix seconds."""
+    """Unix seconds, by the cluster's clock. It can go back."""
     rng: random.Random
     """Generates the IDs of leases and members, and the secret names of client sessions."""
 
@@ -43,8 +42,7 @@ class Session(NamedTuple):
 def build_session(
     options: SessionOptions, keyspace: Keyspace, node: Node, metrics: ApplyMetrics, to_raft: Callable[[Message], None]
 ) -> Session:
-    wall_clock = WallClock(options.wall_clock, options.clock)
     raft = RaftClient(
-        keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, wall_clock
+        keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, options.wall_clock
     )
     return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.rng)

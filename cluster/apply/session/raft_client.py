@@ -13,7 +13,6 @@ from cluster.apply.session.callers import Caller
 from cluster.apply.session.features import JOURNAL, SESSIONS, Features
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Proposals
-from cluster.apply.session.wall_clock import WallClock
 from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
@@ -57,7 +56,7 @@ class RaftClient:
         send: Callable[[Message], None],
         election_ticks: int,
         high_water: HighWater,
-        wall_clock: WallClock,
+        wall_clock: Callable[[], float],
     ) -> None:
         self._keyspace = keyspace
         self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
@@ -66,7 +65,7 @@ class RaftClient:
         """0 while this process is not attached."""
         self.status = Status(0, 0, 0, 0)
         self.first_status: Status | None = None
-        self.high_water, self.wall_clock = high_water, wall_clock
+        self.high_water, self._wall_clock = high_water, wall_clock
         self.features = Features(keyspace, member_id)
         self.proposals = Proposals(
             member_id,
@@ -166,8 +165,12 @@ class RaftClient:
         batch = [_FOR_THIS_NODE, record] if self._keyspace.auth.on else [record]
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
 
+    def now_ms(self) -> int:
+        """The cluster's clock in Unix milliseconds. It is never 0, which means no time."""
+        return max(int(self._wall_clock() * 1000), 1)
+
     def _entry_time(self) -> int:
-        return self.wall_clock.now_ms() if self.features.level() >= JOURNAL else 0
+        return self.now_ms() if self.features.level() >= JOURNAL else 0
 
     def _send_proposal(self, number: int, data: bytes) -> bool:
         if not self.session or not self.status.leader:

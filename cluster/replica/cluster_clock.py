@@ -1,0 +1,61 @@
+"""The cluster's clock, which gives log entries their times: the median of the members' wall clocks.
+
+A clock is represented by its *offset*, its Unix time minus this machine's monotonic time, so a reading stays valid
+until that clock is stepped. A peer reads its clock between a ping and its pong, which bounds its offset on both sides.
+The reading of a peer that is down is kept, and still counts.
+
+An even number of clocks has two in the middle. The one nearer to the cluster's earlier choice wins, so in a cluster of
+two a clock that steps, or a member that restarts with a wrong one, is outvoted. The member with the lowest ID that
+knows such a choice decides, so that all agree. Without one the later clock wins, because a time that is too late never
+puts a change before a point that it followed.
+
+Nothing but the times of revisions depends on this clock. All values are nanoseconds. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+AGREEMENT: Final = 20_000_000
+"""A member uses its own clock while that is this close to the median."""
+
+
+class _Reading(NamedTuple):
+    low: int
+    high: int
+    chosen: int | None
+    """The offset of the cluster's clock as the peer knows it."""
+
+
+class ClusterClock:
+    def __init__(self, member_id: int) -> None:
+        self._id = member_id
+        self._peers: set[int] = set()
+        self._readings: dict[int, _Reading] = {}
+        self.chosen: int | None = None
+        """The last result of `offset`. None while this member has peers, and has never compared its clock with one."""
+
+    def set_peers(self, peers: Iterable[int]) -> None:
+        self._peers = set(peers)
+        self._readings = {id: reading for id, reading in self._readings.items() if id in self._peers}
+
+    def observe(self, peer: int, sent: int, received: int, wall: int, cluster: int) -> None:
+        """Between these monotonic times the peer's clock showed `wall`, and its cluster's clock `cluster` (0: none)."""
+        low, high = wall - received, wall - sent
+        known = self._readings.get(peer)
+        if known is not None and known.low <= high and low <= known.high:  # a slow pong must not widen the bounds
+            low, high = max(low, known.low), min(high, known.high)
+        self._readings[peer] = _Reading(low, high, (low + high) // 2 + cluster - wall if cluster else None)
+
+    def offset(self, own: int) -> int:
+        """The offset of the cluster's clock, given that of this member's."""
+        if self._peers and not self._readings:
+            return own
+        clocks = sorted([own, *(min(max(own, low), high) for low, high, _ in self._readings.values())])
+        earlier, later = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+        choices = {self._id: self.chosen} | {id: reading.chosen for id, reading in self._readings.items()}
+        before = next((choice for _, choice in sorted(choices.items()) if choice is not None), later)
+        median = earlier if abs(earlier - before) < abs(later - before) else later
+        self.chosen = own if abs(median - own) <= AGREEMENT else median
+        return self.chosen
