@@ -255,8 +255,8 @@ SETTINGS: tuple[Setting, ...] = (
         "auto-reclaim",
         "false",
         "BOOL",
-        "compact the oldest history when the data exceeds 70 percent of the quota, and clear the NOSPACE alarm that "
-        "the quota raised once there is space again",
+        "compact the oldest history before the data reaches the quota, and clear the NOSPACE alarm that the quota "
+        "raised once there is space again",
         boolean=True,
     ),
     Setting(

@@ -188,7 +188,8 @@ def _behind(survey: Survey) -> Iterator[Problem]:
 
 def _quota(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
-        if status.dbSizeQuota > 0 and status.dbSizeInUse > QUOTA_FULL * status.dbSizeQuota:
+        lasting = status.dbSizeInUse - one.metrics.get("kvorum_reclaim_available_bytes", 0)
+        if status.dbSizeQuota > 0 and lasting > QUOTA_FULL * status.dbSizeQuota:
             used = f"{status.dbSizeInUse / status.dbSizeQuota:.0%} of its quota of {size(status.dbSizeQuota)}"
             remedy = (
                 "At 100 % writes are refused. `kvorumctl du` shows what takes the space. Delete keys, run "

@@ -39,7 +39,7 @@ def test_decisions_agree_with_a_list_of_sizes() -> None:
 
         count(draw.randint(0, newest))
         savings.forget(compacted)
-        while (decision := decide(size, QUOTA, resume, savings, old, newest)).action is Action.COUNT:
+        while (decision := decide(size, QUOTA // 2, QUOTA, resume, savings, old, newest)).action is Action.COUNT:
             assert savings.counted < decision.revision
             count(decision.revision)
         seen.add(decision.action)

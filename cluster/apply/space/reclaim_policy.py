@@ -3,8 +3,12 @@
     size   0 ────────── GOAL ─────── START ─────────── RESUME ── quota
                          ◀── compact ──┘                 └ at or below this, the quota's alarm is cleared
 
+Above START, history that is older than KEEP_SECONDS is compacted down to GOAL. Younger history is the way back from a
+mistake, so it goes only when the free quota is less than the `reserve` that the store's `Growth` needs, and only until
+twice that is free. For a fast writer, these two sizes are START and GOAL again.
+
 `Ages` knows which revisions are old enough, `Savings` what a compaction to each of them frees, and `decide` picks the
-oldest one that reaches the goal. If none does, it compacts only when that makes a difference to writers. Pure.
+oldest one that reaches a goal. If none does, it compacts only when that makes a difference to writers. Pure.
 """
 
 from __future__ import annotations
@@ -27,6 +31,48 @@ AGE_SECONDS_MIN: Final = 0.1
 """The lowest minimum age. It lets events reach the watchers that are current."""
 SAMPLES: Final = 200
 """The resolution of ages, as a fraction of the minimum age."""
+KEEP_SECONDS: Final = 24 * 3600.0
+GROWTH_SECONDS: Final = 5.0
+"""Growth is measured over this time. It is below the default minimum age, so a burst that ends with a mistake is
+forgotten before that mistake may be compacted."""
+RESERVE_SECONDS: Final = 30.0
+"""The free quota must last this long at the present growth. Counting, proposing and sweeping take far less."""
+
+
+class Growth:
+    """The bytes that the store has gained in the last GROWTH_SECONDS. What it has lost is not subtracted."""
+
+    def __init__(self) -> None:
+        self._size = -1
+        self._gains: deque[tuple[float, int]] = deque()
+        self._sum = 0
+
+    def sample(self, now: float, size: int, *, counts: bool = True) -> int:
+        """Record the current size, and return the growth. Unless it `counts`, the gain since the last is ignored."""
+        gains, gain = self._gains, size - self._size if counts and self._size >= 0 else 0
+        self._size = size
+        while gains and now - gains[0][0] >= GROWTH_SECONDS:
+            self._sum -= gains.popleft()[1]
+        if gain > 0:
+            self._sum += gain
+            if gains and now - gains[-1][0] < GROWTH_SECONDS / SAMPLES:
+                gains[-1] = (gains[-1][0], gains[-1][1] + gain)
+            else:
+                gains.append((now, gain))
+        return self._sum
+
+
+def reserve(quota: int, growth: int) -> float:
+    """The share of the quota that must be free."""
+    return min(1 - RESUME + growth * RESERVE_SECONDS / GROWTH_SECONDS / quota, 1 - START)
+
+
+def young_goal(size: int, quota: int, resume: int | None, reserved: float, start: float) -> int | None:
+    """The size to reach by compacting young history, or None if that is not necessary. `reserved` is the `reserve`, and
+    `start` is START or FOLLOWER_START."""
+    if resume is None and size <= quota * (1 - reserved * (1 - start) / (1 - START)):
+        return None
+    return int(max((quota if resume is None else resume) - 2 * reserved * quota, GOAL * quota))
 
 
 class Ages:
@@ -83,6 +129,11 @@ class Savings:
         del self._firsts[:runs], self._revisions[:runs], self._sums[:runs]
         self.counted = max(self.counted, compacted)
 
+    def upto(self, limit: int) -> int:
+        """What a compaction to this revision frees."""
+        runs = bisect_right(self._revisions, limit)
+        return self._sums[runs - 1] - self._base if runs else 0
+
     def oldest(self, needed: int, limit: int) -> tuple[int, int]:
         """The oldest revision up to `limit` that frees `needed` bytes, or else the one that frees the most, and what it
         frees. (0, 0) if none frees anything."""
@@ -113,15 +164,16 @@ def resume_size(quota: int, refused: int) -> int:
     return min(int(RESUME * quota), quota - min(refused + 1, quota // 2))
 
 
-def decide(size: int, quota: int, resume: int | None, savings: Savings, old: int, newest: int) -> Decision:
+def decide(size: int, goal: int, quota: int, resume: int | None, savings: Savings, old: int, newest: int) -> Decision:
     """Decide for a store that is above its start size, or has an alarm. Its last compaction must be swept.
 
     Args:
+      goal: the size to reach.
       resume: the `resume_size`, while the quota's alarm is active.
       old: the newest revision that may be compacted to.
       newest: the current revision.
     """
-    needed = size - int(GOAL * quota)
+    needed = size - goal
     if needed <= 0:
         return Decision(Action.WAIT)
     target, freed = savings.oldest(needed, old)

@@ -20,7 +20,7 @@ from cluster.apply.session.builder import Session
 from cluster.apply.session.store_health import StoreHealth
 from cluster.apply.space import reclaim_policy as policy
 from cluster.apply.space.quota import Quota
-from cluster.apply.space.reclaim_policy import Action, Ages, Decision, Savings
+from cluster.apply.space.reclaim_policy import Action, Ages, Decision, Growth, Savings
 from cluster.apply.space.sweeper import Sweeper
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
@@ -34,7 +34,7 @@ STEP_CHANGES: Final = 500
 RESOLUTION: Final = 1000
 """Savings are counted in this many parts of the store's size."""
 URGENT: Final = 0.8
-"""Above this share of the quota, the sweep does not pause."""
+"""Above this share of the quota, the sweep does not pause, unless twice the reserve is free."""
 STATUS_PREFIX: Final = "kvorum: no space: "
 """kvorum/overview/diagnosis.py recognizes it, and takes the text after the first semicolon as the remedy."""
 
@@ -65,6 +65,9 @@ class Reclaimer:
         self.busy = False
         """Whether the next turn has more to count."""
         self._ages, self._savings = Ages(min_age or 0.0), Savings()
+        self._kept_ages, self._growth = Ages(max(min_age or 0.0, policy.KEEP_SECONDS)), Growth()
+        self._turned_at = self._clock()
+        self._current_at = 0.0  # from when the growth is that of the cluster, and not of this member catching up
         self._counting: Iterator[None] | None = None
         self._compacted = 0  # the compaction revision that the savings refer to
         self._proposed: Decision | None = None
@@ -80,29 +83,43 @@ class Reclaimer:
 
     def tick(self) -> None:
         if self.enabled:
-            self._ages.sample(self._clock(), self._keyspace.revision)
+            now, newest = self._clock(), self._keyspace.revision
+            self._kept_ages.sample(now, newest)
+            self._metrics.reclaimable_bytes.set(self._savings.upto(self._ages.sample(now, newest)))
 
     def turn(self, *, recovering: bool) -> None:
         """Call it only if `enabled`. `recovering`: the log is being replayed, so the store is out of date."""
         keyspace, raft = self._keyspace, self._raft
         self._follow_compactions()
         size, (quota, resume) = keyspace.size_bytes, self._limits()
-        self._sweeper.urgent = 0 < URGENT * quota < size
-        start = policy.START if raft.status.leader == raft.member_id else policy.FOLLOWER_START
+        is_leader = raft.status.leader == raft.member_id
+        start = policy.START if is_leader else policy.FOLLOWER_START
         may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
+        growth = self._measure_growth(size, is_leader=is_leader, is_in_touch=may_propose)
+        reserve = policy.reserve(quota, growth) if quota else 0.0
+        self._sweeper.urgent = 0 < max(URGENT, 0 if resume else 1 - 2 * reserve) * quota < size
         if may_propose and (resume is not None or self._clear_at):
             self._clear_alarms(size)
         action = Action.WAIT
         if may_propose and quota and (size > start * quota or resume is not None) and self._is_settled():
             try:
-                action = self._act(size, quota, resume)
+                action = self._act(size, quota, resume, policy.young_goal(size, quota, resume, reserve, start))
             except StoreDamaged as found:  # the other members reclaim for the cluster
                 self._health.found(found)
                 self.enabled = False
+                self._metrics.reclaimable_bytes.set(0)
         self.busy = action is Action.COUNT
         if not self.busy:
             self._counting = None  # it pins files of the store
             self._explain(action)
+
+    def _measure_growth(self, size: int, *, is_leader: bool, is_in_touch: bool) -> int:
+        """A follower that was cut off or paused applies a long time's writes at once, which is not fast growth."""
+        now = self._clock()
+        if not is_in_touch or now - self._turned_at > policy.GROWTH_SECONDS:
+            self._current_at = now + policy.GROWTH_SECONDS
+        self._turned_at = now
+        return self._growth.sample(now, size, counts=is_leader or now >= self._current_at)
 
     def _limits(self) -> tuple[int, int | None]:
         """The lowest quota that matters now (0 for none), and the size at which all of the quota's alarms end."""
@@ -142,10 +159,19 @@ class Reclaimer:
         is_pending = self._proposed is not None and self._raft.ticks - self._proposed_at <= self._raft.election_ticks
         return not is_pending and not self._keyspace.sweeping
 
-    def _act(self, size: int, quota: int, resume: int | None) -> Action:
-        newest = self._keyspace.revision
-        old = self._ages.sample(self._clock(), newest)
-        decision = policy.decide(size, quota, resume, self._savings, old, newest)
+    def _decide(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Decision:
+        now, newest, savings = self._clock(), self._keyspace.revision, self._savings
+        old = self._ages.sample(now, newest)
+        if young_goal is not None:
+            return policy.decide(size, young_goal, quota, resume, savings, old, newest)
+        expired = self._kept_ages.sample(now, newest)
+        decision = policy.decide(size, int(policy.GOAL * quota), quota, None, savings, expired, newest)
+        if decision.action is Action.WAIT and savings.counted < old:  # a burst must not have to wait for the count
+            return Decision(Action.COUNT, old)
+        return decision
+
+    def _act(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Action:
+        decision = self._decide(size, quota, resume, young_goal)
         if decision.action is Action.COUNT:
             if self._counting is None:
                 self._counting = self._count(decision.revision, size // RESOLUTION)
