@@ -9,7 +9,7 @@ import os
 import sys
 from itertools import islice
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import click
 
@@ -27,6 +27,8 @@ SHOWN_KEYS = 20
 SHOWN_VALUE_BYTES = 60
 
 _LEFT_ALONE = {
+    "lease-live": "they belong to a live lease, as a lock or a registration does. --live-leases overwrite writes them "
+    "too, which can give a lock two holders",
     "lease-ended": "their lease has ended. --ended-leases detach restores them without a lease",
     "too-large": "a transaction with their value exceeds the cluster's --max-request-bytes",
     "conflict": "somebody else has changed them",
@@ -128,6 +130,13 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
     help="Leave a key whose lease has ended as it is now (skip), or restore it without a lease, so that it never "
     "expires (detach).  [default: skip]",
 )
+@click.option(
+    "--live-leases",
+    type=click.Choice(["skip", "overwrite"]),
+    default="skip",
+    help="Leave a key of a live lease, such as a held lock, as it is now (skip), or delete, overwrite and put it back "
+    "like any other (overwrite).  [default: skip]",
+)
 @click.option("--skip-conflicts", is_flag=True, help="Continue after keys that others change, and leave those alone.")
 @click.option("--archive", metavar="ARCHIVE", help="Read a compacted revision from this directory or s3://BUCKET/PATH.")
 @click.option("--age-identity", "age_identities", multiple=True, metavar="FILE", help="Decrypt the archive with this.")
@@ -145,8 +154,6 @@ def undo(
     yes: bool,
     dry_run: bool,
     skip_conflicts: bool,
-    ended_leases: Literal["skip", "detach"],
-    snapshot: str | None,
     **options: Any,
 ) -> None:
     """Puts the keys under a prefix back as they were, with new writes that watchers see. Shows the plan and asks first.
@@ -169,7 +176,7 @@ def undo(
         options["state_file"] = path
         try:
             with progress.clock("Planning"):
-                plan = client.plan_undo(prefix, ended_leases=ended_leases, snapshot=snapshot, **options)
+                plan = client.plan_undo(prefix, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
@@ -224,6 +231,8 @@ def _describe(out: _Output, change: Change) -> str:
         text += f" = {out.text(change.value, SHOWN_VALUE_BYTES)}"
     if change.action in ("too-large", "conflict"):
         text += f" ({change.action.replace('-', ' ')})"
+    elif change.action == "lease-live":
+        text += f" ({_lease(change.lease)} is live)"
     elif change.lease_ended:
         text += f" ({_lease(change.lease)} has ended{'' if change.action == 'lease-ended' else ': never expires'})"
     elif change.lease:

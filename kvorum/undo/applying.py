@@ -120,7 +120,7 @@ class Applier:
         if repeated and (yield from self._settle()):
             return True
         file.update(pending=None)
-        found = yield from _read(batch, 0)
+        found = yield from batches.read(batch, 0)
         changed = [(row, kv) for row, kv in zip(batch, found, strict=True) if kv.mod_revision != row.mod_revision]
         if changed and not self._skip_conflicts:
             row, kv = changed[0]
@@ -171,7 +171,7 @@ class Applier:
                 pb.KeyValue(
                     key=row.key,
                     mod_revision=row.mod_revision,
-                    version=int(row.action in ("lease-ended", "too-large", "conflict")),
+                    version=int(row.action in ("lease-live", "lease-ended", "too-large", "conflict")),
                     lease=row.attached if row.done else 0,
                 )
                 for row in islice(rows, 1000)
@@ -206,7 +206,7 @@ class Applier:
         """The revision at which exactly these writes were made, or 0."""
         assert self._head.pending is not None
         before = self._head.pending[2]
-        found = yield from _read(batch, 0)
+        found = yield from batches.read(batch, 0)
         now = (yield from newest(self._start)).revision
         pairs = list(zip(batch, found, strict=True))
         if now == before or any(row.mod_revision and row.mod_revision == kv.mod_revision for row, kv in pairs):
@@ -229,7 +229,7 @@ class Applier:
         return now if not puts and not any(kv.mod_revision for kv in found) else 0
 
     def _written_at(self, batch: list[Row], revision: int) -> Steps[bool]:
-        before, after = (yield from _read(batch, revision - 1)), (yield from _read(batch, revision))
+        before, after = (yield from batches.read(batch, revision - 1)), (yield from batches.read(batch, revision))
         for row, old, new in zip(batch, before, after, strict=True):
             if (old.mod_revision, new.mod_revision) != (row.mod_revision, 0 if row.action == "delete" else revision):
                 return False
@@ -241,10 +241,3 @@ class Applier:
             if value != self._file.value(row) or (meta.mod_revision, meta.lease_id) != (mod_revision, row.attached):
                 return False
         return True
-
-
-def _read(rows: list[Row], revision: int) -> Steps[list[pb.KeyValue]]:
-    """The keys without their values, all at one revision. A missing key is an empty KeyValue."""
-    request = api.transaction(success=[txn.get(row.key, keys_only=True, revision=revision) for row in rows])
-    response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
-    return [next(iter(one.response_range.kvs), pb.KeyValue()) for one in response.responses]

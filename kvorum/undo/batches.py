@@ -93,3 +93,10 @@ def _permitted(rows: list[Row]) -> Steps[bool]:
     except errors.PermissionDenied:
         return False
     return True
+
+
+def read(rows: list[Row], revision: int) -> Steps[list[pb.KeyValue]]:
+    """The keys without their values, all at one revision. A missing key is an empty KeyValue."""
+    request = api.transaction(success=[txn.get(row.key, keys_only=True, revision=revision) for row in rows])
+    response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+    return [next(iter(one.response_range.kvs), pb.KeyValue()) for one in response.responses]

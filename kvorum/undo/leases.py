@@ -1,9 +1,11 @@
-"""Finds out whether the lease that a key had is still the same lease.
+"""Finds out whether the lease that a key had is still the same lease, and which keys belong to a live lease's owner.
 
 Private (docs/python.md).
 """
 
 from __future__ import annotations
+
+import re
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -71,3 +73,24 @@ def ended_since(revision: int) -> Steps[set[int]]:
 def without_lease(row: Row, detach: bool) -> Row:
     """The row of a key whose lease has ended."""
     return row._replace(lease_ended=True, action=row.action if detach else "lease-ended")
+
+
+def sparing_owner(row: Row, present: pb.KeyValue | None) -> Row:
+    """`row`, changed to leave the key alone if writing it would act for the owner of a live lease.
+
+    A key that has a lease is its owner's: without it, a second client gets the lock. A key that is named after its
+    lease is a place in the queue of a lock or an election, where the create revision is the rank. Putting it back
+    cannot restore the rank: entries of one transaction would all be first, and a released one would block the queue.
+
+    The decision holds until the write, because attaching a lease changes the mod revision, which the write compares.
+    """
+    if present is not None and present.lease:
+        return row._replace(action="lease-live", lease=present.lease, lease_ended=False)
+    if row.attached and _is_named_after(row.key, row.attached):
+        return row._replace(action="lease-live")
+    return row
+
+
+def _is_named_after(key: bytes, lease: int) -> bool:
+    """See kvorum.recipes.queue. Clients write a negative ID with or without a sign."""
+    return re.search(rb"(?:^|/)0*(?:%x|%x)(?:[^0-9a-z/][^/]*)?\Z" % (lease, lease % 2**64), key) is not None

@@ -33,6 +33,8 @@ class UndoOptions(TypedDict, total=False):
     to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
     ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
       restores it without a lease, so that it never expires.
+    live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
+      now. "overwrite" treats it like any other key, which can give a lock two holders.
     archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
     state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
     restart: make a new plan although `state_file` has an unfinished one.
@@ -41,6 +43,7 @@ class UndoOptions(TypedDict, total=False):
     to_revision: int | None
     to_time: float | datetime | None
     ended_leases: Literal["skip", "detach"]
+    live_leases: Literal["skip", "overwrite"]
     archive: Path | None
     age_identities: Iterable[Path]
     snapshot: Path | None
@@ -62,6 +65,9 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     ended_leases = options.get("ended_leases", "skip")
     if ended_leases not in ("skip", "detach"):
         raise ValueError(f"ended_leases is one of skip, detach, not {ended_leases!r}")
+    live_leases = options.get("live_leases", "skip")
+    if live_leases not in ("skip", "overwrite"):
+        raise ValueError(f"live_leases is one of skip, overwrite, not {live_leases!r}")
     archive, snapshot = options.get("archive"), options.get("snapshot")
     backup: Backup | None = None
     if archive is not None and snapshot is not None:
@@ -70,7 +76,7 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
         backup = ArchiveBackup(archive, options.get("age_identities", ()))
     elif snapshot is not None:
         backup = SnapshotBackup(snapshot)
-    return Target(txn.to_bytes(prefix), revision, seconds, ended_leases == "detach", backup)
+    return Target(txn.to_bytes(prefix), revision, seconds, ended_leases == "detach", backup, live_leases == "overwrite")
 
 
 class BasePlan:
@@ -97,6 +103,8 @@ class BasePlan:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
             operations = yield from batches.operations_max(txn.prefix_range(target.prefix)[0], self.remaining)
             self._limits = batches.Limits(operations, request_bytes)
+            if self._head.overwrite_live is None and not target.overwrite_live:
+                yield from planning.spare_owners(file, self._limits)
             with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
                 yield from batches.check_permissions(batches.pack(file.unwritten(), self._limits))
             self.transactions = sum(1 for _ in batches.pack(file.unwritten(), self._limits))
@@ -107,13 +115,17 @@ class BasePlan:
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
         head = self._head
         header = yield from newest(txn.prefix_range(target.prefix)[0])
+        overwrite = target.overwrite_live if head.overwrite_live is None else head.overwrite_live
         if (head.cluster_id, head.prefix) != (header.cluster_id, target.prefix.hex()):
             problem = "of another cluster or prefix"
         elif header.revision < max(head.base_revision, head.last_revision):
             problem = "from before the cluster was restored"
-        elif (head.revision, head.detach) != (revision, target.detach):
-            leases = "detach" if head.detach else "skip"
-            problem = f"with another target. To resume it, give --to-revision {head.revision} --ended-leases {leases}"
+        elif (head.revision, head.detach) != (revision, target.detach) or overwrite != target.overwrite_live:
+            problem = (
+                f"with another target. To resume it, give --to-revision {head.revision} "
+                f"--ended-leases {'detach' if head.detach else 'skip'} "
+                f"--live-leases {'overwrite' if overwrite else 'skip'}"
+            )
         else:
             return
         raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")

@@ -54,6 +54,8 @@ class Head:
     pending: tuple[int, int, int] | None = None
     """The first and last row of a transaction whose outcome is unknown, and a revision before it."""
     last_revision: int = 0  # of the newest transaction
+    overwrite_live: bool | None = None
+    """Whether keys of live leases are written. None in a plan of 0.2.0, which did not tell them from others."""
 
 
 class Row(NamedTuple):

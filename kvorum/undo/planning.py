@@ -15,7 +15,7 @@ from kvorum.core import api, changes
 from kvorum.recipes.steps import Blocking, Steps
 from kvorum.undo import batches, leases
 from kvorum.undo.backups import Backup, State
-from kvorum.undo.plan_file import UNCHANGED, Head, PlanFile, Row
+from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile, Row
 from kvorum.undo.reading import Merge, Pages, Stream, differs, newest
 from kvorum.undo.results import Difference, UndoError, name
 
@@ -36,6 +36,7 @@ class Target:
     time: float | None
     detach: bool
     backup: Backup | None
+    overwrite_live: bool = False
 
 
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
@@ -89,6 +90,16 @@ def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, 
                 continue
             return
     raise UndoError("the cluster compacts its history faster than the range can be read: try a longer prefix")
+
+
+def spare_owners(file: PlanFile, limits: batches.Limits) -> Steps[None]:
+    """Take the keys of live leases out of an unfinished plan of 0.2.0. After a crash this starts again, because the
+    head is updated last. A key that has changed since the plan is left to the comparisons."""
+    for batch in batches.pack(file.unwritten(), limits):
+        found = yield from batches.read(batch, 0)
+        pairs = zip(batch, found, strict=True)
+        file.update([leases.sparing_owner(row, kv) for row, kv in pairs if kv.mod_revision == row.mod_revision])
+    file.update(overwrite_live=False)
 
 
 def _is_compacted(key: bytes, revision: int) -> Steps[bool]:
@@ -161,6 +172,7 @@ class _Planner:
                 target.detach,
                 self._source,
                 self._verified,
+                overwrite_live=target.overwrite_live,
             )
         )
 
@@ -178,8 +190,10 @@ class _Planner:
                 if self._target.detach and new and (new.value, new.lease) == (old.value, 0):
                     return row._replace(action=UNCHANGED)
                 row = leases.without_lease(row, self._target.detach)
-                if not self._target.detach:
-                    return row
+        if not self._target.overwrite_live:
+            row = leases.sparing_owner(row, new)
+        if row.action not in WRITES:
+            return row
         size = batches.request_bytes(row, old.value if old else b"")
         return row._replace(request_bytes=size, action="too-large" if size > self._request_bytes_max else row.action)
 

@@ -10,8 +10,8 @@ from kvorum._printable import printable
 
 __all__ = ["Action", "Change", "Conflict", "Difference", "UndoError"]
 
-Action = Literal["create", "update", "delete", "lease-ended", "too-large", "conflict"]
-"""What an undo does with a key. The last three leave the key alone, and name the reason."""
+Action = Literal["create", "update", "delete", "lease-live", "lease-ended", "too-large", "conflict"]
+"""What an undo does with a key. The last four leave the key alone, and name the reason."""
 
 
 class Difference(NamedTuple):
@@ -29,8 +29,9 @@ class Difference(NamedTuple):
 class Change(NamedTuple):
     """One key of an undo's plan.
 
-    `value` and `lease` are those at the target revision; for "delete" they are empty and the key's present lease. With
-    `lease_ended`, the key does not get that lease back. `done` says that the change has been written.
+    `value` and `lease` are those at the target revision; for "delete" they are empty and the key's present lease. For
+    "lease-live", `lease` is the live one. With `lease_ended`, the key does not get its lease back. `done` says that the
+    change has been written.
     """
 
     key: bytes

@@ -20,9 +20,13 @@ from kvorum.undo.reading import Diff
 from tests.undo.world import Copy, World, contents, is_write
 
 KEYS = [head + tail for head in (b"\0", b"a", b"a\xff", b"b", b"\xff") for tail in (b"", b"\0", b"1", b"\xff\xff")]
+QUEUE = {b"a/1": 1, b"a/2": 2, b"a/2-9f": 2}
+"""The entries of a lock, and the leases that they are named after."""
+KEYS += QUEUE
 PREFIXES = [b"", b"", b"a", b"a\xff", b"\xff"]
 RARE = {"conflict", "skipped", "lease-ended", "too-large", "backup", "resumed", "watch", "late", "lost response"}
 RARE |= {"one transaction", "several transactions", "lease ended during", "stream reopened", "compacted during"}
+RARE |= {"spared a leased key", "spared a released entry", "overwrote a leased key"}
 
 
 class Killed(Exception):
@@ -36,6 +40,7 @@ class Trial:
         self.world = World(random.choice([1, 2, 3, 5, 50]), random.choice([120, 2000]))
         self.prefix, self.detach = random.choice(PREFIXES), random.random() < 0.3
         self.others, self.compacts = random.choice([0, 0, 0.03, 0.15]), random.random() < 0.25
+        self.overwrite = random.random() < 0.3
         self.late: Callable[[], Any] | None = None
         self.lease_ids = iter(range(1, 1000))
 
@@ -54,12 +59,15 @@ class Trial:
                 if unique
                 else random.choice([b"", b"x", b"y", b"z" * 40] * 5 + [b"L" * 110])
             )
-            world.put(key, value, random.choice([0, *world.leases]))
+            lease = QUEUE[key] if QUEUE.get(key) in world.leases else random.choice([0, *world.leases])
+            world.put(key, value, lease)
 
     def intercept(self, step: Step, perform: Callable[[], Any]) -> Any:
         random, world = self.random, self.world
         if random.random() < self.others:
             self.write(unique=True)
+        if self.others and world.leases and is_write(step) and random.random() < 0.2:
+            world.revoke(random.choice(list(world.leases)))
         if random.random() < 0.05:
             world.put(b"c")  # outside of most prefixes
         if self.compacts and random.random() < 0.03 and world.store.keyspace.compacted < world.revision:
@@ -99,7 +107,7 @@ class Trial:
         if self.compacts and random.random() < 0.5:
             world.store.compact(world.revision)
         world.intercept = self.intercept
-        plan = world.plan(self.prefix, target, self.path, detach=self.detach, backup=backup)
+        plan = world.plan(self.prefix, target, self.path, detach=self.detach, overwrite=self.overwrite, backup=backup)
         shown = {change.key: change for change in plan.changes()}
         self.check_plan(plan, target)
         self.seen["backup"] += bool(plan.source)
@@ -117,7 +125,7 @@ class Trial:
             except (Killed, KeyboardInterrupt, errors.TimedOut, errors.NoSpace):
                 pass
             plan.close()
-            plan = world.plan(self.prefix, target, self.path, detach=self.detach)
+            plan = world.plan(self.prefix, target, self.path, detach=self.detach, overwrite=self.overwrite)
             assert plan.resumed
             self.seen["resumed"] += 1
         assert self.compacts or all(real for _, real in conflicts)
@@ -139,7 +147,14 @@ class Trial:
         for change in plan.changes():
             self.seen[change.action] += 1
             assert not change.lease_ended or change.lease not in self.world.leases
-            if change.action == "delete":
+            if change.action == "lease-live":
+                present = state.get(change.key, (b"", 0))[1]
+                assert not self.overwrite
+                assert change.lease == (present or QUEUE[change.key])
+                self.seen["spared a leased key" if present else "spared a released entry"] += 1
+                state.pop(change.key, None)
+                old.pop(change.key, None)
+            elif change.action == "delete":
                 del state[change.key]
             else:
                 assert change.action != "create" or change.key not in state
@@ -169,6 +184,9 @@ class Trial:
                 lease = 0 if change.lease_ended and self.detach else shown[key].lease
                 planned = None if shown[key].action == "delete" else (shown[key].value, lease)
                 assert contents(states[at]).get(key) == planned
+                was_leased = key in states[at - 1] and states[at - 1][key].lease != 0
+                self.seen["overwrote a leased key"] += was_leased
+                assert self.overwrite or not (was_leased or (planned and planned[1] == QUEUE.get(key)))
             assert self.compacts or len(own) <= 1
             if change is None:
                 continue

@@ -111,6 +111,47 @@ def test_a_lease_that_has_ended_is_not_used_even_if_its_id_is(when: str, detach:
     assert len(world.now) == 1 + detach * (4 if when == "during" else 7)
 
 
+@pytest.mark.parametrize(
+    ("name", "lease", "is_entry"),
+    [
+        (b"p/lock/1f", 31, True),
+        (b"p/lock/000000000000001f", 31, True),
+        (b"p/lock/1f-77aa", 31, True),
+        (b"p/lock/-1f", -31, True),
+        (b"p/lock/ffffffffffffffe1", -31, True),
+        (b"p/service/1f0", 31, False),
+        (b"p/1f/address", 31, False),
+    ],
+)
+def test_a_released_entry_of_a_lock_is_not_put_back(name: bytes, lease: int, is_entry: bool) -> None:
+    world = World()
+    world.grant(lease)
+    target = world.put(name, lease=lease)
+    world.delete(name)
+    with closing(world.plan(b"p/", target)) as plan:
+        world.apply(plan)
+        assert (plan.counts, name in world.now) == ({"lease-live" if is_entry else "create": 1}, not is_entry)
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+def test_a_resumed_plan_of_the_earlier_release_spares_a_held_lock(overwrite: bool, tmp_path: Path) -> None:
+    world, target = after_deletion()
+    world.grant(9)
+    world.put(b"p/lock/9", lease=9)
+    with closing(world.plan(b"p/", target, tmp_path / "state", overwrite=True)) as plan:
+        after_first_write(world, lose_response)
+        with pytest.raises(errors.TimedOut):
+            world.apply(plan)
+    with pytest.raises(UndoError, match="--live-leases overwrite"):
+        world.plan(b"p/", target, tmp_path / "state")
+    with closing(sqlite3.connect(tmp_path / "state")) as database, database:
+        database.execute("UPDATE head SET json = json_remove(json, '$.overwrite_live')")
+    with closing(world.plan(b"p/", target, tmp_path / "state", overwrite=overwrite)) as plan:
+        world.apply(plan)
+        assert plan.counts == {"create": 7, "delete" if overwrite else "lease-live": 1}
+    assert (b"p/lock/9" in world.now) != overwrite
+
+
 def test_a_member_with_lower_limits_gets_smaller_transactions() -> None:
     world, target = after_deletion()
     with closing(world.plan(b"p/", target)) as plan:

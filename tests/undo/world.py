@@ -70,11 +70,12 @@ class World:
         path: Path | None = None,
         *,
         detach: bool = False,
+        overwrite: bool = False,
         backup: Backup | None = None,
         restart: bool = False,
     ) -> BasePlan:
         plan = BasePlan(path)
-        self.run(plan._prepare(Target(prefix, revision, None, detach, backup), restart))
+        self.run(plan._prepare(Target(prefix, revision, None, detach, backup, overwrite), restart))
         return plan
 
     def apply(self, plan: BasePlan, *, skip_conflicts: bool = False) -> None:

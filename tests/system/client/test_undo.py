@@ -122,6 +122,16 @@ def test_a_reused_lease_id_is_recognized(node: Node) -> None:
     assert node.client.undo("reused/", to_revision=target) == {"lease-ended": 1}
 
 
+def test_a_held_lock_is_left_alone_unless_asked(node: Node) -> None:
+    line = f"undo --prefix held/ --to-revision {node.fill_and_delete('held/', 1)} --yes"
+    lease = node.client.lease_grant(600).ID
+    node.client.put(f"held/lock/{lease:x}", "", lease)
+    assert f"skip   held/lock/{lease:x} (lease {lease:016x} is live)" in node.ctl(line).out
+    assert node.count("held/") == 2
+    assert node.ctl(f"{line} --live-leases overwrite").code == 0
+    assert node.count("held/") == 1
+
+
 def test_to_time(node: Node) -> None:
     target = node.client.put("time/k", "good").header.revision
     moment = time.time() + 0.5
