@@ -39,6 +39,7 @@ import storage.state.changes
 import storage.state.cleaning
 import storage.state.client_sessions
 import storage.state.result_blocks
+import storage.state.times
 from storage.mvcc.key_counts import KeyCounts
 from tests.simulation.clients import Habits
 from tests.simulation.faults import FaultPlan, Faults
@@ -131,6 +132,9 @@ class Knobs:
     """So many applied changes end a pause of the sweep."""
     entry_cost: int = storage.mvcc.limits.ENTRY_BYTES
     """An entry ends at this cost, and its rest is proposed again. lease_model.py cannot follow that."""
+    marks_steps_back: bool = False
+    """Whether the stores record that time goes back, as it often does between the members' clocks. These rows change
+    the course of a run, so the fixed seeds go without them."""
     sessions: SessionLimits = field(default_factory=SessionLimits)
 
     @classmethod
@@ -163,7 +167,9 @@ class Knobs:
     def applied(self, hit: Callable[[str], None]) -> Iterator[None]:
         """Set these limits in the shipped modules, and let their failpoints call `hit`."""
         key_counts = partial(KeyCounts, leaf_max=self.count_leaf_keys, step_keys=self.count_step_keys)
+        back_level = storage.state.times.BACK_LEVEL if self.marks_steps_back else 255
         wanted = [
+            (storage.state.times, "BACK_LEVEL", back_level),
             (cluster.apply.space.flushes, "FLUSH_TICKS", self.flush_ticks),
             (cluster.apply.space.flushes, "FLUSH_ENTRIES", self.flush_entries),
             (cluster.apply.admission, "ENTRY_BYTES", self.entry_bytes),

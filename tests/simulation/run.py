@@ -45,6 +45,7 @@ from tests.simulation.session_clients import HOLD_MAX, NAP_MAX, SessionClient, S
 from tests.simulation.store_checks import unfinished
 from tests.simulation.stream_watchers import StreamWatcher
 from tests.simulation.world import MILLISECOND, SECOND, World
+from tests.soak_time import FIRST_NEW_SEED
 
 SECONDS = 30
 """The default simulated time with faults."""
@@ -91,6 +92,7 @@ class Run:
     ) -> None:
         self.world = World(seed, trace)
         self.plan = Plan.draw(self.world.rng, seconds)
+        self.plan.knobs.marks_steps_back = seed >= FIRST_NEW_SEED
         chance = random.Random(f"kvorum simulation {seed}, clocks")
         if plan is not None:
             plan(self.plan)

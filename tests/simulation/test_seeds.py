@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from storage.state import journal
 from tests.simulation.__main__ import attempt, main, replay_command
 from tests.simulation.faults import Faults
 from tests.simulation.plan import Focus
-from tests.simulation.run import Report
-from tests.soak_time import new_seeds
+from tests.simulation.run import Report, Run
+from tests.soak_time import FIRST_NEW_SEED, new_seeds
 
 FIRST = (121, 110, 155, 230, 210, 221, 200, 115, 240, 235, 201, 127, 133, 138, 124, 106, 166, 176, 359, 119)
 """Seeds that together reach all rare states. They run first. An outdated entry only makes the test slower."""
@@ -190,6 +191,12 @@ def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focu
 def test_all_fixed_seeds_keep_the_promises(first: int) -> None:
     for seed in range(first, first + 10):
         keeps_its_promises(seed)
+
+
+def test_members_agree_on_the_times_that_go_back() -> None:
+    run = Run(FIRST_NEW_SEED + 1, seconds=5)
+    assert run.go().wrong == []
+    assert any(journal.stored(node.engine).rings.back_count for node in run.nodes.values())
 
 
 def test_the_same_seed_gives_the_same_run() -> None:
