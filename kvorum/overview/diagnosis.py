@@ -19,6 +19,8 @@ QUOTA_FULL = 0.8
 DISK_WARNING_BYTES = 512 << 20
 """A disk is reported when less is left until its member refuses writes or lacks the space for a snapshot."""
 CLOCK_SECONDS_MAX = 1.0
+CALLER_CLOCK_SECONDS_MAX = 10.0
+"""How far clocks that agree with each other may be from this machine's, which may be a less exact workstation."""
 CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.2
 """A certificate is reported when its remaining validity is below both this many days and this share of its lifetime."""
 
@@ -232,15 +234,22 @@ def _clocks(survey: Survey) -> Iterator[Problem]:
     known = [(one, *one.clock_seconds) for one in survey.members if one.clock_seconds is not None]
     if not known:
         return
-    middle = sorted(ahead for _, ahead, _ in known)[(len(known) - 1) // 2]
-    for one, ahead, error in known:
-        if abs(ahead - middle) - error > CLOCK_SECONDS_MAX:
-            what = f"Its clock is {abs(ahead - middle):.1f} s {'ahead of' if ahead > middle else 'behind'} the others'."
-            remedy = (
-                "Let NTP set the clocks (`timedatectl`). Consistency and leases do not depend on them, but the times "
-                "of revisions (--to-time), certificates and the times in the logs do."
-            )
-            yield Problem(one.name, what, remedy)
+    clocks = sorted((ahead, error) for _, ahead, error in known)
+    middles = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+    middle, middle_error = min(middles, key=lambda clock: abs(clock[0]))  # this machine's clock breaks a tie
+    remedy = (
+        "Let NTP set the clocks (`timedatectl`). Consistency and leases do not depend on them, but the times of "
+        "revisions (--to-time), certificates and the times in the logs do."
+    )
+    skewed = [(one, ahead - middle) for one, ahead, error in known if abs(ahead - middle) - error > CLOCK_SECONDS_MAX]
+    for one, skew in skewed:
+        yield Problem(one.name, f"Its clock is {_skew(skew)} the others'.", remedy)
+    if not skewed and abs(middle) - middle_error > CALLER_CLOCK_SECONDS_MAX:
+        yield Problem("", f"The cluster's clock is {_skew(middle)} this machine's, so one of them is wrong.", remedy)
+
+
+def _skew(seconds: float) -> str:
+    return f"{abs(seconds):.1f} s {'ahead of' if seconds > 0 else 'behind'}"
 
 
 def _voters(survey: Survey) -> Iterator[Problem]:

@@ -132,6 +132,29 @@ def test_a_clock_that_differs() -> None:
     assert (only(*members).member, only(*members).what) == ("n3", "Its clock is 3.0 s behind the others'.")
 
 
+@pytest.mark.parametrize(
+    ("clocks", "reported"),
+    [
+        ([9.0], []),
+        ([3600.0], [("", "The cluster's clock is 3600.0 s ahead of this machine's, so one of them is wrong.")]),
+        ([-60.0] * 3, [("", "The cluster's clock is 60.0 s behind this machine's, so one of them is wrong.")]),
+        ([0.0, -60.0], [("n2", "Its clock is 60.0 s behind the others'.")]),
+        ([0.0, 60.0], [("n2", "Its clock is 60.0 s ahead of the others'.")]),
+    ],
+)
+def test_this_machines_clock_helps_without_a_majority(clocks: list[float], reported: list[tuple[str, str]]) -> None:
+    members = [seen(id, learner=id > 1) for id in range(1, len(clocks) + 1)]
+    for one, ahead in zip(members, clocks, strict=True):
+        one.clock_seconds = ahead, 0.01
+    assert [(one.member, one.what) for one in found(*members)] == reported
+
+
+@pytest.mark.parametrize(("history", "count"), [(0.2, 0), (0.1, 1)])
+def test_history_that_is_reclaimed_on_demand_does_not_fill_the_quota(history: float, count: int) -> None:
+    metrics = {"kvorum_reclaim_available_bytes": history * GB}
+    assert len(found(seen(1, metrics=metrics, dbSizeInUse=95 * GB // 100, dbSizeQuota=GB))) == count
+
+
 def test_an_even_number_of_voters() -> None:
     assert only(*(seen(id) for id in (1, 2, 3, 4))).what.startswith("There are 4 voting members, an even number")
 
