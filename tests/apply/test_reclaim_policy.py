@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import random
 
-from cluster.apply.space.reclaim_policy import SAMPLES, Action, Ages, Savings, decide, resume_size
+from cluster.apply.space.reclaim_policy import (
+    GROWTH_SECONDS,
+    SAMPLES,
+    Action,
+    Ages,
+    Growth,
+    Savings,
+    decide,
+    resume_size,
+)
 
 QUOTA = 100_000
 
@@ -19,6 +28,20 @@ def test_ages_never_name_a_young_revision_and_are_hardly_late() -> None:
         assert old == 0 or now - times[old] >= 60
         assert now - times[old + 1] < 60 + 60 / SAMPLES + 0.2
         assert len(ages._young) <= SAMPLES + 1
+
+
+def test_growth_is_the_sum_of_the_recent_gains() -> None:
+    draw, growth = random.Random(3), Growth()
+    now, size, gains = 0.0, QUOTA, []
+    assert growth.sample(now, size) == 0
+    for _ in range(600):
+        now += draw.choice((0.001, 0.01, 0.01, 0.3, 2.0))
+        change, counts = draw.randint(-100, 200), draw.random() < 0.9
+        size += change
+        gains.append((now, max(change, 0) * counts))
+        least = sum(gain for at, gain in gains if now - at < GROWTH_SECONDS * (1 - 1 / SAMPLES))
+        most = sum(gain for at, gain in gains if now - at < GROWTH_SECONDS)
+        assert least <= growth.sample(now, size, counts=counts) <= most
 
 
 def test_decisions_agree_with_a_list_of_sizes() -> None:

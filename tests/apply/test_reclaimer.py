@@ -112,6 +112,60 @@ def test_random_loads_against_a_model(seed: int, monkeypatch: pytest.MonkeyPatch
     assert compactions >= 10
 
 
+def idle(member: Member, seconds: int) -> None:
+    for _ in range(seconds // 2):
+        member.now += 1.9
+        member.wait(1)
+
+
+@pytest.mark.parametrize(("share", "leader"), [(0.73, 1), (0.95, 1), (0.95, 2)])
+def test_an_idle_store_keeps_the_way_back_for_a_day(share: float, leader: int) -> None:
+    member = Member(min_age=10.0, leader=leader)
+    keyspace = member.keyspace
+    while keyspace.size_bytes < share * QUOTA:
+        assert member.put(b"%d/%d" % (keyspace.revision % 2, keyspace.revision))
+    member.call(Method.DELETE_RANGE, pb.DeleteRangeRequest(key=b"0/", range_end=b"00"))
+    idle(member, 30)
+    for _ in range(23):
+        member.now += 3600
+        member.wait(1)
+    assert keyspace.compacted == -1
+    assert member.metrics.reclaimable_bytes.value > 0.3 * QUOTA
+    member.now += 2 * 3600
+    member.wait(1)
+    assert keyspace.size_bytes < 0.55 * QUOTA
+
+
+def test_a_slow_writer_keeps_its_history_and_a_burst_then_takes_it() -> None:
+    member = Member()
+    keyspace, sizes = member.keyspace, []
+    while keyspace.size_bytes < 0.9 * QUOTA:
+        assert member.put()
+    member.now += 10
+    for _ in range(130):
+        assert member.put(size=100)
+        idle(member, 6)
+        sizes.append(keyspace.size_bytes)
+    assert member.metrics.reclaim_compactions.value >= 2
+    assert min(sizes[-60:]) > 0.93 * QUOTA, "compacted more than needed"
+    for _ in range(150):
+        assert member.put()
+        member.wait(1)
+    assert keyspace.size_bytes < 0.72 * QUOTA
+
+
+def test_a_follower_that_catches_up_does_not_take_that_for_growth() -> None:
+    member = Member(leader=2)
+    for _ in range(60):
+        assert member.put()
+    idle(member, 10)
+    member.now += 3600
+    while member.keyspace.size_bytes < 0.9 * QUOTA:
+        member.from_other_member(Method.PUT, pb.PutRequest(key=b"k", value=bytes(1000)))
+    idle(member, 20)
+    assert member.keyspace.compacted == -1
+
+
 def test_the_minimum_age_holds_across_a_restart_and_is_reported() -> None:
     member = Member(min_age=None)
     member.fill()

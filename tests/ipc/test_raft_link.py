@@ -6,6 +6,7 @@ import os
 import select
 import socket
 import struct
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +15,9 @@ import zmq
 
 from cluster.config.node import NodeConfig, resolve
 from cluster.ipc.message_types import FromOutsider, JoinRequest, Members, PeerLost, Tick
-from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
+from cluster.ipc.peer_protocol import HEAD, JOIN, PONG, VERSION, WANTS_CLOCKS
+from cluster.ipc.shared_clock import SharedClock
+from cluster.replica.peer_codec import Ping, encode_pong
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import etcd_pb2 as pb
@@ -45,10 +48,12 @@ class Port:
 
         return eventually(losses)[0]
 
-    def deliver(self, what: int, sender: int, *, same_history: bool = True, body: bytes = b"") -> list[object]:
+    def deliver(
+        self, what: int, sender: int, *, same_history: bool = True, body: bytes = b"", number: int = 9
+    ) -> list[object]:
         """What the link makes of this message. A request to join follows it, to mark the end."""
         history = self.config.history_id ^ (not same_history)
-        head = HEAD.pack(VERSION, what, history, sender, self.config.member_id) + struct.pack("<Q", 9)
+        head = HEAD.pack(VERSION, what, history, sender, self.config.member_id) + struct.pack("<Q", number)
         self.caller.connect(self.config.listen_peers[0])
         self.caller.send_multipart([head, body] if body else [head])
         self.caller.send(HEAD.pack(VERSION, JOIN, 0, 0, 0))
@@ -100,6 +105,18 @@ def test_membership_that_cannot_be_read_is_dropped(port: Port, urls: list[str] |
     who = b"\xff" if urls is None else pb.Membership(members=[pb.Member(ID=PEER, peerURLs=urls)]).SerializeToString()
     data = encode(Configuration((PEER,)), who)
     assert port.deliver(MEMBERS, PEER, body=data) == [Members(PEER, 9, data)] * (urls == ["http://m:1"])
+
+
+@pytest.mark.parametrize("ahead", [3600, 0], ids=["clocks", "release 0.2.0"])
+def test_a_pong_sets_the_clock_that_apply_reads(port: Port, ahead: int) -> None:
+    sent, wall = time.monotonic_ns(), time.time_ns() + ahead * 10**9
+    body = struct.pack("<qq", wall, wall) if ahead else b""
+    assert port.deliver(PONG, PEER, body=body, number=sent | WANTS_CLOCKS) == []
+    assert SharedClock(port.config.run_dir).now() - time.time() == pytest.approx(ahead, abs=60)
+
+
+def test_an_earlier_release_gets_a_pong_without_clocks() -> None:
+    assert encode_pong(Ping(PEER, 9), 1, 1) == (PONG, struct.pack("<Q", 9), b"")
 
 
 def test_connection_counts_before_its_first_message(port: Port) -> None:

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 GOAL: Final = 0.5
 START: Final = 0.7
 FOLLOWER_START: Final = 0.75
-"""Followers wait longer, so that with equal settings only the leader acts. Both are below the 80 % of the alert."""
+"""Followers wait longer, so that with equal settings only the leader acts."""
 RESUME: Final = 0.98
 FIRST_AID: Final = 0.9
 """While writes are refused, a compaction that reaches this share of the resume size does not wait for more counting."""

@@ -8,10 +8,13 @@ import time
 from functools import cached_property
 from pathlib import Path
 
+import pytest
+
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import kvorumctl
 from tests.system.harness.disk import compiled
 from tests.system.harness.promises import LEASE_LATE_SECONDS, allowed
 from tests.system.harness.stalls import no_election
@@ -91,3 +94,26 @@ def test_steps_of_clocks_harm_nothing(tmp_path: Path) -> None:
         values = [event.value for event in itertools.takewhile(lambda event: event.value != b"end", events)]
         cancel()
         assert values == [str(number).encode() for number in range(1, next(written))]
+
+
+@pytest.mark.soak
+def test_one_wrong_clock_is_reported_and_spoils_no_time(tmp_path: Path) -> None:
+    """At the leader, which then restarts with another error."""
+    with Clocks(tmp_path) as cluster:
+        node = cluster.leader()
+        for ahead, restarts in ((YEAR, False), (-HOUR, False), (HOUR, True), (0, False)):
+            cluster.step(node, ahead)
+            if restarts:
+                assert cluster.stop(node) == 0
+                cluster.start(node)
+            with kvorum.client(cluster.endpoint(node), timeout=20) as client:
+                before = time.time()
+                revision = client.put("k", "first").header.revision
+                time.sleep(0.5)
+                between = time.time()
+                time.sleep(0.5)
+                client.put("k", "second")
+                assert before - 0.3 < client.revision_times([revision])[0] < between
+                assert client.revision_at(between) == revision
+            assert cluster.metric(node, "kvorum_clock_skew_seconds") == pytest.approx(ahead, abs=0.5)
+            assert ("Its clock is" in kvorumctl(cluster.endpoint(node), "check", "health").out) == bool(ahead)
