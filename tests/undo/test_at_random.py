@@ -57,7 +57,7 @@ class Trial:
             value = (
                 b"other %d" % world.revision
                 if unique
-                else random.choice([b"", b"x", b"y", b"z" * 40] * 5 + [b"L" * 110])
+                else random.choice([b"", b"x", b"y", b"z" * 40] * 2 + [b"L" * 110])
             )
             lease = QUEUE[key] if QUEUE.get(key) in world.leases else random.choice([0, *world.leases])
             world.put(key, value, lease)
