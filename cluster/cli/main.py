@@ -163,11 +163,14 @@ def _parser() -> argparse.ArgumentParser:
     points.add_argument(
         "--to-time",
         metavar="TIME",
-        help="restore an archive as it was at this time: RFC 3339, a local time such as '2026-12-26 14:05', or an age "
-        "such as 10m",
+        help="restore an archive as it was at this time, such as '2026-12-26 14:05 UTC', 09:14:39, @1798286400 or "
+        "'10m ago'",
     )
     points.add_argument(
         "--to-point", metavar="POINT", help="restore exactly the point that the restore of another member has printed"
+    )
+    restore.add_argument(
+        "--history", metavar="N", help="restore from this history of an archive, as `kvorumctl backup list` shows it"
     )
     _add_identity(restore)
     restore.add_argument("--config-file", metavar="FILE", help="the node's configuration file (TOML or YAML)")
@@ -178,7 +181,11 @@ def _parser() -> argparse.ArgumentParser:
         help="ignore the checksum at the end of the file (needed for member/snap/db, which has none)",
     )
     restore.add_argument(
-        "--bump-revision", type=_count, default=0, metavar="N", help="add N to the latest revision (default: 0)"
+        "--bump-revision",
+        type=_count,
+        default=0,
+        metavar="N",
+        help="add N to the latest revision, which for an archive is the highest of all its histories (default: 0)",
     )
     restore.add_argument(
         "--mark-compacted",
@@ -355,9 +362,9 @@ def _restore(arguments: dict[str, Any]) -> int:
     if is_bucket(source) or os.path.isdir(source):
         from cluster.cli import restore_archive
 
-        target = restore_archive.target_of(arguments["to_revision"], arguments["to_time"], arguments["to_point"])
-        return restore_archive.main(settings, source, arguments["age_identity"] or (), target, options)
-    for name in ("to_revision", "to_time", "to_point", "age_identity"):
+        flags = restore_archive.PointFlags(*(arguments[name] for name in restore_archive.PointFlags._fields))
+        return restore_archive.main(settings, source, arguments["age_identity"] or (), flags, options)
+    for name in ("to_revision", "to_time", "to_point", "history", "age_identity"):
         if arguments[name] is not None and os.path.exists(source):
             raise ConfigError(f"--{name.replace('_', '-')} needs a backup archive, but {source} is a file")
     return restore.main(settings, source, options)

@@ -8,6 +8,9 @@ only after the changes have been read, so `snapshot_id` is set last. It covers t
 not the chain, because all chains lead to the same data. Members that were restored to different points, for example
 while an agent was still writing, therefore ignore each other.
 
+A bump is added to the highest revision in the archive, because clients may have seen any of them. That revision grows
+while an agent writes, so the point that is printed for the other members includes it.
+
 The store has no alarms. An archive does not record when those of its snapshot were cleared, and the new cluster raises
 them again if their cause remains.
 """
@@ -31,7 +34,7 @@ from cluster.startup import data_dir
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum._cli import progress, times
-from kvorum.backup import encryption, layout, point
+from kvorum.backup import choice, encryption, layout, point
 from kvorum.backup.archive import Archive, ArchiveError, DamagedPiece
 from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.point import ExactPoint, Reading, Target
@@ -46,29 +49,39 @@ class Built(NamedTuple):
     fingerprint: bytes
 
 
+class PointFlags(NamedTuple):
+    to_revision: int | None
+    to_time: str | None
+    to_point: str | None
+    history: str | None
+
+
 def main(
-    settings: Mapping[str, str], location: str, identities: Sequence[str], target: Target, options: Options
+    settings: Mapping[str, str], location: str, identities: Sequence[str], flags: PointFlags, options: Options
 ) -> int:
-    """Returns the exit code. Raises ConfigError for invalid settings."""
-    return restore.run(settings, location, options, partial(_restore, location, identities, target, options))
-
-
-def target_of(revision: int | None, time: str | None, exact: str | None) -> Target:
-    """The target that the --to-* flags name. Raises ConfigError."""
+    """Returns the exit code. Raises ConfigError for invalid settings and flags."""
     try:
-        if exact is not None:
-            return Target.at(ExactPoint.parse(exact))
-        return Target(revision, None if time is None else times.parse(time))
+        exact = None if flags.to_point is None else ExactPoint.parse(flags.to_point)
+        time = None if flags.to_time is None else times.parse(flags.to_time)
+        target = (Target.at(exact) if exact else Target(flags.to_revision, time)).within(flags.history)
     except ValueError as error:
         raise ConfigError(str(error)) from error
+    base = exact.bump_base if exact else None
+    if base is not None and not options.bump_revision:
+        raise ConfigError(f"the point {exact} is from a restore with --bump-revision: give the same flags here")
+    if time is not None:
+        times.announce("--to-time", time)
+    return restore.run(settings, location, options, partial(_restore, location, identities, target, base, options))
 
 
-def _restore(location: str, identities: Sequence[str], target: Target, options: Options, config: NodeConfig) -> str:
+def _restore(
+    location: str, identities: Sequence[str], target: Target, base: int | None, options: Options, config: NodeConfig
+) -> str:
     if options.skip_hash_check:
         _warn("--skip-hash-check has no effect: the pieces of an archive are always checked")
     with opened(location, identities) as archive:
         try:
-            return point.read(archive, target, partial(_restore_from, config, options), _warn)
+            return point.read(archive, target, partial(_restore_from, config, options, base), _warn)
         except point.Broken as broken:
             offer = f" To restore it, use --to-point {broken.last_good}" if broken.last_good else ""
             raise Refused(f"{broken}{offer}", Exit.DAMAGED) from broken
@@ -89,24 +102,40 @@ def opened(location: str, identities: Sequence[str]) -> Iterator[Archive]:
         raise Refused(str(error)) from error
 
 
-def _restore_from(config: NodeConfig, options: Options, reading: Reading) -> str:
+def _restore_from(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
     def inspect(snapshot: Database) -> None:
         restore.check_members(config, snapshot, options)
         for key, _ in snapshot.entries(b"alarm"):
             if pb.AlarmMember.FromString(key).alarm == pb.CORRUPT:
                 _warn(f"a CORRUPT alarm was active in {reading.chain.snapshot.name}; run `kvorumctl backup verify`")
 
+    base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
+    store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
     with restore_target.restoring(config, 0):
-        found, fingerprint = build(reading, Path(config.store_dir), Path(config.data_dir), options, inspect=inspect)
-        history = reading.chain.snapshot.history
-        checksum = hashlib.sha256(f"{history.id} {options.bump_revision} ".encode() + fingerprint).digest()
+        found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
+        bump = found.revision - reading.point.revision
+        checksum = hashlib.sha256(f"{history.id} {bump} ".encode() + fingerprint).digest()
         data_dir.begin_restored(config, layout.restored_id(history, int.from_bytes(checksum[:8], "big")))
         restore.create_log(config)
-    exact = reading.point
+    exact = reading.point._replace(bump_base=base)
     return (
-        f"{restore.summary(found)}\nRestored revision {exact.revision} of {point.show_time(reading.time)}. "
+        f"{restore.summary(found)}\nRestored revision {exact.revision} of {point.show_time(reading.time)}, from "
+        f"history {choice.name(reading.catalogue, history)} of cluster {reading.chain.snapshot.cluster_id:x}. "
         f"Restore the other members with --to-point {exact}"
     )
+
+
+def _bump_base(highest: int, given: int | None, bump: int) -> int | None:
+    """The revision to which the bump is added. `given` is the one that another member's restore has used."""
+    if given is None:
+        return highest if bump else None
+    if highest >= given + bump:
+        _warn(
+            f"the archive has reached revision {highest}, and this member starts at {given + bump}. That is right only "
+            f"if it joins members that were restored with this point. For a new restore, omit :{given} from "
+            "--to-point on the first machine, or clients will see revisions a second time"
+        )
+    return given
 
 
 def build(
@@ -115,12 +144,14 @@ def build(
     scratch: Path,
     options: Options,
     *,
+    bump_base: int | None = None,
     inspect: Callable[[Database], None] = lambda snapshot: None,
     between: Callable[[Replay], None] = lambda replay: None,
 ) -> Built:
     """Create a store with the reading's point. The snapshot is kept in `scratch` while it is loaded.
 
     Args:
+      bump_base: the revision to which the bump is added, by default the point's.
       inspect: called with the snapshot before it is loaded.
       between: called before each change other than events, and at the end, when the current revision is complete.
     """
@@ -137,7 +168,8 @@ def build(
                 replay.apply(change)
                 show(replay.revision - first, reading.last_revision - first, f"revision {replay.revision}")
         between(replay)
-        found = replay.finish(bump=options.bump_revision, mark_compacted=options.mark_compacted)
+        bump = options.bump_revision + (0 if bump_base is None else bump_base - replay.revision)
+        found = replay.finish(bump=bump, mark_compacted=options.mark_compacted)
         engine.flush()
         return Built(found, replay.fingerprint())
 

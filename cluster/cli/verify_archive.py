@@ -3,6 +3,9 @@
 Each snapshot is restored into a temporary directory, with the changes up to the next snapshot or the end of its chain.
 So every piece that a restore can need is read, and the result is compared with the hashes that the agent recorded. The
 report is one JSON object on stdout.
+
+Retention can remove chains meanwhile. It removes their manifests first, so a fault counts only if the manifest of a
+chain that it affects is still there afterwards.
 """
 
 from __future__ import annotations
@@ -22,10 +25,10 @@ from cluster.cli.restore import Options, Refused
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum._bbolt import Damaged
-from kvorum.backup import point
-from kvorum.backup.archive import READ_AHEAD_SEGMENTS, Archive, Chain, DamagedPiece
+from kvorum.backup import choice, point
+from kvorum.backup.archive import ATTEMPTS, READ_AHEAD_SEGMENTS, Archive, ArchiveError, Catalogue, Chain, DamagedPiece
 from kvorum.backup.layout import Point, Segment
-from kvorum.backup.point import ExactPoint, Reading, Target
+from kvorum.backup.point import Reading, Target
 from storage.snapshot.replay import Replay
 
 HASHES_MAX = 8
@@ -39,15 +42,17 @@ class Report:
     hashes_compared: int = 0
     last_hash_revision: int = 0
     last_good: dict[str, object] | None = None
-    """The newest point that was restored, or read up to a damaged piece, without a wrong hash."""
+    """The newest point that was restored, or read up to a damaged piece, without a wrong hash. None also if
+    several histories can be the newest."""
     faults: list[str] = field(default_factory=list)
+    conflicts: list[str] = field(default_factory=list)
 
     def fault(self, text: str) -> None:
         if text not in self.faults:
             self.faults.append(text)
 
-    def good(self, chain: Chain, last: Point) -> None:
-        exact = ExactPoint(chain.generation, last.revision)
+    def good(self, catalogue: Catalogue, chain: Chain, last: Point) -> None:
+        exact = choice.exact(catalogue, chain.snapshot.history, last.revision)
         self.last_good = {"point": str(exact), "revision": last.revision, "time": point.show_time(last.time)}
 
 
@@ -81,35 +86,52 @@ def _end(number: int, frame: object) -> None:
 
 def verify(archive: Archive, directory: str | None) -> Report:
     """Raises OSError, and the errors of the archive's store and of decryption."""
-    catalogue, report = archive.catalogue(), Report()
+    for _ in range(ATTEMPTS):
+        report = _verify(archive, archive.catalogue(), directory)
+        if report.snapshots or report.faults:
+            return report
+    raise ArchiveError(f"{archive.location} was not verified: its snapshots expire faster than they can be checked")
+
+
+def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Report:
+    report = Report(conflicts=choice.conflict_texts(catalogue))
     for damage in catalogue.damage:
         report.fault(str(damage))
     for _, group in groupby(catalogue.chains, lambda chain: chain.snapshot.history):
         chains = list(group)
-        _check_segments(archive, chains[0], report)
+        _check_segments(archive, chains, report)
         # Newest first, so that an older chain takes over the points of a snapshot that is damaged.
         following: Point | None = None
         newer_good = False
         for chain in reversed(chains):
             last = chain.end if following is None else min(chain.end, following)
-            report.snapshots += 1
+            known = len(report.faults)
             good = _restore(archive, chain, last, directory, report)
+            if report.faults[known:] and archive.has_expired(chain.snapshot):
+                del report.faults[known:]
+                continue
+            report.snapshots += 1
             if good is not None:
                 following = chain.snapshot.point
                 if not newer_good:
-                    report.good(chain, good)
+                    report.good(catalogue, chain, good)
                 newer_good = True
+    if choice.is_contested(catalogue):
+        report.last_good = None
     return report
 
 
-def _check_segments(archive: Archive, oldest: Chain, report: Report) -> None:
+def _check_segments(archive: Archive, chains: list[Chain], report: Report) -> None:
     """Check all segments of a history, also those after a gap and the duplicates of a second agent."""
+
+    oldest = chains[0]
 
     def damage_of(segment: Segment) -> str:
         try:
             archive.body(segment)
         except DamagedPiece as damage:
-            return str(damage)
+            before = [chain.snapshot for chain in chains if chain.snapshot.point.position <= segment.end.position]
+            return "" if all(map(archive.has_expired, before)) else str(damage)
         return ""
 
     segments = (segment for segment, _ in archive.listed(oldest.snapshot.history, oldest.snapshot.point.position))

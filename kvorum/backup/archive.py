@@ -2,7 +2,8 @@
 
 Listing needs no private key. It is safe beside a running writer, because it reads in the opposite order of the writes:
 heads, then manifests, then snapshot files and segments. Whatever it has seen refers to objects that already exist.
-Only retention can remove an object meanwhile, and the reader then reports it as missing.
+Only retention can remove an object meanwhile. It removes a chain's manifest first, so a missing piece is damage only if
+the manifest is still there afterwards.
 """
 
 from __future__ import annotations
@@ -10,22 +11,30 @@ from __future__ import annotations
 import gzip
 import hashlib
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import IO, Any, NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import encryption, layout
+from kvorum.backup import conflicts, encryption, layout
 from kvorum.backup.chains import Chain as Chain
 from kvorum.backup.chains import Linker, between
+from kvorum.backup.conflicts import Conflict
 from kvorum.backup.layout import ArchiveError as ArchiveError
 from kvorum.backup.layout import DamagedPiece as DamagedPiece
 from kvorum.backup.layout import Head, History, Position, RecordedHash, Segment, SegmentBody, Snapshot
 from kvorum.backup.layout import Index as Index
-from kvorum.backup.objects import ObjectMissing, Store
+from kvorum.backup.objects import ObjectMissing, Store, StoredObject
 
 READ_AHEAD_SEGMENTS = 8
+ATTEMPTS = 3
+"""How often a reader begins, if retention removes what it is reading."""
+
+
+class _Missing(DamagedPiece):
+    def __init__(self, name: str) -> None:
+        super().__init__(name, "is missing")
 
 
 class Catalogue(NamedTuple):
@@ -35,6 +44,18 @@ class Catalogue(NamedTuple):
     """What a listing shows. An altered snapshot file or segment is found only when it is read."""
     generation: int
     """The newest one that has had a snapshot. If the last chain's is lower, those snapshots are lost."""
+    histories: list[History]
+    """Those with a snapshot or a head, usable or not. Oldest first."""
+    conflicts: list[Conflict]
+    reach: Mapping[History, int]
+    """The highest revision that any object of a history shows, also beyond damage."""
+
+    @property
+    def highest_revision(self) -> int:
+        return max(self.reach.values(), default=0)
+
+    def chains_of(self, history: History) -> list[Chain]:
+        return [chain for chain in self.chains if chain.snapshot.history == history]
 
 
 class Archive:
@@ -59,24 +80,36 @@ class Archive:
     # ---- listing
 
     def index(self) -> Index:
-        heads, damage, generation, times = {}, [], 0, {}
-        for stored in self.store.list(layout.HEADS):
-            if history := layout.parse_head_name(stored.name):
-                generation = max(generation, history.generation)
-                times[stored.name] = stored.modified
+        damage: list[DamagedPiece] = []
+        times: dict[str, float] = {}
+        reach: dict[History, int] = {}
+        heads: dict[History, Head] = {}
+        for history, candidates in self._newest_heads().items():
+            reach[history], found = 0, []
+            for stored in candidates:
                 try:
-                    heads[history] = layout.decode_head(stored.name, self._read(stored.name))
+                    head = layout.decode_head(stored.name, self._read(stored.name))
+                    found.append((head.end.position, stored.modified, head))
+                except _Missing:
+                    continue
                 except DamagedPiece as error:
                     damage.append(error)
+            if found:
+                end, times[layout.head_name(history)], heads[history] = max(found)
+                reach[history] = end.revision
         snapshots = []
         for stored in self.store.list(layout.SNAPSHOTS):
             if stored.name.endswith(".json") and (named := layout.parse_snapshot_name(stored.name)):
-                generation = max(generation, named[0].generation)
-                times[stored.name] = stored.modified
+                history, position = named
                 try:
-                    snapshots.append(layout.decode_manifest(stored.name, named[0], self._read(stored.name)))
+                    snapshots.append(layout.decode_manifest(stored.name, history, self._read(stored.name)))
+                    position = snapshots[-1].point.position
+                except _Missing:
+                    continue
                 except DamagedPiece as error:
                     damage.append(error)
+                times[stored.name] = stored.modified
+                reach[history] = max(reach.get(history, 0), position.revision)
         sizes = {stored.name: stored.size for stored in self.store.list(layout.SNAPSHOTS)}
         complete = []
         for snapshot in snapshots:
@@ -88,26 +121,65 @@ class Archive:
             elif snapshot.manifest in sizes:
                 damage.append(DamagedPiece(snapshot.name, "is missing"))
         complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point, snapshot.name))
-        return Index(complete, heads, damage, generation, times)
+        generation = max((history.generation for history in reach), default=0)
+        return Index(complete, heads, damage, generation, times, reach)
+
+    def _newest_heads(self) -> dict[History, deque[StoredObject]]:
+        """The last two names of each history, which include its plain head and its last dated one."""
+        found: dict[History, deque[StoredObject]] = {}
+        for stored in self.store.list(layout.HEADS):
+            if history := layout.parse_head_name(stored.name):
+                found.setdefault(history, deque(maxlen=2)).append(stored)
+        return found
+
+    def has_expired(self, snapshot: Snapshot) -> bool:
+        """Whether the snapshot has left the archive since it was listed."""
+        try:
+            self._read(snapshot.manifest)
+        except DamagedPiece as damage:
+            return isinstance(damage, _Missing)
+        return False
 
     def catalogue(self) -> Catalogue:
         """Raises ArchiveError if there is no trace of a backup."""
-        index = self.index()
-        if not index.generation:
-            raise ArchiveError(f"{self.location} has no backup" + ("" if self.encrypted is None else " yet"))
-        chains: list[Chain] = []
-        damage = self._marker_damage + index.damage
-        for history in sorted({snapshot.history for snapshot in index.snapshots} | index.heads.keys()):
-            if snapshots := [snapshot for snapshot in index.snapshots if snapshot.history == history]:
-                chains += self.link(snapshots, index.heads.get(history))
-            elif history.generation == index.generation:
+        for _ in range(ATTEMPTS):
+            index = self.index()
+            if not index.generation:
+                raise ArchiveError(f"{self.location} has no backup" + ("" if self.encrypted is None else " yet"))
+            linked, reach = self._link_all(index)
+            chains = [chain for chain in linked if not (chain.broken and self.has_expired(chain.snapshot))]
+            if {chain.snapshot.history for chain in chains} == {chain.snapshot.history for chain in linked}:
+                break
+        found = conflicts.find(index, chains)
+        damage = self._marker_damage + (self.index().damage if index.damage else [])
+        # Retention removes a history that an older one has outlived, although it can have the highest generation.
+        accounted = {chain.snapshot.history for chain in chains} | {conflict.newer for conflict in found}
+        for history in sorted(index.heads.keys() - accounted):
+            if history.generation == index.generation:
                 damage.append(DamagedPiece(f"{layout.SNAPSHOTS}{history}-*", "is missing: the history has no snapshot"))
-        if damage or any(chain.broken for chain in chains):  # retention may have been at work meanwhile
-            again = self.index()
-            damage = [each for each in damage if each not in index.damage] + again.damage
-            chains = [chain for chain in chains if not chain.broken or chain.snapshot in again.snapshots]
         damage += {chain.broken.name: chain.broken for chain in chains if chain.broken}.values()
-        return Catalogue(chains, damage, index.generation)
+        return Catalogue(chains, damage, index.generation, sorted(index.reach), found, reach)
+
+    def _link_all(self, index: Index) -> tuple[list[Chain], dict[History, int]]:
+        """All chains, and the highest revision of each history."""
+        reach = dict(index.reach)
+        linkers: dict[History, list[Linker]] = {}
+        for snapshot in index.snapshots:
+            linkers.setdefault(snapshot.history, []).append(Linker(snapshot))
+        for segment, damage in self._listed(layout.CHANGES):
+            end = segment.end.position
+            reach[segment.history] = max(reach.get(segment.history, 0), end.revision + bool(end.sub_revision))
+            for linker in linkers.get(segment.history, ()):
+                linker.offer(segment, damage)
+        for stored in self.store.list(layout.HASHES):
+            if hashed := layout.parse_hash_name(stored.name):
+                reach[hashed[0]] = max(reach.get(hashed[0], 0), hashed[1])
+        chains = [
+            linker.finish(index.heads.get(history), newest=linker is its[-1])
+            for history, its in linkers.items()
+            for linker in its
+        ]
+        return chains, reach
 
     def link(self, snapshots: Sequence[Snapshot], head: Head | None) -> list[Chain]:
         """The chains of a history's last snapshots, which are given oldest first."""
@@ -120,7 +192,10 @@ class Archive:
     def listed(self, history: History, start: Position) -> Iterator[tuple[Segment, DamagedPiece | None]]:
         """The segments that end at or after `start`, each with the damage that its size shows."""
         prefix = layout.segments_prefix(history)
-        for stored in self.store.list(prefix, after=f"{prefix}{start}"):
+        return self._listed(prefix, f"{prefix}{start}")
+
+    def _listed(self, prefix: str, after: str = "") -> Iterator[tuple[Segment, DamagedPiece | None]]:
+        for stored in self.store.list(prefix, after=after):
             if segment := layout.parse_segment_name(stored.name, stored.modified):
                 intact = stored.size == segment.size
                 yield segment, None if intact else layout.wrong_size(segment.name, stored.size, segment.size)
@@ -140,7 +215,8 @@ class Archive:
         for stored in self.store.list(f"{layout.HASHES}{chain.snapshot.history}/"):
             named = layout.parse_hash_name(stored.name)
             if named and chain.snapshot.point.revision <= named[1] <= chain.end.revision:
-                found.append(layout.decode_hash(stored.name, self._read(stored.name)))
+                with suppress(_Missing):
+                    found.append(layout.decode_hash(stored.name, self._read(stored.name)))
         return found
 
     # ---- snapshots
@@ -220,13 +296,18 @@ class Archive:
     def _downloads(self, chain: Chain) -> Generator[tuple[Segment, Future[SegmentBody]], None, None]:
         start = chain.snapshot.point.position
         ahead: deque[tuple[Segment, Future[SegmentBody]]] = deque()
-        with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool:
+        pool = ThreadPoolExecutor(READ_AHEAD_SEGMENTS)
+        try:
             for segment, _ in self.listed(chain.snapshot.history, start):
-                if start < segment.end.position <= chain.end.position:
+                if segment.end.position > chain.end.position:
+                    break
+                if start < segment.end.position:
                     ahead.append((segment, pool.submit(self.body, segment)))
                 if len(ahead) > READ_AHEAD_SEGMENTS:
                     yield ahead.popleft()
             yield from ahead
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)  # a download can be waiting for the end of an outage
 
     def _decode(self, body: SegmentBody) -> Sequence[pb.Change]:
         packed = b"".join(encryption.decrypt(body.payload, self._identities)) if body.encrypted else body.payload
@@ -240,5 +321,5 @@ class Archive:
                 if len(data) > size_max:
                     raise DamagedPiece(name, f"is altered: it has more than {size_max} bytes")
         except ObjectMissing:
-            raise DamagedPiece(name, "is missing") from None
+            raise _Missing(name) from None
         return bytes(data)

@@ -21,6 +21,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.backup import layout
 from kvorum.backup.layout import DamagedPiece, Head, Point, Position, Segment, Snapshot
 
+HEAD_LAG_SECONDS = 90.0
+"""A head can be this much older than the end of its chain. A still earlier time shows that a clock was set back."""
+
 
 class Chain(NamedTuple):
     """A snapshot and the segments that follow it without a gap. Every point from the snapshot to `end` is in it."""
@@ -57,7 +60,7 @@ class Linker:
         if segment.end.position <= self.end.position:
             return False
         if self.needs(segment) and damage is None:
-            self.end = Point(segment.end.position, max(segment.end.time, self.end.time))
+            self.end = segment.end
             self._last, self._obstacle, self._restarted = segment, None, False
             self._segments += 1
             self._bytes += segment.size
@@ -75,7 +78,8 @@ class Linker:
         """`head` must have been read before the segments were listed. `newest`: the history has no later snapshot."""
         end, broken = self.end, self._obstacle
         if head is not None and head.after <= end.position <= head.end.position:
-            end = Point(end.position, max(end.time, head.end.time))
+            if not 0 < end.time - head.end.time < HEAD_LAG_SECONDS:
+                end = Point(end.position, head.end.time)
         elif head is not None and head.after > end.position and broken is None:
             if not self._restarted:
                 broken = self._missing(head.after)

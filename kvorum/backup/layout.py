@@ -5,6 +5,7 @@
     snapshots/HISTORY-START-RANDOM.json               its manifest, written after it
     changes/HISTORY/END-AFTER-TIME-KIND-SIZE-SUM.seg  a segment: the changes between two positions
     heads/HISTORY.json                                how far the segments are known to reach; the only mutable object
+    heads/HISTORY-END-TIME.json                       the same, where the storage refuses to replace objects
     hashes/HISTORY/REVISION-COMPACTED-HASH.json       a HashKV of the cluster
 
 Numbers in names have a fixed width where the order matters, so a listing has each history's segments by their end.
@@ -33,7 +34,7 @@ _HISTORY = r"(\d{6})-([0-9a-f]{32})"
 _POSITION = r"([0-9a-f]{16})\.([0-9a-f]{8})\.([0-9a-f]{16})"
 _SNAPSHOT = re.compile(rf"{SNAPSHOTS}{_HISTORY}-{_POSITION}-[0-9a-f]{{16}}\.(?:json|db|db\.age)")
 _SEGMENT = re.compile(rf"{CHANGES}{_HISTORY}/{_POSITION}-{_POSITION}-(\d+)-(first|next)-(\d+)-[0-9a-f]{{32}}\.seg")
-_HEAD = re.compile(rf"{HEADS}{_HISTORY}\.json")
+_HEAD = re.compile(rf"{HEADS}{_HISTORY}(?:-{_POSITION}-\d{{15}})?\.json")
 _HASH = re.compile(rf"{HASHES}{_HISTORY}/(\d{{19}})-(-?\d+)-(\d+)\.json")
 
 
@@ -157,7 +158,9 @@ class Index(NamedTuple):
     generation: int
     """The newest one that has had a snapshot, or 0."""
     stored: Mapping[str, float] = MappingProxyType({})
-    """When each manifest and head was written, by the storage's clock."""
+    """When each manifest and head was written, by the storage's clock. A dated head is under head_name()."""
+    reach: Mapping[History, int] = MappingProxyType({})
+    """The highest revision that each history's heads and snapshots show, also the damaged ones."""
 
 
 def restored_id(history: History, snapshot_id: int) -> int:
@@ -278,7 +281,17 @@ def parse_head_name(name: str) -> History | None:
 
 
 def encode_head(history: History, head: Head) -> bytes:
-    return _seal(head_name(history), {"after": head.after, "end": head.end.position, "time_ms": _ms(head.end.time)})
+    return _seal_head(head_name(history), head)
+
+
+def encode_dated_head(history: History, head: Head) -> tuple[str, bytes]:
+    """A head under a new name, for a store that refuses to replace objects. Later heads have greater names."""
+    name = f"{HEADS}{history}-{head.end.position}-{_ms(head.end.time):015d}.json"
+    return name, _seal_head(name, head)
+
+
+def _seal_head(name: str, head: Head) -> bytes:
+    return _seal(name, {"after": head.after, "end": head.end.position, "time_ms": _ms(head.end.time)})
 
 
 def decode_head(name: str, data: bytes) -> Head:

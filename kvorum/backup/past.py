@@ -162,12 +162,21 @@ def from_archive(
     *,
     revision: int | None = None,
     time: float | None = None,
+    history: str | None = None,
+    live: bytes = b"",
     progress: Progress | None = None,
+    warn: Callable[[str], None] = _logger.warning,
 ) -> Iterator[PastState]:
     """Read a range from an archive: at a revision, at a time in Unix seconds, or by default at its newest state.
 
+    `history` is the text of a flag --history, and `live` the ChangePosition.history of the cluster that is meant.
+
     Raises point.Unavailable, OSError, and the errors of the archive's store and of decryption.
     """
+    try:
+        target = point.Target(revision, time if revision is None else None, live=live).within(history)
+    except ValueError as error:
+        raise point.Outside(str(error)) from error
     show = progress or _ignore
     with _empty(start, end) as state:
 
@@ -182,7 +191,7 @@ def from_archive(
                 show(changes + reading.point.revision - first, 2 * changes)
             state.revision, state.cluster_id = reading.point.revision, reading.chain.snapshot.cluster_id
 
-        point.read(archive, point.Target(revision, time), consume, _logger.warning)
+        point.read(archive, target, consume, warn)
         yield state
 
 

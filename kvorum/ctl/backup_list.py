@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import click
 
+from kvorum.backup import choice
 from kvorum.backup.archive import Catalogue, Chain
 from kvorum.ctl import go_format
 from kvorum.ctl.backup_options import opened
@@ -21,7 +22,7 @@ from kvorum.ctl.options import Command, Settings, with_settings
 def list_chains(settings: Settings, location: str) -> None:
     """Prints one line for each snapshot in ARCHIVE, with the revisions and times that can be restored from it. Needs
     neither a cluster nor a private key. Fails if a piece is missing or truncated; `backup verify` also finds altered
-    ones."""
+    ones. Warns of histories that overlap in time."""
     printer = settings.printer()
     printer.refuse("protobuf", "fields")
     with opened(location) as archive:
@@ -30,9 +31,12 @@ def list_chains(settings: Settings, location: str) -> None:
         print(go_format.dumps(_as_json(catalogue)))
     elif catalogue.chains:
         header = ["history", "cluster id", "revisions", "from", "to", "snapshot", "changes", "state"]
-        print(go_format.table(header, [_row(chain) for chain in catalogue.chains]).rstrip("\n"))
-        end = catalogue.chains[-1].end
-        print(f"Newest restorable point: revision {end.revision} at {_time(end.time)}, {_age(end.time)} s ago")
+        print(go_format.table(header, [_row(catalogue, chain) for chain in catalogue.chains]).rstrip("\n"))
+        if not choice.is_contested(catalogue):
+            end = catalogue.chains[-1].end
+            print(f"Newest restorable point: revision {end.revision} at {_time(end.time)}, {_age(end.time)} s ago")
+    for conflict in choice.conflict_texts(catalogue):
+        warn(conflict)
     for damage in catalogue.damage:
         good = damage.last_good
         warn(f"{damage}; the last good point before it is revision {good.revision}" if good else str(damage))
@@ -40,17 +44,20 @@ def list_chains(settings: Settings, location: str) -> None:
         raise Failure(Exit.ERROR, f"the archive {archive.location} is damaged")
 
 
-def _row(chain: Chain) -> list[str]:
+def _row(catalogue: Catalogue, chain: Chain) -> list[str]:
     snapshot = chain.snapshot
+    notes = [", encrypted"] if snapshot.encrypted else []
+    if any(snapshot.history in conflict for conflict in catalogue.conflicts):
+        notes.append(", conflict")
     return [
-        str(chain.generation),
+        choice.name(catalogue, snapshot.history),
         f"{snapshot.cluster_id:x}",
         f"{snapshot.point.revision} to {chain.end.revision}",
         _time(snapshot.point.time),
         _time(chain.end.time),
         go_format.size(snapshot.size),
         go_format.size(chain.change_bytes),
-        ("broken" if chain.broken else "complete") + (", encrypted" if snapshot.encrypted else ""),
+        ("broken" if chain.broken else "complete") + "".join(notes),
     ]
 
 
@@ -76,9 +83,10 @@ def _as_json(catalogue: Catalogue) -> dict[str, object]:
         {"name": each.name, "problem": each.reason, "last_good_revision": each.last_good and each.last_good.revision}
         for each in catalogue.damage
     ]
-    end = catalogue.chains[-1].end if chains else None
+    end = catalogue.chains[-1].end if chains and not choice.is_contested(catalogue) else None
     newest = end and {"revision": end.revision, "time": _time(end.time), "age_seconds": _age(end.time)}
-    return {"newest": newest, "chains": chains, "damage": damage}
+    conflicts = [[choice.name(catalogue, history) for history in conflict] for conflict in catalogue.conflicts]
+    return {"newest": newest, "chains": chains, "damage": damage, "conflicts": conflicts}
 
 
 def _time(seconds: float) -> str:

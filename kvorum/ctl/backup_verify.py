@@ -81,5 +81,8 @@ def _print(report: dict[str, Any]) -> None:
     print(f"Hashes compared: {report['hashes_compared']}{last}")
     if good := report["last_good"]:
         print(f"Last good point: revision {good['revision']} of {good['time']} (--to-point {good['point']})")
+    conflicts = report.get("conflicts", [])  # the `kvorum` command can be of an earlier release
+    for conflict in conflicts:
+        print(f"Conflict: {conflict}")
     if not report["faults"]:
-        print("The archive is intact.")
+        print("The archive is intact, but has histories that conflict." if conflicts else "The archive is intact.")

@@ -97,8 +97,9 @@ class Archived:
             self._unstored += response.changes
             end = Position.of(self._position)
             if end > self._stored:
-                time = self._position.time_ms / 1000 - 1 if more else self.now
-                self.writer.segment(self.history, self._stored, Point(end, time), self._unstored)
+                time = self._position.time_ms / 1000 if more else self.now
+                resume = self._position.SerializeToString()
+                self.writer.segment(self.history, self._stored, Point(end, time), self._unstored, resume)
                 self._stored, self._unstored = end, b""
         self.writer.head(self.history, Head(self._stored, Point(self._stored, self.now)))
         return sorted(set(self.directory.glob("changes/*/*")) - before)

@@ -107,9 +107,9 @@ def test_the_flags_select_the_point(site: Site) -> None:
     states = site.original.by_revision
     assert site.restored() == states[7]
     assert site.restored("--to-revision=3") == states[3]
-    assert site.restored("--to-time", point.show_time(START + 5.5)) == states[5]
+    assert site.restored("--to-time", point.show_time(START + 5.5), warning="--to-time is 2027-01-1") == states[5]
     bumped = site.restored("--to-revision=6", "--bump-revision=1000", "--mark-compacted")
-    assert bumped[:3] == (1006, 1006, states[6].kvs)
+    assert bumped[:3] == (1007, 1007, states[6].kvs)
 
 
 def test_members_differ_unless_they_have_the_same_point(site: Site) -> None:
@@ -145,7 +145,7 @@ def test_a_point_outside_gets_the_ranges(site: Site, flag: str) -> None:
 
 
 def test_bad_arguments_are_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    assert "is not a time" in site.refused(Exit.USAGE, "--to-time=yesterday")
+    assert "is not a time" in site.refused(Exit.USAGE, "--to-time=soon")
     assert "is not a point" in site.refused(Exit.USAGE, "--to-point=7")
     assert "--mark-compacted required" in site.refused(Exit.USAGE, "--bump-revision=1")
     (site.root / "other").write_text(encryption.generate_key()[0])
@@ -201,10 +201,12 @@ def test_an_older_history_is_never_restored_unasked(site: Site, damage: Damage) 
     second.put(b"second")
     second.segments()
     assert site.restored() == second.by_revision[2]
-    assert site.restored("--to-revision=2", warning="that state is point 1:2") == second.by_revision[2]
+    assert site.restored("--to-revision=2", "--history=2") == second.by_revision[2]
+    assert "--history 1: cluster 7, revisions 1 to 7" in site.refused(Exit.USAGE, "--to-revision=2")
     assert site.restored("--to-revision=5", warning="(history 1)") == site.original.by_revision[5]
     damage(snapshot)
-    for flags in (["--to-revision=2"], []):
+    assert "is ambiguous" in site.refused(Exit.USAGE, "--to-revision=2")
+    for flags in (["--to-revision=2", "--history=2"], []):
         error = site.refused(Exit.DAMAGED, *flags)
         assert snapshot.name in error
     assert offered(error) == ["--to-point", "1:7"]

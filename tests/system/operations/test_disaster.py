@@ -164,7 +164,7 @@ def restore(site: Site) -> int:
             patch.delenv("KVORUMCTL_ENDPOINTS")  # it conflicts with --endpoints
             printed = site.run(command)
         if "snapshot restore" in command:
-            (flag, revision_text), *_ = re.findall(r"(--to-point \d+:(\d+):\d+)", printed)
+            (flag, revision_text), *_ = re.findall(r"(--to-point \d+:(\d+)[:\d]+)", printed)
             command, revision = f"{command} {flag}", int(revision_text)
         with ThreadPoolExecutor() as pool:
             list(pool.map(partial(site.run, command), site.machines[1:] if every else []))

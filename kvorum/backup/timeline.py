@@ -1,0 +1,140 @@
+"""Finds the place of a time in one history of an archive, by the rule of kvorum/_time_marks.py.
+
+    snapshot │ segment │ segment │ m  m  m │ segment │ head
+                                      ▲ T
+
+The times in the names of the segments are marks that cost no download. Only where these pass T is a segment read, for
+the marks inside it. So a wrong mark in another segment has no effect. Of the snapshots' times only the first of an
+unbroken range is used, because a snapshot can get its time at the end of its upload.
+
+Release 0.2.0 writes no marks while its newest one is in the future. For the changes of such a period only the times of
+the segments are known, so a time inside one of them is uncertain.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import closing
+from typing import NamedTuple
+
+from kvorum import _time_marks
+from kvorum import etcd_pb2 as pb
+from kvorum.backup.archive import Archive, Chain
+from kvorum.backup.layout import Point, Segment
+
+
+class Place(NamedTuple):
+    """The state with the fields of an ExactPoint."""
+
+    revision: int
+    log_index: int | None = None
+
+
+class Found(NamedTuple):
+    """The time is somewhere from `first` to `last`. None is a place before or after what the archive has."""
+
+    first: Place | None
+    last: Place | None
+    overruled: bool = False
+    """Whether other times contradict this result, and were taken for those of a wrong clock."""
+
+    @property
+    def place(self) -> Place | None:
+        """The place, if it is certain."""
+        return self.first if self.first == self.last else None
+
+
+class Beyond(NamedTuple):
+    """The time is after the end of `chain`, and before any later one."""
+
+    chain: Chain
+
+
+_BEFORE, _AFTER = Place(-1), Place(-2)
+
+
+def locate(archive: Archive, chains: list[Chain], time: float) -> Found | Beyond | None:
+    """`chains` are those of one history, oldest first. None if the time precedes them. Raises DamagedPiece."""
+    time_ms = math.floor(round(time * 1000, 3))
+    result: Found | Beyond | None = None
+    for chain in unbroken(chains):
+        found = _Range(archive, chain, time_ms).locate()
+        if found is None:
+            continue
+        if isinstance(result, Found) and not (result.place and result.place.revision == chain.snapshot.point.revision):
+            found = Found(result.first, found.last if isinstance(found, Found) else None)  # both ranges claim the time
+        result = found
+    return result
+
+
+def unbroken(chains: list[Chain]) -> list[Chain]:
+    """The chains of one history, each extended by the later ones that lie within it."""
+    found: list[Chain] = []
+    for chain in chains:
+        if found and chain.end.position <= found[-1].end.position:
+            found[-1] = found[-1]._replace(end=chain.end, broken=chain.broken)
+        else:
+            found.append(chain)
+    return found
+
+
+class _Range:
+    def __init__(self, archive: Archive, chain: Chain, time_ms: int) -> None:
+        self._archive, self._chain, self._time_ms = archive, chain, time_ms
+        self._unmarked: dict[Place, Place] = {}
+        """The beginning of each run of changes without marks, by its end."""
+
+    def locate(self) -> Found | Beyond | None:
+        cut = _time_marks.cut(self._marks(), _AFTER, self._time_ms)
+        if cut.last == _BEFORE:
+            return None
+        if cut.first == _AFTER:
+            return Beyond(self._chain)
+        first = self._unmarked.get(cut.first, cut.first)
+        return Found(None if first == _BEFORE else first, None if cut.last == _AFTER else cut.last, cut.overruled)
+
+    def _marks(self) -> Iterator[tuple[Place, int]]:
+        snapshot = self._chain.snapshot
+        start_ms = _ms(snapshot.point)
+        if start_ms <= self._time_ms:  # changes made during the upload have earlier marks, which are no step back
+            start_ms = min(start_ms, _last_mark(snapshot.resume) or start_ms)
+        yield _BEFORE, start_ms
+        reached, previous = snapshot.point, None
+        for segment in self._archive.segments(self._chain):
+            if (_ms(reached) <= self._time_ms) != (_ms(segment.end) <= self._time_ms):
+                yield from self._inside(reached, previous, segment)
+            yield _place(segment.end), _ms(segment.end)
+            reached, previous = segment.end, segment
+        yield Place(self._chain.end.revision), _ms(self._chain.end) + 1  # the range includes its last millisecond
+
+    def _inside(self, start: Point, previous: Segment | None, segment: Segment) -> Iterator[tuple[Place, int]]:
+        """The marks from `start`, where `previous` ends, to the end of `segment`."""
+        snapshot = self._chain.snapshot
+        part = self._chain._replace(snapshot=snapshot._replace(point=start), end=segment.end, broken=None)
+        first_mark, is_unmarked = None, False
+        with closing(self._archive.changes(part)) as changes:
+            for change in changes:
+                if change.HasField("time_ms"):
+                    place = Place(change.revision, change.index - 1)
+                    first_mark = first_mark or place
+                    yield place, change.time_ms
+                elif first_mark is None:
+                    is_unmarked = True
+        if is_unmarked:
+            standing = _last_mark(self._archive.body(previous).resume if previous else snapshot.witness)
+            if standing >= _ms(start) + _time_marks.BACK_MS:
+                self._unmarked[first_mark or _place(segment.end)] = _place(start)
+
+
+def _last_mark(position: bytes) -> int:
+    """The newest mark before a serialized ChangePosition, or 0."""
+    return pb.ChangePosition.FromString(position).time_ms
+
+
+def _place(point: Point) -> Place:
+    return Place(point.revision, None if point.position.sub_revision else point.position.entry)
+
+
+def _ms(point: Point) -> int:
+    return round(point.time * 1000)
