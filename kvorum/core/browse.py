@@ -91,7 +91,7 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
             (yield changes.revision_times([one.kv.mod_revision for one in events], timeout=timeout)) if events else []
         )
         more = bool(page.next_revision) or len(events) < len(page.events)
-        yield History(list(map(_version, events, times)), more, page.compact_revision)
+        yield History(list(map(version_of, events, times)), more, page.compact_revision)
         if not more or len(events) == request.limit:
             return
         request.revision = page.next_revision
@@ -99,7 +99,7 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
             request.limit -= len(events)
 
 
-def _version(event: pb.Event, time: float | None) -> Version:
+def version_of(event: pb.Event, time: float | None) -> Version:
     kv = event.kv
     value = None if event.type == pb.Event.DELETE else kv.value
     return Version(kv.mod_revision, time, value, kv.version, kv.create_revision, kv.lease)

@@ -7,20 +7,31 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import sys
+import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvorum import errors
 from kvorum._cli import progress, times
 from kvorum._printable import printable
+from kvorum._time_marks import BACK_MS
 from kvorum.core import browse
 from kvorum.core.browse import DiskUsage, Usage, Version
-from kvorum.ctl import go_format
+from kvorum.ctl import archives, go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
 from kvorum.sync.browse import pages
+from kvorum.undo.backups import ArchiveBackup
+from kvorum.undo.moments import SKEW_SECONDS
+
+if TYPE_CHECKING:
+    from kvorum.sync.client import Client
 
 VALUE_BYTES = 100
 """`history` shortens longer values, unless --full is given."""
@@ -99,32 +110,103 @@ def _check_separator(separator: bytes) -> None:
 )
 @click.option("--rev", default=0, type=Revision(), help="Begin at this revision instead of the latest.")
 @click.option("--full", is_flag=True, help=f"Print whole values instead of their first {VALUE_BYTES} bytes.")
+@archives.options
 @with_settings
-def history(settings: Settings, name: bytes, limit: int, rev: int, full: bool) -> None:
+def history(settings: Settings, name: bytes, limit: int, rev: int, full: bool, **archive: Any) -> None:
     """Lists the puts and deletions of KEY, newest first, with their revisions and approximate times. The list ends at
-    the last compaction."""
-    out = _Output(settings, "versions")
-    header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "VALUE")
-    with settings.connected() as client:
-        for page in pages(client.call, browse.history_pages(name, rev, limit, None)):
+    the last compaction, unless --archive continues it. With --archive, it also works without the cluster."""
+    if not name:
+        raise errors.EmptyKey
+    listing = _Versions(_Output(settings, "versions"), limit, full)
+    with archives.sources(settings, name, **archive) as (client, backup, live):
+        if client is not None:
+            listing.add_cluster(client, name, rev)
+        if backup is not None and not listing.more and (client is None or listing.compact_revision > 1):
+            listing.add_archive(backup, name, rev, live)
+    listing.end(name, rev, has_archive=backup is not None)
+
+
+class _Versions:
+    """Prints a key's versions, newest first: those of the cluster, and then the older ones of an archive."""
+
+    def __init__(self, out: _Output, limit: int, full: bool) -> None:
+        self._out, self._limit, self._full = out, limit, full
+        self.more = False
+        self.compact_revision = 0
+        self._oldest = 0  # the revision that was listed last
+        self._newer_time = math.inf
+        self._wrong_clock = 0  # the newest revision whose time is later than a newer one's, or in the future
+        self._gaps: list[tuple[int, int]] = []
+        self._archive_end = 0
+
+    def add_cluster(self, client: Client, key: bytes, revision: int) -> None:
+        for page in pages(client.call, browse.history_pages(key, revision, self._limit, None)):
             for one in page.versions:
-                if out.json:
-                    out.item(_version_json(one))
-                    continue
-                when = "-" if one.time is None else times.show(one.time)
-                if one.value is None:
-                    out.row(header, _history_line(one.revision, when, "DELETE", "-", ""))
-                else:
-                    value = out.text(one.value, None if full else VALUE_BYTES)
-                    out.row(header, _history_line(one.revision, when, "PUT", one.version, value))
-    if out.json:
-        out.end(key=_base64(name), more=page.more, compact_revision=page.compact_revision)
-    elif page.more:
-        out.note("there are older versions; --limit 0 lists all")
-    elif page.compact_revision > 1:
-        out.note(f"the history before revision {page.compact_revision} is compacted; any older versions are gone")
-    elif not out.items:
-        out.note(f"the key did not exist up to revision {rev}" if rev else "the key has never existed")
+                self._print(one)
+            self.more, self.compact_revision = page.more, page.compact_revision
+
+    def add_archive(self, backup: ArchiveBackup, key: bytes, revision: int, live: bytes) -> None:
+        compacted = self.compact_revision  # 0 without the cluster
+        last = min(filter(None, (revision, compacted)), default=0)
+        with backup.versions(key, last, live) as found:
+            end = found.spans[-1][1]
+            if not compacted and revision > end:
+                raise Failure(Exit.ERROR, f"the archive's history ends at revision {end}, before {revision}")
+            last = last or end
+            for event, seconds in found.newest_first(min(last, self._oldest - 1) if self._oldest else last):
+                if self._limit and self._out.items == self._limit:
+                    self.more = True
+                    break
+                self._print(browse.version_of(event, seconds))
+        spans = [*found.spans, (compacted, compacted)] if compacted > end else found.spans
+        self._gaps = [
+            (before + 1, after)
+            for (_, before), (after, _) in pairwise(spans)
+            if before < last and not (self.more and after < self._oldest)
+        ]
+        self.compact_revision = min(spans[0][0], compacted or end)
+        self._archive_end = 0 if compacted or revision else end
+
+    def _print(self, one: Version) -> None:
+        out, self._oldest = self._out, one.revision
+        if one.time is not None:
+            if one.time > min(self._newer_time + BACK_MS / 1000, time.time() + SKEW_SECONDS):
+                self._wrong_clock = self._wrong_clock or one.revision
+            self._newer_time = one.time
+        if out.json:
+            out.item(_version_json(one))
+            return
+        header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "VALUE")
+        when = "-" if one.time is None else times.show(one.time)
+        if one.value is None:
+            out.row(header, _history_line(one.revision, when, "DELETE", "-", ""))
+        else:
+            value = out.text(one.value, None if self._full else VALUE_BYTES)
+            out.row(header, _history_line(one.revision, when, "PUT", one.version, value))
+
+    def end(self, key: bytes, revision: int, *, has_archive: bool) -> None:
+        out, compacted = self._out, self.compact_revision
+        if out.json:
+            gaps = {"gaps": self._gaps} if has_archive else {}
+            out.end(key=_base64(key), more=self.more, compact_revision=compacted, **gaps)
+        elif self.more:
+            out.note("there are older versions; --limit 0 lists all")
+        elif compacted > 1 and has_archive:
+            out.note(f"the history begins at revision {compacted}; any older versions are not in the archive")
+        elif compacted > 1:
+            out.note(f"the history before revision {compacted} is compacted; --archive reads older versions")
+        elif not out.items and not self._gaps:
+            last = revision or self._archive_end
+            out.note(f"the key did not exist up to revision {last}" if last else "the key has never existed")
+        if self._archive_end:
+            out.note(f"the archive ends at revision {self._archive_end}")
+        for first, last in self._gaps:
+            out.note(f"the archive lacks revisions {first} to {last}, so versions among them may be missing")
+        if self._wrong_clock:
+            out.note(
+                f"the times are uncertain, because a clock was wrong: revision {self._wrong_clock} has a later time "
+                "than a newer revision, or than this machine's clock"
+            )
 
 
 def _history_line(revision: object, when: str, change: str, version: object, value: str) -> str:

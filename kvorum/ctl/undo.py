@@ -3,24 +3,32 @@
 from __future__ import annotations
 
 import base64
+import functools
 import hashlib
 import json
 import os
+import re
 import sys
+import time
+from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, cast
 
 import click
 
-from kvorum import errors
+from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._cli import progress, times
 from kvorum._printable import printable
+from kvorum.core.interfaces import SyncClient
+from kvorum.ctl import archives
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
+from kvorum.recipes.steps import run
 from kvorum.undo import Change, Conflict, Difference, Plan
-from kvorum.undo.reading import check_revision
+from kvorum.undo.comparing import Side
+from kvorum.undo.reading import Merge, check_revision
 
 SHOWN_KEYS = 20
 """How many keys of each action a plan lists, except with --dry-run."""
@@ -69,19 +77,54 @@ def _keys(count: int) -> str:
 # ---- diff
 
 
-@click.command("diff", cls=Command, short_help="Shows what has changed between two revisions")
+class _Moment(NamedTuple):
+    """By default, the newest state."""
+
+    revision: int | None = None
+    time: float | None = None
+
+
+class _RevisionOrTime(click.ParamType[_Moment]):
+    name = "rev|time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> _Moment:
+        if isinstance(value, _Moment):
+            return value
+        if re.fullmatch(r"[+-]?(0[xob][0-9a-f_]+|[0-9_]+)", text := str(value).strip(), re.IGNORECASE):
+            return _Moment(revision=Revision().convert(text, param, ctx))
+        return _Moment(time=times.Time().convert(value, param, ctx))
+
+
+@click.command("diff", cls=Command, short_help="Shows what has changed between two revisions or times")
 @_prefix_option
-@click.option("--from", "first", type=Revision(), required=True, metavar="REV", help="The older revision.")
-@click.option("--to", "last", type=Revision(), metavar="REV", help="The newer revision.  [default: the newest]")
+@click.option("--from", "first", type=_RevisionOrTime(), required=True, help=f"The older revision, or {times.HELP}.")
+@click.option("--to", "last", type=_RevisionOrTime(), help="The newer revision or time.  [default: the newest]")
+@archives.options
 @with_settings
-def diff(settings: Settings, prefix: bytes, first: int, last: int | None) -> None:
-    """Lists the keys that were added, changed or deleted between two revisions, with their old (-) and new (+) values.
-    A key has changed if its value or its lease differs."""
+def diff(settings: Settings, prefix: bytes, first: _Moment, last: _Moment | None, **archive: Any) -> None:
+    """Lists the keys that were added, changed or deleted between two revisions or times, with their old (-) and new (+)
+    values. A key has changed if its value or its lease differs. With --archive, it also works without the cluster."""
     out = _Output(settings)
-    _check_revisions(first, last)
-    with settings.connected() as client:
-        for difference in client.diff(prefix, first, last):
-            _print_difference(out, difference)
+    ends = {"--from": first, "--to": last or _Moment()}
+    for flag, moment in ends.items():
+        _check_revisions(moment.revision)
+        if moment.time is not None:
+            times.announce(flag, moment.time)
+            if moment.time > time.time():
+                raise Failure(Exit.BAD_ARGS, f"the time of {flag} is in the future")
+    with archives.sources(settings, txn.prefix_range(prefix)[0], **archive) as found, ExitStack() as stack:
+        client = cast(SyncClient, found.client)  # the steps that read a backup do not use it
+        old, new = sides = [Side(prefix, found.backup, stack) for _ in ends]
+        warn_once = functools.cache(warn)
+        for side, (flag, moment) in zip(sides, ends.items(), strict=True):
+            run(client, side.open_cluster(*moment, flag, warn_once) if found.client else side.open_backup(*moment))
+        if found.backup or any(moment.time for moment in ends.values()):
+            newest = "" if found.client or last else ", the newest in the archive"
+            print(f"Comparing revision {old.revision} with {new.revision}{newest}", file=sys.stderr, flush=True)
+        merge = Merge(old.page, new.page)
+        while page := run(client, merge.differences()):
+            for difference in page:
+                _print_difference(out, difference)
 
 
 def _check_revisions(*revisions: int | None) -> None:
@@ -138,8 +181,7 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
     "like any other (overwrite).  [default: skip]",
 )
 @click.option("--skip-conflicts", is_flag=True, help="Continue after keys that others change, and leave those alone.")
-@click.option("--archive", metavar="ARCHIVE", help="Read a compacted revision from this directory or s3://BUCKET/PATH.")
-@click.option("--age-identity", "age_identities", multiple=True, metavar="FILE", help="Decrypt the archive with this.")
+@archives.options
 @click.option("--snapshot", metavar="FILE", help="Read a compacted revision from this snapshot file.")
 @click.option(
     "--state-file",
@@ -165,8 +207,9 @@ def undo(
     if (options["to_revision"] is None) == (options["to_time"] is None):
         raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time")
     _check_revisions(options["to_revision"])
-    if options["age_identities"] and not options["archive"]:
-        raise Failure(Exit.BAD_ARGS, "--age-identity needs --archive")
+    archives.check(options["archive"], options["age_identities"], options["history"])
+    if options["to_time"] is not None:
+        times.announce("--to-time", options["to_time"])
     with settings.connected() as client:
         path = options["state_file"] or _state_file(client.hello().header.cluster_id, prefix)
         if dry_run and (options["restart"] or not os.path.exists(path)):

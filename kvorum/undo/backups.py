@@ -1,21 +1,31 @@
-"""Reads the target revision of an undo from an archive or a snapshot file. These functions block.
+"""Reads a past state from an archive or a snapshot file. The backups' methods block.
 
 Private (docs/python.md).
 """
 
 from __future__ import annotations
 
+import functools
 import os
-from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from typing import Protocol
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import TYPE_CHECKING, Protocol
 
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core import changes
+from kvorum.recipes.steps import Blocking, Steps
+from kvorum.undo.reading import Pages
 from kvorum.undo.results import UndoError
+
+if TYPE_CHECKING:
+    from kvorum.backup.archive import Archive
+    from kvorum.backup.versions import Versions
 
 __all__: list[str] = []
 
 Path = str | os.PathLike[str]
+_PAGE_BYTES = 1 << 20
 
 
 class State(Protocol):
@@ -37,24 +47,35 @@ class Backup(Protocol):
     def location(self) -> str: ...
 
     def read(
-        self, start: bytes, end: bytes | None, revision: int | None, time: float | None
+        self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
     ) -> AbstractContextManager[State]:
-        """[start, end) at a revision, or else at a time. Raises UndoError."""
+        """[start, end) at a revision, or else at a time. The history `live` is preferred. Raises UndoError."""
 
 
 class ArchiveBackup:
-    def __init__(self, location: Path, identities: Iterable[Path]) -> None:
+    """`history` chooses one of the archive's histories. Raises ValueError if it is not the number of one.
+
+    kvorum.backup is imported lazily, because most undos need no backup.
+    """
+
+    def __init__(
+        self, location: Path, identities: Iterable[Path], history: str | None, warn: Callable[[str], None]
+    ) -> None:
+        from kvorum.backup import point
+
         self.location, self._identities = os.fspath(location), [os.fspath(path) for path in identities]
+        self._history, self._choice = history, point.Target().within(history)
+        self._warn = functools.cache(warn)  # the archive can be read several times
 
     @contextmanager
-    def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[State]:
-        from kvorum.backup import archive, encryption, objects, past, point, store  # lazily: most undos need no backup
+    def _opened(self) -> Iterator[Archive]:
+        from kvorum.backup import archive, encryption, objects, point, store
 
         try:
             with store.open_store(self.location) as opened:
-                source = archive.Archive(opened, encryption.load_identities(self._identities))
-                with past.from_archive(source, start, end, revision=revision, time=time) as state:
-                    yield state
+                yield archive.Archive(opened, encryption.load_identities(self._identities))
+        except BrokenPipeError:  # of the caller's output
+            raise
         except (
             point.Unavailable,
             archive.ArchiveError,
@@ -64,13 +85,55 @@ class ArchiveBackup:
         ) as error:
             raise UndoError(f"cannot read the archive: {error}") from error
 
+    @contextmanager
+    def read(
+        self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
+    ) -> Iterator[State]:
+        from kvorum.backup import past
+
+        with (
+            self._opened() as archive,
+            past.from_archive(
+                archive, start, end, revision=revision, time=time, history=self._history, live=live, warn=self._warn
+            ) as state,
+        ):
+            yield state
+
+    def is_of(self, cluster_id: int, live: bytes) -> bool:
+        """Whether the archive, or its chosen history, is a backup of this cluster."""
+        with self._opened() as archive:
+            return any(
+                (one.history.id == int.from_bytes(live) if live else one.cluster_id == cluster_id)
+                for one in archive.index().snapshots
+                if self._choice.allows(one.history)
+            )
+
+    @contextmanager
+    def versions(self, key: bytes, last: int, live: bytes) -> Iterator[Versions]:
+        """The versions of a key up to revision `last`, or all if it is 0. Raises UndoError."""
+        from kvorum.backup import choice, point, versions
+
+        with self._opened() as archive:
+            catalogue = archive.catalogue()
+            own = [each for each in catalogue.histories if live and each.id == int.from_bytes(live)]
+            own = list(filter(self._choice.allows, own))
+            history = own[-1] if own else point.choose(archive, self._choice, self._warn)
+            others = [f"--history {choice.name(catalogue, each)}" for each in catalogue.histories if each != history]
+            if others and self._history is None:
+                name = choice.name(catalogue, history)
+                self._warn(f"reading history {name} of the archive. For another, give {' or '.join(others)}")
+            with versions.read(archive, catalogue.chains_of(history), key, last or 2**63 - 1, self._warn) as found:
+                yield found
+
 
 class SnapshotBackup:
     def __init__(self, location: Path) -> None:
         self.location = os.fspath(location)
 
     @contextmanager
-    def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[State]:
+    def read(
+        self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
+    ) -> Iterator[State]:
         from kvorum.backup import past, point
 
         if revision is None:
@@ -80,3 +143,43 @@ class SnapshotBackup:
                 yield state
         except (point.Unavailable, OSError) as error:
             raise UndoError(f"cannot read the snapshot: {error}") from error
+
+
+def live_history() -> Steps[bytes]:
+    """The ID of the cluster's history. Empty if the change feed is not available: it needs root, and new members."""
+    try:
+        response: pb.ChangesResponse = yield changes.changes()
+    except (errors.PermissionDenied, errors.ChangesUnsupported):
+        return b""
+    except errors.Refused as error:
+        if error.code != errors.Code.UNIMPLEMENTED:
+            raise
+        return b""
+    return response.position.history
+
+
+def load(
+    stack: ExitStack, backup: Backup, start: bytes, end: bytes, revision: int | None, time: float | None, live: bytes
+) -> Steps[State]:
+    """Backup.read() as a step, with the end of the range as in a request. `stack` closes the state."""
+    reading = backup.read(start, None if end == b"\0" else end, revision, time, live)
+    state: State = yield Blocking(reading.__enter__)
+    stack.push(reading)
+    return state
+
+
+def pages(state: State) -> Pages:
+    kvs = state.kvs()
+
+    def take() -> list[pb.KeyValue] | None:
+        page, size = [], 0
+        while size < _PAGE_BYTES and (kv := next(kvs, None)) is not None:
+            page.append(kv)
+            size += kv.ByteSize() + 256
+        return page or None
+
+    def page() -> Steps[Iterable[pb.KeyValue] | None]:
+        found: list[pb.KeyValue] | None = yield Blocking(take)
+        return found
+
+    return page

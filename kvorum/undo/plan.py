@@ -36,6 +36,7 @@ class UndoOptions(TypedDict, total=False):
     live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
       now. "overwrite" treats it like any other key, which can give a lock two holders.
     archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
+    history: the number of the archive's history to read. By default it is the cluster's.
     state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
     restart: make a new plan although `state_file` has an unfinished one.
     """
@@ -46,6 +47,7 @@ class UndoOptions(TypedDict, total=False):
     live_leases: Literal["skip", "overwrite"]
     archive: Path | None
     age_identities: Iterable[Path]
+    history: int | str | None
     snapshot: Path | None
     state_file: Path | None
     restart: bool
@@ -72,11 +74,24 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     backup: Backup | None = None
     if archive is not None and snapshot is not None:
         raise ValueError("give an archive or a snapshot, not both")
+    history = options.get("history")
+    if history is not None and archive is None:
+        raise ValueError("a history needs an archive")
     if archive is not None:
-        backup = ArchiveBackup(archive, options.get("age_identities", ()))
+        backup = ArchiveBackup(
+            archive, options.get("age_identities", ()), None if history is None else str(history), planning.warn
+        )
     elif snapshot is not None:
         backup = SnapshotBackup(snapshot)
-    return Target(txn.to_bytes(prefix), revision, seconds, ended_leases == "detach", backup, live_leases == "overwrite")
+    return Target(
+        txn.to_bytes(prefix),
+        revision,
+        seconds,
+        ended_leases == "detach",
+        backup,
+        live_leases == "overwrite",
+        history is not None,
+    )
 
 
 class BasePlan:

@@ -5,26 +5,27 @@ Private (docs/python.md).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import logging
 from contextlib import ExitStack
 from dataclasses import dataclass
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum.core import api, changes
-from kvorum.recipes.steps import Blocking, Steps
-from kvorum.undo import batches, leases
+from kvorum.core import api
+from kvorum.recipes.steps import Steps
+from kvorum.undo import backups, batches, leases, moments
 from kvorum.undo.backups import Backup, State
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile, Row
-from kvorum.undo.reading import Merge, Pages, Stream, differs, newest
+from kvorum.undo.reading import Merge, Stream, differs, newest
 from kvorum.undo.results import Difference, UndoError, name
 
 __all__: list[str] = []
 
 ATTEMPTS = 5
 """How often planning starts again because a compaction has overtaken it."""
-_PAGE_BYTES = 1 << 20
 _LEASES_MAX = 100_000  # in the cache
+
+warn = logging.getLogger("kvorum").warning
 
 
 @dataclass(frozen=True)
@@ -37,43 +38,38 @@ class Target:
     detach: bool
     backup: Backup | None
     overwrite_live: bool = False
+    only_backup: bool = False
+    """The target is in a chosen history of the backup, so the cluster's revisions and times do not apply."""
 
 
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
     """The target revision, and whether only the backup vouches for it."""
     if target.time is None:
         assert target.revision is not None
-        return target.revision, False
+        return target.revision, target.only_backup
     try:
-        revision: int | None = yield changes.revision_at(target.time)
-    except errors.Refused as error:
-        if error.code != errors.Code.UNIMPLEMENTED:
+        if not target.only_backup:
+            return (yield from moments.revision_at(target.time, "--to-revision", warn)), False
+    except moments.UnknownTime:
+        if target.backup is None:
             raise
-        revision, reason = None, "this member's release does not record the times of revisions"
-    else:
-        reason = "the cluster does not know which revision it had at that time"
-    if revision is not None:
-        return revision, False
-    if target.backup is None:
-        raise UndoError(f"{reason}: give a revision (--to-revision), or an archive that covers the time (--archive)")
     with ExitStack() as stack:
-        return (yield from _open(stack, target.backup, b"\0", b"\0\0", None, target.time)).revision, True
+        return (yield from _open(stack, target, b"\0", b"\0\0", None)).revision, True
 
 
-def _open(
-    stack: ExitStack, backup: Backup, start: bytes, end: bytes, revision: int | None, time: float | None = None
-) -> Steps[State]:
-    reading = backup.read(start, None if end == b"\0" else end, revision, time)
-    state: State = yield Blocking(reading.__enter__)
-    stack.push(reading)
-    return state
+def _open(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
+    """A range of the backup at `revision`, or else at the target's time."""
+    assert target.backup is not None
+    time, live = target.time if revision is None else None, (yield from backups.live_history())
+    return (yield from backups.load(stack, target.backup, start, end, revision, time, live))
 
 
 def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, *, use_backup: bool) -> Steps[None]:
     """Replace the content of `file` with a new plan. `use_backup` reads and checks the backup even if the cluster has
-    the revision."""
+    the revision. A time is then looked up again, because another of its histories can have the same revision."""
     start, end = txn.prefix_range(target.prefix)
     state: State | None = None
+    at = target.revision if use_backup else revision
     with ExitStack() as stack:
         for _ in range(ATTEMPTS):
             header = yield from newest(start, revision)
@@ -82,10 +78,12 @@ def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, 
                     raise errors.Compacted(
                         f"{errors.Compacted.text}: read revision {revision} from a backup, with --archive or --snapshot"
                     )
-                state = yield from _open(stack, target.backup, start, end, revision)
+                state = yield from _open(stack, target, start, end, at)
+                if state.revision != revision:
+                    raise UndoError(f"{target.backup.location} has changed while it was read: try again")
             file.clear()
             try:
-                yield from _Planner(file, target, revision, header, state, request_bytes_max).run()
+                yield from _Planner(file, target, revision, header, state, request_bytes_max).run(at)
             except errors.Compacted:
                 continue
             return
@@ -110,21 +108,6 @@ def _is_compacted(key: bytes, revision: int) -> Steps[bool]:
     return False
 
 
-def _pages(kvs: Iterator[pb.KeyValue]) -> Pages:
-    def take() -> list[pb.KeyValue] | None:
-        page, size = [], 0
-        while size < _PAGE_BYTES and (kv := next(kvs, None)) is not None:
-            page.append(kv)
-            size += kv.ByteSize() + 256
-        return page or None
-
-    def page() -> Steps[Iterable[pb.KeyValue] | None]:
-        found: list[pb.KeyValue] | None = yield Blocking(take)
-        return found
-
-    return page
-
-
 class _Planner:
     """One attempt. `state` is the target revision if it comes from a backup."""
 
@@ -144,10 +127,11 @@ class _Planner:
         self._ended: dict[int, bool] = {}
         self._regranted: set[int] | None = None
 
-    def run(self) -> Steps[None]:
+    def run(self, at: int | None) -> Steps[None]:
+        """`at` is as for _open()."""
         target, header, state = self._target, self._header, self._state
         start, end = txn.prefix_range(target.prefix)
-        old = Stream(start, end, self._revision).page if state is None else _pages(state.kvs())
+        old = Stream(start, end, self._revision).page if state is None else backups.pages(state)
         merge = Merge(old, Stream(start, end, header.revision).page)
         count = 0
         while pairs := (yield from merge.page()):
@@ -162,7 +146,7 @@ class _Planner:
                     values.append((count, pair.old.value))
             self._file.add(rows, values)
         if state is not None and not self._verified:
-            yield from self._verify_backup(state)
+            yield from self._verify_backup(state, at)
         self._file.save(
             Head(
                 header.cluster_id,
@@ -223,9 +207,8 @@ class _Planner:
             )
         self._verified = True
 
-    def _verify_backup(self, state: State) -> Steps[None]:
+    def _verify_backup(self, state: State, at: int | None) -> Steps[None]:
         """The range has no old key, so look for one among the first keys of the store."""
-        assert self._target.backup is not None
         if state.cluster_id and state.cluster_id == self._header.cluster_id:
             self._verified = True
             return
@@ -235,7 +218,7 @@ class _Planner:
             first = None
         if witness := next((kv for kv in first or () if kv.create_revision <= self._revision), None):
             with ExitStack() as stack:
-                one = yield from _open(stack, self._target.backup, witness.key, witness.key + b"\0", self._revision)
+                one = yield from _open(stack, self._target, witness.key, witness.key + b"\0", at)
                 self._compare_with_backup(Difference(witness.key, next(one.kvs(), None), witness))
         elif state.cluster_id:
             raise UndoError(

@@ -81,6 +81,13 @@ class Merge:
             )
         return pairs
 
+    def differences(self) -> Steps[list[Difference]]:
+        """The next keys that differ. Empty after the last."""
+        while pairs := (yield from self.page()):
+            if found := list(filter(differs, pairs)):
+                return found
+        return []
+
 
 def differs(pair: Difference) -> bool:
     _, old, new = pair
@@ -119,7 +126,4 @@ class Diff:
             header = yield from newest(self._range[0], self._from, self._to)
             old, new = Stream(*self._range, self._from), Stream(*self._range, self._to or header.revision)
             self._merge = Merge(old.page, new.page)
-        while pairs := (yield from self._merge.page()):
-            if found := list(filter(differs, pairs)):
-                return found
-        return []
+        return (yield from self._merge.differences())

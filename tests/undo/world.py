@@ -157,7 +157,9 @@ class Copy:
         self._states, self._leases, self.cluster_id = dict(world.states), dict(world.leases), cluster_id
 
     @contextmanager
-    def read(self, start: bytes, end: bytes | None, revision: int | None, time: float | None) -> Iterator[Copy]:
+    def read(
+        self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
+    ) -> Iterator[Copy]:
         assert revision is not None
         self.revision = revision
         self._kvs = [kv for key, kv in self._states[revision].items() if start <= key and (end is None or key < end)]

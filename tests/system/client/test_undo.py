@@ -20,6 +20,7 @@ import kvorum.aio
 from kvorum import txn
 from kvorum.undo import Conflict
 from tests import manual
+from tests.backup.archived import Archived
 from tests.releases import trees
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
@@ -86,6 +87,12 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         ("undo --prefix a --to-time 100d", 1, "--archive"),
         ("undo --prefix a --to-revision 1 --archive a --snapshot b", 128, "not both"),
         ("undo --prefix a --to-revision 1 -w table", 4, "not supported"),
+        ("undo --prefix a --to-revision 1 --history 1", 128, "needs --archive"),
+        ("diff --prefix a --from 100d", 1, "--archive"),
+        ("diff --prefix a --from 01/02/2026", 1, "ambiguous"),
+        ("diff --prefix a --from 1 --to 2999-01-01", 128, "in the future"),
+        ("diff --prefix a --from 1 --archive a --history x", 128, "history"),
+        ("history a --age-identity a", 128, "needs --archive"),
         ("diff --prefix a --from 0", 128, "no revision 0"),
         ("diff --prefix a --from 1 --to 999999", 1, "after the newest revision"),
     ],
@@ -139,6 +146,10 @@ def test_to_time(node: Node) -> None:
     node.client.put("time/k", "bad")
     with node.client.plan_undo("time/", to_time=moment) as plan:
         assert (plan.revision, plan.counts) == (target, {"update": 1})
+    printed = node.ctl(f"diff --prefix time/ --from @{moment} --to now")
+    assert printed.out == "changed time/k\n  - good\n  + bad\n"
+    assert printed.err.startswith("--from is 2")
+    assert f"Comparing revision {target} with {target + 1}" in printed.err
 
 
 def test_nothing_changes_without_a_terminal(node: Node, state_home: Path) -> None:
@@ -242,7 +253,7 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert node.count("snap/") == 20
 
 
-def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path) -> None:
+def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path, ports) -> None:
     archive = tmp_path / "archive"
     with subprocess.Popen(node.command(f"backup run {archive}"), cwd=ROOT) as agent:
         try:
@@ -256,6 +267,35 @@ def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path
         finally:
             agent.terminate()
     assert node.count("archived/") == 20
+    node.client.put("archived/000001", "after the backup")
+    history = f"history archived/000001 --limit 0 -w json --archive {archive}"
+    diff = f"diff --prefix archived/ --from {target} --archive {archive}"
+    assert "--archive" in node.ctl(f"diff --prefix archived/ --from {target}").err
+    assert node.ctl(diff).out == "changed archived/000001\n  - 1\n  + after the backup\n"
+    listed = json.loads(node.ctl(history).out)
+    assert ([one["type"] for one in listed["versions"]], listed["gaps"]) == (["PUT", "PUT", "DELETE", "PUT"], [])
+    assert json.loads(node.ctl(f"{history} --limit 3").out)["more"]
+
+    nowhere = f"127.0.0.1:{ports.base}", "--dial-timeout=50ms"
+    printed = kvorumctl(*nowhere, *shlex.split(f"{diff} --to {target + 1}"))
+    assert (printed.code, printed.out.count("deleted")) == (0, 20)
+    assert "reading only the archive" in printed.err
+    printed = kvorumctl(*nowhere, *shlex.split(f"{history} --rev {target + 1}"))
+    assert [one["revision"] for one in json.loads(printed.out)["versions"]] == [target + 1, target - 2]
+
+
+def test_an_archive_is_not_mixed_with_another_cluster(node: Node, tmp_path: Path) -> None:
+    original = Archived(tmp_path / "archive", start=int(time.time()) - 100)
+    original.snapshot()
+    original.put(b"foreign/k", b"one")
+    original.put(b"foreign/k", b"two")
+    original.segments()
+    node.client.put("foreign/k", "live")
+    printed = node.ctl(f"diff --prefix foreign/ --from @{original.now - 0.5} --archive {original.directory}")
+    assert printed.out == "changed foreign/k\n  - one\n  + two\n"
+    assert "history is not in the archive" in printed.err
+    printed = node.ctl(f"history foreign/k --archive {original.directory}")
+    assert [line.split()[-1] for line in printed.out.splitlines()] == ["VALUE", "two", "one"]
 
 
 @pytest.mark.soak

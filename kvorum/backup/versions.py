@@ -1,0 +1,133 @@
+"""The versions of one key, read from one history of an archive.
+
+The oldest snapshot and all changes after it are read. A later snapshot is read only where the changes before it are
+missing or damaged. The versions are kept in a temporary SQLite database, as in kvorum.backup.past.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Database
+from kvorum.backup import point
+from kvorum.backup.archive import Archive, Chain, DamagedPiece
+
+_REVISION = struct.Struct(">QcQ")
+_RANGE_TOMBSTONE = b"\x08\x02"
+"""See Change.events in etcd.proto."""
+
+
+class Versions:
+    """The puts and deletions of a key. `spans` are the ranges of revisions at which the key's state is known."""
+
+    def __init__(self, table: sqlite3.Connection, key: bytes) -> None:
+        self._table, self._key = table, key
+        self._lease: int | None = None  # None while the key does not exist
+        self.spans: list[tuple[int, int]] = []
+        table.executescript(
+            "PRAGMA journal_mode = OFF; CREATE TABLE versions (revision INTEGER PRIMARY KEY, time REAL, event BLOB);"
+        )
+
+    def newest_first(self, last: int) -> Iterator[tuple[pb.Event, float | None]]:
+        """The versions up to revision `last`, with their times. A snapshot does not record times."""
+        query = "SELECT event, time FROM versions WHERE revision <= ? ORDER BY revision DESC"
+        for event, time in self._table.execute(query, (last,)):
+            yield pb.Event.FromString(event), time
+
+    def _read(self, archive: Archive, chain: Chain, last: int) -> None:
+        """Raises point.BadSnapshot and DamagedPiece."""
+        with point.Reading(archive, chain, point.Target(), lambda damage: None).snapshot() as snapshot:
+            oldest = self._load(snapshot)
+        reached, time = chain.snapshot.point.revision, chain.snapshot.point.time
+        try:
+            with closing(archive.changes(chain)) as changes:
+                for change in changes:
+                    if change.HasField("time_ms"):
+                        time = change.time_ms / 1000
+                    for encoded in change.events:
+                        event = pb.Event.FromString(encoded)
+                        reached = max(reached, event.kv.mod_revision - 1)
+                        if reached >= last:
+                            return
+                        self._apply(event, time, is_range=encoded.startswith(_RANGE_TOMBSTONE))
+            reached = chain.end.revision
+        except DamagedPiece as damage:
+            reached = (damage.last_good or chain.snapshot.point).revision
+            raise
+        finally:
+            self._cover(oldest, reached)
+
+    def _load(self, snapshot: Database) -> int:
+        """Returns the snapshot's oldest revision."""
+        self._lease = None
+        for leaf in snapshot.leaves(b"key"):
+            for position, encoded in leaf:
+                if self._key in encoded and (kv := pb.KeyValue.FromString(encoded)).key == self._key:
+                    deleted = len(position) > _REVISION.size
+                    self._add(_REVISION.unpack_from(position)[0], None if deleted else kv, None)
+        meta = dict(snapshot.entries(b"meta"))
+        compactions = [meta[name] for name in (b"scheduledCompactRev", b"finishedCompactRev") if name in meta]
+        return max([1, *(_REVISION.unpack(position)[0] for position in compactions)])
+
+    def _apply(self, event: pb.Event, time: float, *, is_range: bool) -> None:
+        kv = event.kv
+        if is_range:
+            is_inside = kv.key <= self._key and (not kv.value or self._key < kv.value)
+            if is_inside and self._lease is not None and kv.lease in (0, self._lease):
+                self._add(kv.mod_revision, None, time)
+        elif kv.key == self._key:
+            self._add(kv.mod_revision, None if event.type == pb.Event.DELETE else kv, time)
+
+    def _add(self, revision: int, kv: pb.KeyValue | None, time: float | None) -> None:
+        self._lease = None if kv is None else kv.lease
+        deletion = pb.Event(type=pb.Event.DELETE, kv=pb.KeyValue(key=self._key, mod_revision=revision))
+        event = deletion if kv is None else pb.Event(kv=kv)
+        self._table.execute(
+            "INSERT INTO versions VALUES (?, ?, ?) ON CONFLICT (revision) "
+            "DO UPDATE SET time = coalesce(excluded.time, time), event = excluded.event",
+            (revision, time, event.SerializeToString()),
+        )
+
+    def _cover(self, first: int, last: int) -> None:
+        """Spans that only touch stay apart, because a compaction can remove a deletion at its own revision."""
+        while self.spans and first <= self.spans[-1][1]:
+            earlier = self.spans.pop()
+            first, last = min(first, earlier[0]), max(last, earlier[1])
+        self.spans.append((first, last))
+
+
+@contextmanager
+def read(
+    archive: Archive, chains: list[Chain], key: bytes, last: int, warn: Callable[[str], None]
+) -> Iterator[Versions]:
+    """Read the versions of `key` up to revision `last` from the chains of one history, which are given oldest first.
+    Damage is reported to `warn`, and leaves a gap in the spans unless a later snapshot fills it.
+
+    Raises point.Broken if nothing can be read, OSError, and the errors of the archive's store and of decryption.
+    """
+    with closing(sqlite3.connect("")) as table:
+        try:
+            versions, is_stuck = Versions(table, key), False
+            for chain in chains:
+                reached = versions.spans[-1][1] if versions.spans else 0
+                if reached >= last:
+                    break
+                if chain.end.revision <= reached or (is_stuck and chain.snapshot.point.revision < reached):
+                    continue
+                try:
+                    versions._read(archive, chain, last)
+                    is_stuck = False
+                except point.BadSnapshot as damage:
+                    warn(str(damage))
+                except DamagedPiece as damage:
+                    warn(str(damage))
+                    is_stuck = True
+            if not versions.spans:
+                raise point.Broken(f"{archive.location} has no usable snapshot of that history")
+            yield versions
+        except sqlite3.OperationalError as error:
+            raise OSError(f"cannot keep the versions in a temporary file (set TMPDIR to move it): {error}") from error

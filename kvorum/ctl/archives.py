@@ -1,0 +1,90 @@
+"""The flags with which history, diff and undo read an archive, and the choice between it and the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+import click
+
+from kvorum import errors
+from kvorum.core import api
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.options import Settings
+from kvorum.recipes.steps import run
+from kvorum.undo import backups
+from kvorum.undo.backups import ArchiveBackup
+
+if TYPE_CHECKING:
+    from kvorum.sync.client import Client
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_OPTIONS = (
+    click.option(
+        "--archive", metavar="ARCHIVE", help="Read what is compacted from this directory or s3://BUCKET/PATH."
+    ),
+    click.option(
+        "--age-identity", "age_identities", multiple=True, metavar="FILE", help="Decrypt the archive with this."
+    ),
+    click.option(
+        "--history",
+        metavar="N",
+        help="Read this history of the archive, as `backup list` numbers them.  [default: the cluster's]",
+    ),
+)
+
+
+def options(command: F) -> F:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def check(archive: str | None, age_identities: Sequence[str], history: str | None) -> None:
+    if archive == "":
+        raise Failure(Exit.BAD_ARGS, "--archive cannot be empty")
+    if archive is None and (age_identities or history is not None):
+        raise Failure(Exit.BAD_ARGS, f"{'--age-identity' if age_identities else '--history'} needs --archive")
+
+
+class Sources(NamedTuple):
+    """At least one of `client` and `backup` is set. If both are, the archive is a backup of the cluster."""
+
+    client: Client | None
+    backup: ArchiveBackup | None
+    live: bytes = b""
+    """The ID of the cluster's history, if it is known."""
+
+
+@contextmanager
+def sources(
+    settings: Settings, key: bytes, archive: str | None, age_identities: Sequence[str], history: str | None
+) -> Iterator[Sources]:
+    """With an archive, the cluster is used only if it lets the user read `key` and the archive has its history. The
+    default endpoint can well belong to another cluster, whose revisions mean something else."""
+    check(archive, age_identities, history)
+    with ExitStack() as stack:
+        if archive is None:
+            yield Sources(stack.enter_context(settings.connected()), None)
+            return
+        try:
+            backup = ArchiveBackup(archive, age_identities, history, warn)
+        except ValueError as error:
+            raise Failure(Exit.BAD_ARGS, str(error)) from None
+        try:
+            client = stack.enter_context(settings.connected())
+            cluster_id = client.call(api.get_response(key, count_only=True)).header.cluster_id
+            live = run(client, backups.live_history())
+        except (Failure, errors.KvorumError) as error:
+            if isinstance(error, Failure) and error.code != Exit.BAD_CONNECTION:
+                raise
+            reason = f"the cluster cannot be read ({error.text})"
+        else:
+            if backup.is_of(cluster_id, live):
+                yield Sources(client, backup, live)
+                return
+            reason = f"the cluster's history is not {'in the archive' if history is None else f'history {history}'}"
+        warn(f"reading only the archive, because {reason}")
+        yield Sources(None, backup)

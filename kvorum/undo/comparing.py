@@ -1,0 +1,69 @@
+"""The steps of a diff whose two ends are revisions or times, and come from the cluster or from a backup.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.recipes.steps import Steps
+from kvorum.undo import backups, moments
+from kvorum.undo.backups import Backup
+from kvorum.undo.reading import Pages, Stream, newest
+
+__all__: list[str] = []
+
+
+class Side:
+    """The keys under a prefix at one end of a diff. They come from the cluster for as long as it has the revision: a
+    compaction can also overtake the reading. `stack` closes the backup."""
+
+    def __init__(self, prefix: bytes, backup: Backup | None, stack: ExitStack) -> None:
+        self._start, self._end = txn.prefix_range(prefix)
+        self._backup, self._stack = backup, stack
+        self._source: Stream | Pages | None = None
+        self._live = b""
+        self.revision = 0
+
+    def open_cluster(
+        self, revision: int | None, time: float | None, flag: str, warn: Callable[[str], None]
+    ) -> Steps[None]:
+        """Find a revision, a time, or by default the newest state. `flag` is how the user gives a revision."""
+        if self._backup is not None:
+            self._live = yield from backups.live_history()
+        if time is not None:
+            try:
+                revision = yield from moments.revision_at(time, flag, warn)
+            except moments.UnknownTime:
+                if self._backup is None:
+                    raise
+                return (yield from self.open_backup(None, time))
+        header = yield from newest(self._start, revision or 0)
+        self.revision = revision or header.revision
+        self._source = Stream(self._start, self._end, self.revision)
+        return None
+
+    def open_backup(self, revision: int | None, time: float | None) -> Steps[None]:
+        """The same without the cluster."""
+        assert self._backup is not None
+        state = yield from backups.load(self._stack, self._backup, self._start, self._end, revision, time, self._live)
+        self.revision, self._source = state.revision, backups.pages(state)
+
+    def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
+        if isinstance(self._source, Stream):
+            stream = self._source
+            try:
+                return (yield from stream.page())
+            except errors.Compacted:
+                if self._backup is None:
+                    raise errors.Compacted(
+                        f"{errors.Compacted.text}: read revision {self.revision} from a backup, with --archive"
+                    ) from None
+            self._start = stream.start
+            yield from self.open_backup(self.revision, None)
+        assert callable(self._source)
+        return (yield from self._source())

@@ -1,0 +1,55 @@
+"""Asks the cluster which revision it had at a time.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from kvorum import _durations, errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core import changes
+from kvorum.recipes.steps import Steps
+from kvorum.undo.results import UndoError
+
+__all__: list[str] = []
+
+SKEW_SECONDS = 3.0
+"""A larger difference between the cluster's clock and this machine's is reported."""
+
+
+class UnknownTime(UndoError):
+    """The cluster has no record of the time, but an archive may."""
+
+
+def revision_at(seconds: float, flag: str, warn: Callable[[str], None]) -> Steps[int]:
+    """The last revision at or before a time. `flag` is how the user gives a revision instead.
+
+    Raises:
+      UnknownTime, or UndoError if a wrong clock has made the revision uncertain.
+    """
+    advice = f"give a revision ({flag}), or an archive that covers the time (--archive)"
+    sent = time.time()
+    try:
+        found: pb.RevisionTimeResponse = yield changes.locate_time(seconds)
+    except errors.Refused as error:
+        if error.code != errors.Code.UNIMPLEMENTED:
+            raise
+        raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
+    ahead, behind = found.now_ms / 1000 - time.time(), sent - found.now_ms / 1000
+    if found.now_ms and max(ahead, behind) > SKEW_SECONDS:
+        skew = f"{_durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
+        warn(f"the cluster's clock is {skew} this machine's, and the times of its revisions may be wrong by as much")
+    if found.latest_revision:
+        first = f"revision {found.earliest_revision}" if found.earliest_revision else "an unknown revision"
+        raise UndoError(
+            f"the time is uncertain, because a clock was wrong: it is between {first} and revision "
+            f"{found.latest_revision}. Give a revision ({flag})"
+        )
+    if not found.revision:
+        raise UnknownTime(f"the cluster does not know which revision it had at that time: {advice}")
+    if found.overruled:
+        warn(f"a clock was wrong at other revisions, whose times were ignored: check that {found.revision} is the one")
+    return int(found.revision)
