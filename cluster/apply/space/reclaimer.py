@@ -97,7 +97,7 @@ class Reclaimer:
         may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
         growth = self._measure_growth(size, is_leader=is_leader, is_in_touch=may_propose)
         reserve = policy.reserve(quota, growth) if quota else 0.0
-        self._sweeper.urgent = 0 < max(URGENT, 0 if resume else 1 - 2 * reserve) * quota < size
+        self._sweeper.urgent = 0 < max(URGENT, 0.0 if resume else 1 - 2 * reserve) * quota < size
         if may_propose and (resume is not None or self._clear_at):
             self._clear_alarms(size)
         action = Action.WAIT
