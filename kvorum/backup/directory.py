@@ -53,7 +53,7 @@ class DirectoryStore(Store):
                     _sync_folder(folder.parent)
             self._check_root()
 
-    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False, expected_bytes: int = 0) -> int:
         check_name(name)
         size = 0
         with self._errors("write", name):

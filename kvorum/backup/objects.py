@@ -51,8 +51,8 @@ class Store(ABC):
     location: str
 
     @abstractmethod
-    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
-        """Store an object, and return its size.
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False, expected_bytes: int = 0) -> int:
+        """Store an object, and return its size. An object of more than 78 GiB needs an estimate in `expected_bytes`.
 
         If `data` raises an exception, nothing is stored and the exception propagates. After a StoreError the object is
         either complete or absent.

@@ -1,6 +1,7 @@
 """An object store in an S3-compatible bucket.
 
-An object that is smaller than a part is one PUT; others are multipart uploads, with one part in memory at a time. S3
+An object that is smaller than a part is one PUT; others are multipart uploads, with one part in memory at a time. All
+parts but the last have one size, as R2 requires. Where multipart uploads are refused, a temporary file is one PUT. S3
 shows an object only when it is complete, so a crash leaves at most an unfinished upload, which clean_up() aborts.
 
 Create-if-absent is a HEAD followed by a write with `If-None-Match: *`. The condition makes it atomic, and the HEAD
@@ -12,13 +13,16 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import re
 import secrets
+import shutil
+import tempfile
 import time
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
-from typing import Any, BinaryIO
+from typing import IO, Any, BinaryIO
 
 from kvorum.backup.objects import (
     ObjectExists,
@@ -31,9 +35,10 @@ from kvorum.backup.objects import (
     is_name,
 )
 from kvorum.backup.s3_client import Patience, Rejected, S3Client
-from kvorum.backup.streams import as_chunks, as_file
+from kvorum.backup.streams import as_chunks, as_file, chunks_of
 
 PART_BYTES = 8 << 20
+PARTS_MAX = 10_000
 READ_BYTES = 256 << 10
 PAGE_OBJECTS = 1000
 UPLOAD_IDLE_SECONDS = 3600
@@ -43,9 +48,9 @@ _LABEL = "kvorum-put"
 _LOCATION = re.compile(r"s3://([A-Za-z0-9][\w.-]{0,254})(?:/([^\x00-\x1f?]*))?", re.ASCII | re.IGNORECASE)
 
 
-def part_bytes(number: int) -> int:
-    """The size of a part, counted from 1. Parts grow after 39 GiB, so that S3's limit of 10,000 holds 5 TiB."""
-    return PART_BYTES << min(9, max(0, (number - 4601) // 400))
+def part_bytes(expected_bytes: int) -> int:
+    """The size of an object's parts. The object can be a quarter larger than expected, and at least 78 GiB."""
+    return max(PART_BYTES, -(-expected_bytes * 5 // (4 * PARTS_MAX)))
 
 
 class S3Store(Store):
@@ -69,15 +74,14 @@ class S3Store(Store):
             self.close()
             raise
 
-    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False, expected_bytes: int = 0) -> int:
         check_name(name)
         if not replace and self._label_of(name) is not None:
             raise self._exists(name)
         source, label = as_file(as_chunks(data)), secrets.token_hex(16)
-        part = source.read(PART_BYTES)
-        if len(part) < PART_BYTES:
-            self._commit(name, label, replace, "put_object", Metadata={_LABEL: label}, **_body(part))
-            return len(part)
+        part = source.read(part_bytes(expected_bytes))
+        if len(part) < part_bytes(expected_bytes):
+            return self._put_whole(name, label, replace, io.BytesIO(part))
         return self._upload(name, label, replace, part, source)
 
     def get(self, name: str) -> Generator[bytes, None, None]:
@@ -100,7 +104,7 @@ class S3Store(Store):
                         yield chunk
                         attempts, started = 0, time.monotonic()
             attempts += 1
-            if not self._client.back_off(attempts, started):
+            if not self._client.back_off(chunk, attempts, started):
                 raise chunk
 
     def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
@@ -146,18 +150,39 @@ class S3Store(Store):
 
     # ---- writing
 
+    def _put_whole(self, name: str, label: str, replace: bool, file: IO[bytes]) -> int:
+        size = file.seek(0, io.SEEK_END)
+        self._commit(name, label, replace, "put_object", Metadata={_LABEL: label}, **_body(file))
+        return size
+
     def _upload(self, name: str, label: str, replace: bool, part: bytes, source: BinaryIO) -> int:
-        """A multipart upload of `part` and the rest of `source`."""
-        upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
-        size = 0
+        """Store `part` and the rest of `source`."""
+        try:
+            upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
+        except Rejected as error:
+            if error.status not in (405, 501) and error.code != "AccessDenied":
+                raise
+        else:
+            return self._upload_parts(name, label, replace, upload, part, source)
+        try:
+            with tempfile.TemporaryFile() as file:
+                file.write(part)
+                shutil.copyfileobj(source, file)
+                return self._put_whole(name, label, replace, file)
+        except OSError as error:
+            problem = f"multipart uploads are refused, and a temporary file failed: {error}"
+            raise StoreUnavailable(f"cannot write {self.location}/{name}: {problem}") from error
+
+    def _upload_parts(self, name: str, label: str, replace: bool, upload: str, part: bytes, source: BinaryIO) -> int:
+        size, part_size = 0, len(part)
         parts: list[dict[str, Any]] = []
         try:
             while part:
-                number = len(parts) + 1
-                response = self._call("write", name, "upload_part", UploadId=upload, PartNumber=number, **_body(part))
+                number, body = len(parts) + 1, _body(io.BytesIO(part))
+                response = self._call("write", name, "upload_part", UploadId=upload, PartNumber=number, **body)
                 parts.append({"PartNumber": number, "ETag": response["ETag"]})
                 size += len(part)
-                part = source.read(part_bytes(number + 1))
+                part = source.read(part_size)
             completion = {"UploadId": upload, "MultipartUpload": {"Parts": parts}}
             self._commit(name, label, replace, "complete_multipart_upload", **completion)
         except BaseException:
@@ -269,6 +294,9 @@ def _just_before(name: str) -> str:
     return name[:-1] + chr(ord(name[-1]) - 1).replace("/", ".") + "~"
 
 
-def _body(data: bytes) -> dict[str, Any]:
-    digest = hashlib.md5(data, usedforsecurity=False).digest()
-    return {"Body": data, "ContentMD5": base64.b64encode(digest).decode()}
+def _body(file: IO[bytes]) -> dict[str, Any]:
+    digest = hashlib.md5(usedforsecurity=False)
+    file.seek(0)
+    for chunk in chunks_of(file):
+        digest.update(chunk)
+    return {"Body": file, "ContentMD5": base64.b64encode(digest.digest()).decode()}

@@ -4,14 +4,16 @@ The settings are those of AWS's tools: the AWS_* variables and the files in ~/.a
 the bucket into the path unless `addressing_style` in ~/.aws/config says otherwise.
 
 Retries are made here and not by boto3, because they are limited by time as well as by number: a failing server gets
-several attempts, and a hung one only two.
+several attempts, and a hung one only two. A reader, which would lose its work, also waits for the end of an outage.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 import random
 import re
+import threading
 import time
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +21,16 @@ from typing import Any
 from kvorum.backup.objects import StoreError, StoreUnavailable, import_extra
 
 MESSAGE_CHARACTERS_MAX = 300
+RENEW_SECONDS = 5.0
+"""The least time between two searches for new credentials."""
+NOTICE_SECONDS = 15.0
+"""The time between two messages about an outage."""
+PAUSE_SECONDS_MAX = 4.0
+LARGE_BYTES = 64 << 10
+SLOW_FACTOR = 18
+"""How much longer the timeouts of large uploads are on a slow link, where buffers hide the progress of a request."""
+
+log = logging.getLogger("kvorum.backup")
 
 _TRANSIENT_STATUSES = {408, 429, 500, 502, 503, 504, 507}
 _TRANSIENT_CODES = {
@@ -33,6 +45,7 @@ _CAUSES = {
     "ExpiredToken": _CHECK_TOKEN,
     "IllegalLocationConstraintException": _CHECK_REGION,
     "InvalidAccessKeyId": "the server does not know the access key; check AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL",
+    "InvalidObjectState": "a lifecycle rule has moved the object to cold storage; restore it there first",
     "InvalidToken": _CHECK_TOKEN,
     "NoSuchBucket": "the bucket does not exist",
     "PermanentRedirect": _CHECK_REGION,
@@ -52,6 +65,8 @@ class Patience:
     """No attempt after the second one starts later than this."""
     backoff_seconds: float = 0.1
     """The longest pause before the second attempt. It doubles with each attempt."""
+    outage_seconds: float = 0
+    """Attempts go on for this long, whatever their number, once the endpoint is known to be a server."""
 
 
 class Rejected(StoreError):
@@ -65,36 +80,17 @@ class Rejected(StoreError):
 
 class S3Client:
     def __init__(self, bucket: str, patience: Patience) -> None:
-        boto3 = import_extra("boto3", "s3", "an archive in a bucket")
-        from botocore import config, exceptions
-
         self.patience = patience
         self._bucket = bucket
         self._secrets: list[str] = []
-        settings = config.Config(
-            connect_timeout=patience.connect_seconds,
-            read_timeout=patience.silence_seconds,
-            retries={"mode": "standard", "total_max_attempts": 1},
-            max_pool_connections=32,
-            # Many S3-compatible servers reject the CRC trailers that boto3 sends by default. Uploads have Content-MD5.
-            request_checksum_calculation="when_required",
-            response_checksum_validation="when_required",
-        )
-        try:
-            # boto3 itself reads only AWS_DEFAULT_REGION.
-            session = boto3.session.Session(region_name=os.environ.get("AWS_REGION") or None)
-            credentials = session.get_credentials()
-            if credentials is None:
-                raise StoreError(
-                    "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-                )
-            self._secrets = [each for each in credentials.get_frozen_credentials()[:3] if each]
-            if not all(re.fullmatch(r"[ -~]+", each) for each in self._secrets):
-                raise StoreError("the credentials for S3 contain a line break or another character that is not allowed")
-            self._client = session.client("s3", config=settings)
-        except (exceptions.BotoCoreError, exceptions.ClientError, ValueError, OSError, RuntimeError) as error:
-            raise StoreError(f"the settings for S3 are not usable: {self._harmless(error)}") from None
-        self._endpoint = self._harmless(self._client.meta.endpoint_url)
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
+        self._keys: tuple[str, ...] = ()
+        self._clients: dict[bool, Any] = {}
+        self._is_slow = self._is_server = self._renews_itself = False
+        self._renewed_at = self._noticed_at = float("-inf")
+        self._load_settings()
+        self._endpoint = self._harmless(self._clients[False].meta.endpoint_url)
 
     def call(self, action: str, operation: str, *, retry: bool = True, **arguments: Any) -> dict[str, Any]:
         """Make a request, which must be safe to repeat. `action` completes the message "cannot ...".
@@ -104,20 +100,105 @@ class S3Client:
         started, attempts = time.monotonic(), 0
         while True:
             try:
-                return dict(getattr(self._client, operation)(Bucket=self._bucket, **arguments))
+                return self._attempt(operation, arguments)
             except Exception as error:
                 failure = self.explain(action, error)
             attempts += 1
-            if not (retry and isinstance(failure, StoreUnavailable) and self.back_off(attempts, started)):
+            if isinstance(failure, Rejected) and failure.status in (400, 401, 403) and self._renew_credentials():
+                continue
+            if not (retry and isinstance(failure, StoreUnavailable) and self.back_off(failure, attempts, started)):
                 raise failure
 
-    def back_off(self, attempts: int, started: float) -> bool:
+    def back_off(self, failure: StoreError, attempts: int, started: float) -> bool:
         """Wait before another attempt, or return False if there must be none. `started` is from time.monotonic()."""
-        overdue = attempts > 1 and time.monotonic() - started > self.patience.retry_seconds
-        if overdue or attempts >= self.patience.attempts:
-            return False
-        time.sleep(self.patience.backoff_seconds * 2 ** (attempts - 1) * random.uniform(0.5, 1))
+        now, patience = time.monotonic(), self.patience
+        if attempts >= patience.attempts or (attempts > 1 and now - started > patience.retry_seconds):
+            left = started + patience.outage_seconds - now
+            if left <= 0 or not self._is_server:
+                return False
+            if now - self._noticed_at >= NOTICE_SECONDS:
+                self._noticed_at = now
+                log.warning("%s; waiting up to %.0f s for the storage", failure, left)
+        pause = min(patience.backoff_seconds * 2 ** min(attempts - 1, 16), PAUSE_SECONDS_MAX)
+        return not self._closed.wait(pause * random.uniform(0.5, 1))
+
+    def _attempt(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        """After a large upload that has taken as long as a timeout, the next one gets longer timeouts."""
+        from botocore import exceptions
+
+        body, began = arguments.get("Body"), time.monotonic()
+        is_large = body is not None and body.seek(0, os.SEEK_END) >= LARGE_BYTES
+        if body is not None:
+            body.seek(0)
+        try:
+            client = self._client(slow=is_large and self._is_slow)
+            response = dict(getattr(client, operation)(Bucket=self._bucket, **arguments))
+        except (exceptions.ClientError, exceptions.ReadTimeoutError):
+            self._is_server = True
+            raise
+        finally:
+            took_long = time.monotonic() - began >= min(self.patience.connect_seconds, self.patience.silence_seconds)
+            if is_large:
+                self._is_slow = took_long
+        self._is_server = True
+        return response
+
+    def _client(self, *, slow: bool) -> Any:
+        with self._lock:
+            if slow not in self._clients:
+                self._clients[slow] = self._new_client(self._session, SLOW_FACTOR)
+            return self._clients[slow]
+
+    def _new_client(self, session: Any, factor: int) -> Any:
+        from botocore import config
+
+        settings = config.Config(
+            connect_timeout=self.patience.connect_seconds * factor,  # also limits each write to the socket
+            read_timeout=self.patience.silence_seconds * factor,
+            retries={"mode": "standard", "total_max_attempts": 1},
+            max_pool_connections=32,
+            # Many S3-compatible servers reject the CRC trailers that boto3 sends by default. Uploads have Content-MD5.
+            request_checksum_calculation="when_required",
+            response_checksum_validation="when_required",
+        )
+        return session.client("s3", config=settings)
+
+    def _load_settings(self) -> bool:
+        """Returns whether the credentials have changed."""
+        boto3 = import_extra("boto3", "s3", "an archive in a bucket")
+        from botocore import exceptions
+
+        try:
+            # boto3 itself reads only AWS_DEFAULT_REGION.
+            session = boto3.session.Session(region_name=os.environ.get("AWS_REGION") or None)
+            credentials = session.get_credentials()
+            if credentials is None:
+                raise StoreError(
+                    "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+                )
+            keys = tuple(each for each in credentials.get_frozen_credentials()[:3] if each)
+            if keys == self._keys:
+                return False
+            self._secrets = [*self._keys, *keys]
+            if not all(re.fullmatch(r"[ -~]+", each) for each in keys):
+                raise StoreError("the credentials for S3 contain a line break or another character that is not allowed")
+            self._clients = {False: self._new_client(session, 1)}
+        except (exceptions.BotoCoreError, exceptions.ClientError, ValueError, OSError, RuntimeError) as error:
+            raise StoreError(f"the settings for S3 are not usable: {self._harmless(error)}") from None
+        self._session, self._keys, self._renews_itself = session, keys, hasattr(credentials, "refresh_needed")
         return True
+
+    def _renew_credentials(self) -> bool:
+        """Read the files in ~/.aws/ again, which boto3 never does. Returns whether they have other credentials."""
+        with self._lock:
+            if self._renews_itself or time.monotonic() - self._renewed_at < RENEW_SECONDS:
+                return False
+            self._renewed_at = time.monotonic()
+            try:
+                return self._load_settings()
+            except StoreError as error:
+                log.warning("keeping the old credentials, because %s", error)
+                return False
 
     def explain(self, action: str, error: Exception) -> StoreError:
         """The StoreError for an exception of boto3. Malformed responses cause exceptions of many classes there."""
@@ -148,7 +229,11 @@ class S3Client:
         return StoreUnavailable(f"{start}: {self._harmless(error) or type(error).__name__}")
 
     def close(self) -> None:
-        self._client.close()
+        """Also ends the waits of other threads."""
+        self._closed.set()
+        with self._lock:
+            for client in self._clients.values():
+                client.close()
 
     def _harmless(self, text: object) -> str:
         """One short line, without credentials or control characters."""

@@ -7,15 +7,21 @@ import re
 from kvorum.backup.directory import DirectoryStore
 from kvorum.backup.objects import Store, StoreError
 
+OUTAGE_SECONDS = 300.0
+
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:", re.IGNORECASE)
 
 
-def open_store(location: str, *, create: bool = False) -> Store:
-    """Open a directory or `s3://bucket/prefix`. With `create`, a missing directory is created; a bucket never is."""
+def open_store(location: str, *, create: bool = False, wait: bool = True) -> Store:
+    """Open a directory or `s3://bucket/prefix`. With `create`, a missing directory is created; a bucket never is.
+
+    With `wait`, each request to a bucket outlasts an outage of OUTAGE_SECONDS.
+    """
     if is_bucket(location):
         from kvorum.backup.s3 import S3Store
+        from kvorum.backup.s3_client import Patience
 
-        return S3Store(location)
+        return S3Store(location, Patience(outage_seconds=OUTAGE_SECONDS if wait else 0))
     if not location or _SCHEME.match(location):
         raise StoreError("an archive is a directory or s3://BUCKET/PREFIX; the server's URL goes into AWS_ENDPOINT_URL")
     return DirectoryStore(location, create=create)

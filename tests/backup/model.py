@@ -18,12 +18,13 @@ from kvorum.backup.streams import as_chunks
 
 
 class Item(NamedTuple):
-    """An event, or a lease grant if `sub` is None. `id` is unique in all histories."""
+    """An event, or if `sub` is None a lease grant or a time mark. `id` is unique in all histories."""
 
     id: int
     revision: int
     sub: int | None
     entry: int
+    time_ms: int = 0
 
 
 class ModelCluster:
@@ -109,6 +110,9 @@ class _Member:
         self._position = Position(self._cluster.revision, 0, self._cluster.applied)
         yield json.dumps([item.id for item in self._cluster.items]).encode()
 
+    def snapshot_bytes(self) -> int:
+        return 0
+
     def snapshot_position(self) -> Position:
         return self._position
 
@@ -117,6 +121,8 @@ class _Member:
 
 
 def _encode(item: Item) -> pb.Change:
+    if item.time_ms:
+        return pb.Change(revision=item.revision, index=item.entry, time_ms=item.time_ms)
     if item.sub is None:
         return pb.Change(revision=item.revision, index=item.entry, lease=pb.LeaseState(ID=item.id))
     event = pb.Event(kv=pb.KeyValue(key=b"k", mod_revision=item.revision, version=item.id))
@@ -135,7 +141,7 @@ class MemoryStore(Store):
     def __init__(self, objects: dict[str, bytes], interrupt: Callable[[], None] = lambda: None) -> None:
         self._objects, self._interrupt = objects, interrupt
 
-    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False) -> int:
+    def put(self, name: str, data: bytes | Iterable[bytes], *, replace: bool = False, expected_bytes: int = 0) -> int:
         content = b"".join(as_chunks(data))
         self._interrupt()
         self._objects[name] = content

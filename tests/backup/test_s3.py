@@ -145,10 +145,57 @@ def test_only_idle_uploads_of_the_archive_are_cleaned_up(server: FakeS3, store: 
 
 
 def test_parts_fit_the_limits_of_s3() -> None:
-    sizes = [part_bytes(number) for number in range(1, 10_001)]
-    assert set(sizes[:5000]) == {8 << 20}
-    assert max(sizes) <= 5 << 30
-    assert sum(sizes) >= 5 << 40
+    assert part_bytes(0) == part_bytes(50 << 30) == 8 << 20
+    for size in (78 << 30, 1 << 40, 5 << 40):
+        assert size * 1.2 / 10_000 <= part_bytes(size) <= 5 << 30
+
+
+@pytest.mark.parametrize("expected", [0, 100, 6000, 24_000])
+def test_all_parts_but_the_last_have_one_size(
+    server: FakeS3, store: S3Store, monkeypatch: pytest.MonkeyPatch, expected: int
+) -> None:
+    monkeypatch.setattr(s3, "PARTS_MAX", 10)
+    sizes: list[int] = []
+    server.choose_fault = lambda request: sizes.append(len(request.body)) if "partNumber" in request.query else None
+    store.put("a", [LARGE, SMALL, LARGE * 2], expected_bytes=expected)
+    assert set(sizes[:-1]) == {3000 if expected == 24_000 else 1000}
+    assert store.read("a") == LARGE + SMALL + LARGE * 2
+
+
+def test_refused_multipart_uploads_become_one_put(server: FakeS3, store: S3Store) -> None:
+    server.fail("create_multipart_upload", error(403, "AccessDenied"))
+    assert store.put("a", LARGE) == len(LARGE)
+    assert (store.read("a"), server.operations.count("put_object")) == (LARGE, 1)
+
+
+def test_a_reader_waits_for_the_end_of_an_outage(server: FakeS3, caplog: pytest.LogCaptureFixture) -> None:
+    server.objects["archive/a"] = Blob(LARGE)
+    with S3Store(server.location, replace(PATIENT, outage_seconds=600)) as store:
+        server.fail("get_object", "cut body", *[error(503, "ServiceUnavailable"), "reset"] * PATIENT.attempts)
+        assert store.read("a") == LARGE
+    assert "s for the storage" in caplog.text
+
+
+def test_a_reader_does_not_wait_for_a_wrong_endpoint(server: FakeS3) -> None:
+    server.stop()
+    with pytest.raises(StoreUnavailable, match="check AWS_ENDPOINT_URL"):
+        S3Store(server.location, replace(PATIENT, outage_seconds=600))
+
+
+def test_replaced_credentials_are_read_again(server: FakeS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    def rotate(key: str) -> None:
+        (tmp_path / "keys").write_text(f"[default]\naws_access_key_id = {key}\naws_secret_access_key = {SECRET_KEY}\n")
+
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "keys"))
+    monkeypatch.setattr("kvorum.backup.s3_client.RENEW_SECONDS", 0)
+    rotate(ACCESS_KEY)
+    with S3Store(server.location, PATIENT) as store:
+        monkeypatch.setattr("tests.backup.fake_s3.ACCESS_KEY", "dummy-new-key")
+        with pytest.raises(StoreError, match="does not know the access key"):
+            store.put("a", SMALL, replace=True)
+        rotate("dummy-new-key")
+        assert store.put("a", SMALL, replace=True) == len(SMALL)
 
 
 # ---- settings
