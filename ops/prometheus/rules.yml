@@ -240,3 +240,27 @@ groups:
         annotations:
           summary: "Cluster {{ or $labels.cluster_job $labels.job }}: the backup has no restorable point from the last 5 minutes"
           runbook_url: docs/monitoring.md#kvorumbackupbehind
+
+      # Unfinished uploads are left out: a key may lack that permission on purpose, and a lifecycle rule does the work.
+      - alert: KvorumBackupFailing
+        expr: kvorum_backup_failing{task!="uploads"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ or $labels.cluster_job $labels.job }}: the backup agent {{ $labels.instance }} keeps failing at its task {{ $labels.task }}"
+          runbook_url: docs/monitoring.md#kvorumbackupfailing
+
+      - alert: KvorumBackupConflict
+        expr: max without (instance) (kvorum_backup_conflicting_histories) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ or $labels.cluster_job $labels.job }}: another cluster has written to its archive, so a restore needs a choice"
+          runbook_url: docs/monitoring.md#kvorumbackupconflict
+
+      - alert: KvorumClockSkew
+        expr: abs(kvorum_clock_skew_seconds{job=~".*kvorum.*"}) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from that of cluster {{ $labels.job }} by {{ $value | humanizeDuration }}"
+          runbook_url: docs/monitoring.md#kvorumclockskew

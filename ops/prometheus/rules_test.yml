@@ -492,3 +492,51 @@ tests:
       - {eval_time: 15m, alertname: KvorumBackupBehind}
       - {eval_time: 20m, alertname: KvorumBackupBehind}
       - {eval_time: 30m, alertname: KvorumBackupBehind}
+
+  - name: a bucket refuses deletions for good, and a snapshot for a moment
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_failing{job="continuous-backup", cluster_job="kvorum-etcd", instance="a", task="retention"}', values: "0x4 1x25"}
+      - {series: 'kvorum_backup_failing{job="continuous-backup", cluster_job="kvorum-etcd", instance="a", task="snapshot"}', values: "0x14 1x9 0x5"}
+      - {series: 'kvorum_backup_failing{job="continuous-backup", cluster_job="kvorum-etcd", instance="a", task="uploads"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: KvorumBackupFailing}
+      - eval_time: 22m
+        alertname: KvorumBackupFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd, instance: a, task: retention}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: the backup agent a keeps failing at its task retention"
+              runbook_url: docs/monitoring.md#kvorumbackupfailing
+
+  - name: the agent of a drill writes to the archive, and its history expires
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_conflicting_histories{job="continuous-backup", cluster_job="kvorum-etcd", instance="a"}', values: "0x4 2x9 0x5"}
+      - {series: 'kvorum_backup_conflicting_histories{job="continuous-backup", cluster_job="kvorum-etcd", instance="b"}', values: "0x5 2x8 0x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KvorumBackupConflict}
+      - eval_time: 6m
+        alertname: KvorumBackupConflict
+        exp_alerts:
+          - exp_labels: {severity: warning, job: continuous-backup, cluster_job: kvorum-etcd}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: another cluster has written to its archive, so a restore needs a choice"
+              runbook_url: docs/monitoring.md#kvorumbackupconflict
+      - {eval_time: 16m, alertname: KvorumBackupConflict}
+
+  - name: one member's clock is behind for five minutes
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_clock_skew_seconds{job="kvorum", instance="a"}', values: "0.2x15"}
+      - {series: 'kvorum_clock_skew_seconds{job="kvorum", instance="b"}', values: "0x4 -90x4 0x5"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KvorumClockSkew}
+      - eval_time: 7m
+        alertname: KvorumClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum, instance: b}
+            exp_annotations:
+              summary: "The clock of b differs from that of cluster kvorum by 1m 30s"
+              runbook_url: docs/monitoring.md#kvorumclockskew
+      - {eval_time: 11m, alertname: KvorumClockSkew}
