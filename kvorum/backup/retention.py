@@ -1,115 +1,287 @@
 """Removes what is not needed to restore any moment of the retention period.
 
     ── S1 ──────── S2 ─────────┬─────── S3 ──────▶ time
-       removed   ◀─┘ the base  └ the cutoff
+       removed   ◀─┘ the base  └ the start of the period
 
-A history's *base* is its newest snapshot from before the cutoff whose file has just been read and found intact. Only
-objects before a base are removed, and a whole history only if it ended before the cutoff and a newer one has a base.
-The cutoff is counted from the newest time in the archive, or from the local time if that is earlier, so one clock that
-runs ahead removes nothing, and neither does a pause of the backups.
+An agent shortens only the history that it writes. The *base* is that history's newest snapshot from before the period
+whose file has been read and found intact, and only objects before it are removed. Given a base, another history is
+removed as a whole once nothing was written to it for the period, whatever its number. The exception is an earlier
+history that went on after this one began: this one may be a drill, and that one production's.
+
+Something is old only if three clocks agree: the cluster's, the store's and this machine's. The first two are read from
+the history's newest object, so a pause of the backups removes nothing. A snapshot that seems older than one before it
+has a wrong time, and is no base.
 
 Why kills, wrong clocks and other writers are harmless: every removal is justified by a later, intact snapshot, and that
 one is removed only for a still later one. So the newest intact snapshot and all segments after it stay. Manifests go
 first, so that a half-removed chain is not listed. A history's head goes last, so that the next run finishes the work.
+
+A refused deletion does not stop the others, and never makes the archive look damaged: a manifest that stays keeps its
+file, and either its segments or a mark that they have ended.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from kvorum.backup import layout
 from kvorum.backup.archive import Archive, Index
-from kvorum.backup.layout import DamagedPiece, History, Position, Snapshot
+from kvorum.backup.layout import DamagedPiece, History, Point, Position, Snapshot
+from kvorum.backup.objects import Store, StoredObject, StoreError, StoreUnavailable
+from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS, Writer
 
 UPLOAD_SECONDS = 3600.0
 """A snapshot file without a manifest stays for this long, because its writer may be about to add one."""
+MISSED_HEADS = 3
+"""However short the period is, a history has not ended before it has missed this many heads."""
+REFUSALS_MAX = 100
+"""After this many refusals in a row, the remaining objects of a kind are left to the next run."""
+
+
+class SteadyClock:
+    """The machine's time, but at most twice as fast as the monotonic clock: a jump ahead counts only if it lasts."""
+
+    def __init__(self, wall: Callable[[], float], monotonic: Callable[[], float]) -> None:
+        self._wall, self._monotonic = wall, monotonic
+        self._time, self._read_at = wall(), monotonic()
+
+    def now(self) -> float:
+        before, self._read_at = self._read_at, self._monotonic()
+        wall = self._wall()
+        self._time = max(self._time, min(wall, self._time + 2 * (self._read_at - before)))
+        return min(wall, self._time)
+
+
+class Stamp(NamedTuple):
+    """When an object was written, by the clocks of the store (0 if it has none) and of the cluster."""
+
+    store: float
+    cluster: float
 
 
 class Plan(NamedTuple):
-    bases: dict[History, Snapshot]
-    kept: set[History]
-    """The histories that reach into the retention period."""
-    generation: int
-    """The newest one with a base."""
-
-    def removes(self, history: History, position: Position) -> bool:
-        """Whether an object that ends at `position` is obsolete."""
-        if history.generation < self.generation and history not in self.kept:
-            return True
-        return history in self.bases and position < self.bases[history].point.position
-
-    def removes_snapshot(self, snapshot: Snapshot) -> bool:
-        """The snapshots of an idle cluster have the same position, so the time and then the name decide."""
-        base = self.bases.get(snapshot.history, snapshot)
-        older = (snapshot.point, snapshot.name) < (base.point, base.name)
-        return older or self.removes(snapshot.history, snapshot.point.position)
+    bases: list[Snapshot]
+    """The candidates, oldest first."""
+    ended: set[History]
+    """The other histories that were not written during the period."""
 
 
-def plan(index: Index, seconds: float, now: float, is_intact: Callable[[Snapshot], bool]) -> Plan:
-    """Decide what to remove."""
-    ends = {history: head.end.time for history, head in index.heads.items()}
-    for snapshot in index.snapshots:
-        ends[snapshot.history] = max(ends.get(snapshot.history, 0.0), snapshot.point.time)
-    cutoff = min(now, max(ends.values(), default=0.0)) - seconds
-    kept = {history for history, end in ends.items() if end > cutoff}
-    bases: dict[History, Snapshot] = {}
-    for snapshot in reversed(index.snapshots):
-        if snapshot.history not in bases and snapshot.point.time <= cutoff and is_intact(snapshot):
-            bases[snapshot.history] = snapshot
-    return Plan(bases, kept, max((history.generation for history in bases), default=0))
+def plan(index: Index, written: dict[str, float], own: History, seconds: float, now: float) -> Plan:
+    """`written` has the store's times of the manifests and heads, by name."""
+    stamps = {each: Stamp(written.get(each.manifest, math.inf), each.point.time) for each in index.snapshots}
+    last: dict[History, Stamp] = {}
+    dated: set[History] = set()
+    for name, time in written.items():
+        if (history := layout.parse_head_name(name)) is not None:
+            stamp = Stamp(time, index.heads[history].end.time if history in index.heads else 0.0)
+            last[history] = max(stamp, last.get(history, stamp))
+            if name != layout.head_name(history):
+                dated.add(history)
+    for snapshot, stamp in stamps.items():
+        if stamp.store < math.inf:
+            last[snapshot.history] = max(stamp, last.get(snapshot.history, stamp))
+    if own not in last:
+        return Plan([], set())
+    present = last[own]
+
+    def age_in_store(stamp: Stamp) -> float:
+        return present.store - stamp.store if stamp.store else math.inf
+
+    bases, youngest = [], math.inf
+    for snapshot, stamp in stamps.items():
+        age = min(present.cluster - stamp.cluster, age_in_store(stamp), now - min(stamp))
+        if snapshot.history == own and 0 <= age <= youngest:
+            youngest = age
+            bases += [snapshot] if age >= seconds else []
+    ended = set()
+    for history, stamp in last.items():
+        silence = max(seconds, MISSED_HEADS * (DATED_HEAD_SECONDS if history in dated else HEAD_SECONDS))
+        # Another cluster's clock can be far ahead of this one's. The store's clock then decides.
+        is_recent = stamp.cluster > present.cluster - silence and not (stamp.store and stamp.cluster > present.cluster)
+        if history != own and not is_recent and min(age_in_store(stamp), now - min(stamp)) >= silence:
+            ended.add(history)
+    return Plan(bases, ended)
+
+
+class _Remover:
+    """Deletes objects, and goes on after refusals."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.removed = self.refused = 0
+        self.first_refusal = ""
+
+    def remove(self, name: str) -> bool:
+        try:
+            self._store.delete(name)
+        except StoreUnavailable:
+            raise
+        except StoreError as refusal:
+            self.refused += 1
+            self.first_refusal = self.first_refusal or str(refusal)
+            return False
+        self.removed += 1
+        return True
+
+    def remove_all(self, names: Iterable[str]) -> bool:
+        """Returns whether all are gone."""
+        refused, in_a_row = self.refused, 0
+        for name in names:
+            in_a_row = 0 if self.remove(name) else in_a_row + 1
+            if in_a_row >= REFUSALS_MAX:
+                break
+        return self.refused == refused
 
 
 class Retention:
-    def __init__(self, archive: Archive, seconds: float) -> None:
-        self._archive, self._store, self._seconds = archive, archive.store, seconds
-        self._applied: Plan | None = None
+    """With `adopt`, the histories of other clusters expire without exception."""
 
-    def run(self, now: float, on_damage: Callable[[DamagedPiece], None]) -> int:
-        """Returns the number of objects that were removed."""
+    def __init__(self, archive: Archive, seconds: float, *, adopt: bool = False) -> None:
+        self._archive, self._store, self.seconds, self._adopt = archive, archive.store, seconds, adopt
+        self._checked: tuple[object, Snapshot | None] = (None, None)
 
-        def is_intact(snapshot: Snapshot) -> bool:
-            try:
-                self._archive.check_snapshot(snapshot)
-            except DamagedPiece as damage:
-                on_damage(damage)
-                return False
-            return True
+    def run(self, now: float, on_damage: Callable[[DamagedPiece], None], own: History | None = None) -> int:
+        """Returns the number of objects that were removed. `own` is the caller's history, by default the highest.
 
+        Raises StoreError, in the case of refusals only after removing what it can.
+        """
         index = self._archive.index()
-        unchecked = plan(index, self._seconds, now, lambda _: True)
-        if self._applied == unchecked:  # spares the download of the bases
+        if not index.snapshots:
             return 0
-        removed = 0
-        for name in self._obsolete(index, plan(index, self._seconds, now, is_intact), now):
-            self._store.delete(name)
-            removed += 1
-        self._applied = unchecked
-        return removed
+        own = own or index.snapshots[-1].history
+        files, heads = list(self._store.list(layout.SNAPSHOTS)), list(self._store.list(layout.HEADS))
+        written = {stored.name: stored.modified for stored in files + heads}
+        bases, ended = plan(index, written, own, self.seconds, now)
+        ended -= self._rivals(index, heads, own, ended)
+        remover = _Remover(self._store)
+        if (base := self._base(bases, ended, on_damage)) is not None:
+            self._remove_before(base, index, ended, files, heads, remover)
+        # The last two are the newest dated head and the plain one.
+        remover.remove_all([each.name for each in heads if layout.parse_head_name(each.name) == own][:-2])
+        if remover.refused:
+            counts = f"{remover.refused} deletions were refused, and {remover.removed} succeeded"
+            raise StoreError(f"{counts}; the first: {remover.first_refusal}")
+        return remover.removed
 
-    def _obsolete(self, index: Index, plan: Plan, now: float) -> Iterator[str]:
-        if not plan.bases:
-            return
-        complete = {name: snapshot for snapshot in index.snapshots for name in (snapshot.manifest, snapshot.name)}
-        for stored in sorted(self._store.list(layout.SNAPSHOTS), key=lambda stored: not stored.name.endswith(".json")):
-            if stored.name in complete:
-                if plan.removes_snapshot(complete[stored.name]):
-                    yield stored.name
-            elif now - stored.modified > UPLOAD_SECONDS:
-                named = layout.parse_snapshot_name(stored.name)
-                if named and plan.removes(*named):
-                    yield stored.name
-        for stored in self._store.list(layout.CHANGES):
-            if segment := layout.parse_segment_name(stored.name):
-                if plan.removes(segment.history, segment.end.position):
-                    yield stored.name
-                elif segment.history >= max(plan.bases):
+    def _base(
+        self, bases: list[Snapshot], ended: set[History], on_damage: Callable[[DamagedPiece], None]
+    ) -> Snapshot | None:
+        """The newest intact candidate. It is read again whenever it justifies further removals."""
+        if self._checked[0] != (bases[-1:], ended):
+            base = None
+            for snapshot in reversed(bases):
+                try:
+                    self._archive.check_snapshot(snapshot)
+                except DamagedPiece as damage:
+                    on_damage(damage)
+                else:
+                    base = snapshot
                     break
-        for stored in self._store.list(layout.HASHES):
-            hashed = layout.parse_hash_name(stored.name)
-            if hashed and plan.removes(hashed[0], Position(hashed[1] + 1)):
-                yield stored.name
-        for stored in self._store.list(layout.HEADS):
-            history = layout.parse_head_name(stored.name)
-            if history and history.generation < plan.generation and history not in plan.kept:
-                yield stored.name
+            self._checked = (bases[-1:], set(ended)), base
+        return self._checked[1] if self._checked[1] in bases else None
+
+    def _rivals(self, index: Index, heads: list[StoredObject], own: History, others: set[History]) -> set[History]:
+        """Those of `others` that are earlier histories, and went on after `own` began.
+
+        The store's clock decides. With an equal cluster ID the clusters' clocks must agree, because a second agent of
+        the same members can store the end of the old history late.
+        """
+        clusters = {snapshot.history: snapshot.cluster_id for snapshot in index.snapshots}
+        earlier = {each for each in others & clusters.keys() if each < own}
+        if self._adopt or not earlier:
+            return set()
+        first = next(self._store.list(layout.segments_prefix(own)), None)
+        segment = layout.parse_segment_name(first.name) if first else None
+        if first is None or segment is None:
+            return earlier
+        rivals = set()
+        for head in heads:
+            history = layout.parse_head_name(head.name)
+            if history in earlier and history in index.heads:
+                by_clusters = index.heads[history].end.time > segment.end.time
+                by_store = by_clusters if head.modified == first.modified else head.modified > first.modified
+                if by_store and (by_clusters or clusters[history] != clusters.get(own)):
+                    rivals.add(history)
+        return rivals
+
+    def _remove_before(
+        self,
+        base: Snapshot,
+        index: Index,
+        ended: set[History],
+        files: list[StoredObject],
+        heads: list[StoredObject],
+        remover: _Remover,
+    ) -> None:
+        own = base.history
+        older = [each for each in index.snapshots[: index.snapshots.index(base)] if each.history == own]
+        expired = older + [each for each in index.snapshots if each.history in ended]
+        held = [each for each in expired if not remover.remove(each.manifest)]
+        remover.remove_all(each.name for each in expired if each not in held)
+        ended = ended - {each.history for each in held}
+        start = base.point.position
+        while older and older[-1] in held:
+            start = older.pop().point.position
+        for snapshot in older:
+            if snapshot in held:
+                self._end_chain(snapshot, start)
+
+        known = {each.history for each in index.snapshots} | {layout.parse_head_name(each.name) for each in heads}
+        present = max((stored.modified for stored in heads + files if str(own) in stored.name), default=0.0)
+
+        def is_obsolete(stored: StoredObject, history: History, end: Position) -> bool:
+            if history not in known:  # its writer never finished a snapshot, or has not yet
+                return present - stored.modified > self.seconds
+            return history in ended or (history == own and end < start)
+
+        complete = {name for snapshot in index.snapshots for name in (snapshot.manifest, snapshot.name)}
+        remover.remove_all(
+            stored.name
+            for stored in sorted(files, key=lambda stored: not stored.name.endswith(".json"))
+            if stored.name not in complete
+            and (named := layout.parse_snapshot_name(stored.name))
+            and (named[0] in ended or present - stored.modified > UPLOAD_SECONDS)
+            and is_obsolete(stored, *named)
+        )
+        self._remove_segments(own, is_obsolete, remover)
+        remover.remove_all(
+            stored.name
+            for stored in self._store.list(layout.HASHES)
+            if (hashed := layout.parse_hash_name(stored.name))
+            and is_obsolete(stored, hashed[0], Position(hashed[1] + 1))
+        )
+        remover.remove_all(stored.name for stored in heads if layout.parse_head_name(stored.name) in ended)
+
+    def _end_chain(self, snapshot: Snapshot, start: Position) -> None:
+        """Mark that the segments after a snapshot are missing on purpose."""
+        position = snapshot.point.position._replace(entry=snapshot.point.position.entry + 1)
+        if position < start:
+            Writer(self._store).segment(
+                snapshot.history, position, Point(position, snapshot.point.time), b"", first=True
+            )
+
+    def _remove_segments(
+        self, own: History, is_obsolete: Callable[[StoredObject, History, Position], bool], remover: _Remover
+    ) -> None:
+        """Lists each history only up to the first segment that stays. The empty segments with which the runs of `own`
+        began stay too: they show when it began, and that its gaps are no damage."""
+        after: str | None = ""
+
+        def obsolete(start: str) -> Iterator[str]:
+            nonlocal after
+            for stored in self._store.list(layout.CHANGES, after=start):
+                if segment := layout.parse_segment_name(stored.name):
+                    following = layout.segments_prefix(segment.history) + "z"
+                    if after not in (None, following):
+                        return
+                    after = following
+                    if not is_obsolete(stored, segment.history, segment.end.position):
+                        return
+                    if not (segment.first and segment.history == own):
+                        yield stored.name
+
+        while after is not None:
+            start, after = after, None
+            remover.remove_all(obsolete(start))

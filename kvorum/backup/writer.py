@@ -10,13 +10,18 @@ import gzip
 import hashlib
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from kvorum.backup import encryption, layout
 from kvorum.backup.layout import Head, History, Point, Position, RecordedHash, SegmentBody, Snapshot
-from kvorum.backup.objects import ObjectExists, Store
+from kvorum.backup.objects import ObjectExists, Store, StoreError, StoreUnavailable
 
 SAMPLE_BYTES = 16 << 10
+HEAD_SECONDS = 5.0
+"""The time between the heads of a history that is being written."""
+DATED_HEAD_SECONDS = 60.0
+"""The same where each head is a new object."""
 
 
 class Upload(NamedTuple):
@@ -49,7 +54,7 @@ class Writer:
                 self._store.put(layout.MARKER, content, replace=True)
         return self.encrypted
 
-    def upload(self, history: History, start: Position, chunks: Iterable[bytes]) -> Upload:
+    def upload(self, history: History, start: Position, chunks: Iterable[bytes], expected_bytes: int = 0) -> Upload:
         """Store a snapshot file whose position is at or after `start`."""
         checksum = hashlib.sha256()
 
@@ -59,7 +64,7 @@ class Writer:
                 yield chunk
 
         name = layout.snapshot_name(history, start, secrets.randbits(64), self.encrypted)
-        size = self._store.put(name, summed(), replace=True)
+        size = self._store.put(name, summed(), replace=True, expected_bytes=expected_bytes)
         return Upload(name, history, size, checksum.hexdigest())
 
     def manifest(
@@ -67,7 +72,7 @@ class Writer:
     ) -> Snapshot:
         name, history, size, sha256 = upload
         snapshot = Snapshot(name, history, point, cluster_id, size, sha256, resume, witness, self.fingerprint)
-        self._store.put(snapshot.manifest, layout.encode_manifest(snapshot), replace=True)
+        self._put(snapshot.manifest, layout.encode_manifest(snapshot))
         return snapshot
 
     def snapshot(self, history: History, point: Point, chunks: Iterable[bytes], *, cluster_id: int) -> Snapshot:
@@ -82,13 +87,30 @@ class Writer:
         if self.encrypted:
             payload = b"".join(encryption.encrypt(payload, self._recipients))
         name, data = layout.encode_segment(history, after, end, first, SegmentBody(resume, self.encrypted, payload))
-        return self._store.put(name, data, replace=True)
+        self._put(name, data)
+        return len(data)
 
     def head(self, history: History, head: Head) -> None:
         self._store.put(layout.head_name(history), layout.encode_head(history, head), replace=True)
 
+    def dated_head(self, history: History, head: Head) -> None:
+        """Store a head without replacing an object."""
+        self._put(*layout.encode_dated_head(history, head))
+
     def hash(self, history: History, recorded: RecordedHash) -> None:
-        self._store.put(*layout.encode_hash(history, recorded), replace=True)
+        self._put(*layout.encode_hash(history, recorded))
+
+    def _put(self, name: str, data: bytes) -> None:
+        """A store that never replaces objects also refuses the repetition of a put that has succeeded."""
+        try:
+            self._store.put(name, data, replace=True)
+        except StoreUnavailable:
+            raise
+        except StoreError:
+            with suppress(StoreError):  # the refusal is the better message
+                if self._store.read(name) == data:
+                    return
+            raise
 
 
 def gzipped(data: bytes) -> bytes:

@@ -3,9 +3,12 @@
     follow()          the change feed ──▶ buffer ──▶ a segment every FLUSH_SECONDS ──▶ the head
     take_snapshot()   when one is due, while follow() goes on
     record_hash()     after a snapshot, and at an interval
+    check_archive()   at an interval: finds lost pieces, and the work of other agents
 
-A *run* is an unbroken reading of the feed. It continues the newest chain if the cluster still has the changes after
-it. Otherwise it begins at the cluster's current position, with an empty segment that marks the gap and with a snapshot.
+A *run* is an unbroken reading of the feed. It continues the newest chain of the cluster's own history, whatever other
+clusters have added, if the cluster still has the changes after it. Otherwise it begins at the cluster's current
+position, with an empty segment that marks the gap and with a snapshot. The loss of a segment ends a run, so the next
+one fetches those changes again.
 
 Why a kill between any two lines leaves no gap:
 
@@ -23,7 +26,8 @@ history's last position.
 
 from __future__ import annotations
 
-import logging
+import itertools
+import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
@@ -32,25 +36,25 @@ from typing import NamedTuple, Protocol
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import layout
+from kvorum.backup import conflicts, layout
 from kvorum.backup.archive import Archive, Index
 from kvorum.backup.layout import ArchiveError, DamagedPiece, Head, History, Point, Position, RecordedHash, Snapshot
-from kvorum.backup.writer import Writer
+from kvorum.backup.objects import StoreError, StoreUnavailable
+from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS, Writer
+from kvorum.backup_agent.failures import Failures, log
 from kvorum.backup_agent.metrics import BackupMetrics
 
 FLUSH_SECONDS = 2.0
 """How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""
-HEAD_SECONDS = 5.0
 SEGMENT_BYTES = 4 << 20
 CHANGE_BYTES_MIN = 1 << 30
 """Changes of less than this size never cause a snapshot, however small the last one was."""
 HASH_SECONDS = 3600.0
 HASH_SHARE = 0.005
 """The largest part of the time that a member spends on the periodic hashes."""
-CHECK_SECONDS = 600.0
-"""How often the agent checks that the archive's newest chain is still complete."""
-
-log = logging.getLogger("kvorum.backup")
+CHECK_SECONDS = 30.0
+CHECK_SHARE = 0.1
+"""The largest part of the time that the agent spends on checking the archive."""
 
 
 class Member(Protocol):
@@ -59,6 +63,9 @@ class Member(Protocol):
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse: ...
 
     def snapshot(self) -> Iterator[bytes]: ...
+
+    def snapshot_bytes(self) -> int:
+        """The size of the snapshot whose first chunk has been read."""
 
     def snapshot_position(self) -> Position:
         """The position of the snapshot that has just been read."""
@@ -103,6 +110,11 @@ class _Run:
     change_bytes: int = 0
     bytes_at_snapshot: int = 0
     snapshot_wanted: str = ""
+    snapshot_times: dict[str, float] = field(default_factory=dict)
+    """The times of the history's snapshots, or of the ends of this run's uploads, by name. Any of them can be wrong."""
+    snapshot_seen_at: float = 0.0
+    """When the last snapshot appeared."""
+    has_hole: bool = False
     buffer: bytearray = field(default_factory=bytearray)
     buffered_at: float = 0.0
     open_entry: tuple[int, int] | None = None
@@ -114,7 +126,7 @@ class _Run:
 
 
 class Agent:
-    """follow() and flush() belong to one thread, and take_snapshot() and record_hash() to another.
+    """follow() and flush() belong to one thread. Each other step can have its own.
 
     A step that raises KvorumError or StoreError can be repeated. ArchiveError is final. `clock` is monotonic.
     """
@@ -132,14 +144,21 @@ class Agent:
         self._policy, self._clock, self._metrics = policy, clock, metrics
         self._run: _Run | None = None
         self._adopt = policy.adopt
+        self._failures = Failures(metrics, clock)
+        self._dates_heads = False
+        self._conflicts: list[int] = []
+        self._lock = threading.Lock()
+        """For a run's facts about snapshots and holes, and for the metric that depends on them."""
+        self.history: History | None = None
+        """The history of the latest run."""
 
     # ---- changes
 
     def follow(self) -> bool:
         """Fetch changes once, and store what is due. Returns whether the cluster has more."""
-        if self._run is None:
+        if self._run is None or self._run.has_hole:
             self._run = self._begin()
-            self._adopt = False
+            self._adopt, self.history = False, self._run.history
         run = self._run
         self._store_due(run)
         try:
@@ -157,7 +176,7 @@ class Agent:
         run.buffer += response.changes
         run.fetched = response.position
         if response.more:
-            run.time = max(run.time, response.complete_ms / 1000)
+            run.time = response.complete_ms / 1000 or run.time
         else:
             run.time = run.now = response.complete_ms / 1000
         run.open_entry = _entry_of(response.changes, -1) if response.more and response.changes else None
@@ -185,8 +204,7 @@ class Agent:
         run.stored, run.buffer = _Stored(end.position, run.fetched), bytearray()
         run.change_bytes += size
         self._metrics.stored("segment", size)
-        if run.snapshot is not None:
-            self._metrics.restorable(end.revision, end.time)
+        self._reached(run, end)
 
     def _store_head(self, run: _Run) -> None:
         if run.snapshot is None or run.buffer or not run.time:
@@ -195,41 +213,70 @@ class Agent:
         head = Head(run.stored.position, end)
         if head == run.head:  # the cluster is unreachable
             return
-        self._writer.head(run.history, head)
-        run.head, run.head_due = head, self._clock() + HEAD_SECONDS
-        self._metrics.restorable(end.revision, end.time)
+        try:
+            pause = self._put_head(run.history, head)
+        except StoreError as error:  # segments are restorable without it
+            self._failures.failed("head", error)
+            run.head_due = self._clock() + HEAD_SECONDS
+            return
+        self._failures.succeeded("head")
+        run.head, run.head_due = head, self._clock() + pause
+        self._reached(run, end)
+
+    def _put_head(self, history: History, head: Head) -> float:
+        """Returns the time until the next one."""
+        try:
+            self._writer.head(history, head)
+        except StoreUnavailable:
+            raise
+        except StoreError as refusal:
+            self._writer.dated_head(history, head)
+            self._metrics.failed("store")
+            if not self._dates_heads:
+                log.warning("%s; adding a new head every %d s instead", refusal, DATED_HEAD_SECONDS)
+            self._dates_heads = True
+            return DATED_HEAD_SECONDS
+        self._dates_heads = False
+        return HEAD_SECONDS
+
+    def _reached(self, run: _Run, end: Point) -> None:
+        with self._lock:
+            if run.snapshot is not None and not run.has_hole:
+                self._metrics.restorable(end.revision, end.time)
 
     # ---- the start of a run
 
     def _begin(self) -> _Run:
         index = self._archive.index()
         self._check_encryption(index)
-        if not index.snapshots or index.snapshots[-1].history.generation < index.generation:
-            return self._begin_anew(index, "the archive has none")
-        snapshot = index.snapshots[-1]
-        (chain,) = self._archive.link([snapshot], index.heads.get(snapshot.history))
+        now = self._source.changes(None)
+        history = self._history(index, now)
+        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
+        if not snapshots:
+            self._metrics.restorable(0, 0)
+            reason = "the cluster has a new history" if index.snapshots else "the archive has none"
+            return self._begin_anew(history, now, reason)
+        snapshot = snapshots[-1]
+        (chain,) = self._archive.link([snapshot], index.heads.get(history))
         self._metrics.restorable(chain.end.revision, chain.end.time)
-        if self._has_diverged(index, snapshot.history):
-            return self._begin_anew(index, "the cluster has a new history")
         try:
             serialized = self._archive.body(chain.last).resume if chain.last else snapshot.resume
             resume = pb.ChangePosition.FromString(serialized)
             self._source.changes(resume)
         except DamagedPiece as damage:
-            return self._begin_anew(index, str(damage))
+            return self._begin_anew(history, now, str(damage))
         except errors.ChangesDropped:
-            return self._begin_anew(index, "the cluster has dropped changes that the archive lacks")
+            return self._begin_anew(history, now, "the cluster has dropped changes that the archive lacks")
         self._mark()
         log.info("continuing after revision %d", chain.end.revision)
-        run = _Run(snapshot.history, _Stored(Position.of(resume), resume), resume, snapshot)
+        run = _Run(history, _Stored(Position.of(resume), resume), resume, snapshot)
         run.change_bytes = chain.change_bytes
+        self._note_snapshots(run, snapshots)
         if snapshot.recipients != self._writer.fingerprint:
             run.snapshot_wanted = "the recipients have changed"
         return run
 
-    def _begin_anew(self, index: Index, reason: str) -> _Run:
-        now = self._source.changes(None)
-        history = self._history(index, now)
+    def _begin_anew(self, history: History, now: pb.ChangesResponse, reason: str) -> _Run:
         self._mark()
         start = Point(Position.of(now.position), now.complete_ms / 1000)
         self._writer.segment(history, start.position, start, b"", now.position.SerializeToString(), first=True)
@@ -239,13 +286,12 @@ class Agent:
         """The history that the cluster's changes belong to. All agents find the same."""
         id = int.from_bytes(now.position.history, "big")
         known = {snapshot.history for snapshot in index.snapshots} | index.heads.keys()
-        history = History(index.generation, id)
-        if history not in known:
-            if index.snapshots and not self._adopt and all(each.id != id for each in known):
-                self._check_related(index, known, now)
-            history = History(index.generation + 1, id)
+        own = [each for each in [*known, self.history] if each is not None and each.id == id]
+        if not own and index.snapshots and not self._adopt:
+            self._check_related(index, known, now)
+        history = max(own, default=History(index.generation + 1, id))
         while self._has_diverged(index, history):
-            history = History(history.generation + 1, id)
+            history = History(max(history.generation, index.generation) + 1, id)
         return history
 
     def _has_diverged(self, index: Index, history: History) -> bool:
@@ -285,7 +331,16 @@ class Agent:
 
     def _mark(self) -> None:
         """Of the agents that have found no marker, the first to write decides whether it is encrypted."""
-        if self._archive.encrypted is None and self._writer.marker() != self._writer.encrypted:
+        try:
+            if self._archive.encrypted is None:
+                self._put_marker()
+        except StoreUnavailable:
+            raise
+        except StoreError as refusal:  # a restore does not need the marker, and check_archive() tries again
+            log.warning("%s", refusal)
+
+    def _put_marker(self) -> None:
+        if self._writer.marker() != self._writer.encrypted:
             raise self._wrong_encryption()
 
     def _wrong_encryption(self) -> ArchiveError:
@@ -297,58 +352,60 @@ class Agent:
     def take_snapshot(self) -> bool:
         """Take a snapshot if one is due. Returns whether it was."""
         run = self._run
-        if run is None:
+        if run is None or run.has_hole:
             return False
-        if run.snapshot is not None and not run.snapshot_wanted and (self._due(run) or self._clock() >= run.check_due):
-            self._check_archive(run)
+        if not run.snapshot_wanted and self._due(run):
+            try:
+                self._check_chain(run)  # another agent may have taken one
+            except StoreError as error:
+                log.warning("cannot look for the snapshots of other agents: %s", error)
         reason = run.snapshot_wanted or self._due(run)
-        if not reason:
+        if not reason or run.has_hole:
             return False
         log.info("taking a snapshot: %s", reason)
         start, change_bytes = run.stored, run.change_bytes
         with self._source.member() as member:
             before = member.changes(None)  # linearizable, so the member has reached `start`
-            upload = self._writer.upload(run.history, start.position, member.snapshot())
+            chunks = member.snapshot()
+            chunks = itertools.chain([next(chunks)], chunks)
+            time = member.changes(None).complete_ms / 1000  # the content is fixed now, however long the upload takes
+            upload = self._writer.upload(run.history, start.position, chunks, member.snapshot_bytes())
             position = member.snapshot_position()
             after = member.changes(None)
             same = before.position.history == after.position.history == start.resume.history
             if not (same and position >= start.position and _is_own(member, start.resume)):
                 self._archive.store.delete(upload.name)
                 raise errors.Unavailable("kvorum: the cluster's history changed during the snapshot")
-        point = Point(position, after.complete_ms / 1000)
+        point = Point(position, time)
         resume, witness = start.resume.SerializeToString(), after.position.SerializeToString()
         snapshot = self._writer.manifest(upload, point, after.header.cluster_id, resume, witness)
-        run.snapshot, run.snapshot_wanted, run.bytes_at_snapshot = snapshot, "", change_bytes
-        run.now = run.head_due = run.hash_due = 0.0
+        with self._lock:
+            run.snapshot, run.snapshot_wanted, run.bytes_at_snapshot = snapshot, "", change_bytes
+            run.snapshot_times = run.snapshot_times | {snapshot.name: after.complete_ms / 1000}
+            run.snapshot_seen_at = self._clock()
+            run.now = run.head_due = run.hash_due = run.check_due = 0.0
         self._metrics.stored("snapshot", snapshot.size)
         log.info("stored a snapshot of revision %d, %d bytes", point.revision, snapshot.size)
         return True
 
     def _due(self, run: _Run) -> str:
         """The reason for a regular snapshot, or an empty string."""
-        assert run.snapshot is not None
-        if run.now and abs(run.now - run.snapshot.point.time) >= self._policy.snapshot_seconds:
+        snapshot, interval = run.snapshot, self._policy.snapshot_seconds
+        if snapshot is None:
+            return ""
+        # The cluster's clock covers the time before this run, and the monotonic clock a cluster's clock that is wrong.
+        none_is_recent = all(abs(run.now - time) >= interval for time in run.snapshot_times.values())
+        if run.now and (none_is_recent or self._clock() - run.snapshot_seen_at >= interval):
             return "the interval has passed"
-        if run.change_bytes - run.bytes_at_snapshot > max(run.snapshot.size, CHANGE_BYTES_MIN):
+        if run.change_bytes - run.bytes_at_snapshot > max(snapshot.size, CHANGE_BYTES_MIN):
             return "the changes are larger than the last one"
         return ""
 
-    def _check_archive(self, run: _Run) -> None:
-        """Notice the snapshots of other agents, and the loss of pieces."""
-        stored, change_bytes = run.stored.position, run.change_bytes
-        index = self._archive.index()
-        self._check_encryption(index)
-        if index.generation > run.history.generation:
-            log.warning("another cluster has continued this archive, and a restore will prefer its data")
-        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
-        if snapshots:
-            (chain,) = self._archive.link(snapshots[-1:], Head(stored, Point(stored, 0.0)))
-            if chain.end.position < stored:
-                run.snapshot_wanted = str(chain.broken)
-            run.snapshot, run.bytes_at_snapshot = chain.snapshot, change_bytes - chain.change_bytes
-        else:
-            run.snapshot_wanted = "the archive has none"
-        run.check_due = self._clock() + CHECK_SECONDS
+    def _note_snapshots(self, run: _Run, snapshots: list[Snapshot]) -> None:
+        times = {each.name: run.snapshot_times.get(each.name, each.point.time) for each in snapshots}
+        if times.keys() - run.snapshot_times.keys():
+            run.snapshot_seen_at = self._clock()
+        run.snapshot_times = times
 
     def record_hash(self) -> bool:
         """Record the cluster's hash if that is due. Returns whether it was."""
@@ -362,6 +419,58 @@ class Agent:
                 self._writer.hash(run.history, recorded)
         run.hash_due = began + max(HASH_SECONDS, (self._clock() - began) / HASH_SHARE)
         return True
+
+    # ---- checks
+
+    def check_archive(self) -> None:
+        """If that is due, look for conflicts and for lost pieces, and arrange their replacement."""
+        run, began = self._run, self._clock()
+        if run is None or began < run.check_due:
+            return
+        snapshot = run.snapshot
+        index = self._check_chain(run)
+        self._report_conflicts(index)
+        self._put_marker()
+        if run.snapshot == snapshot:
+            run.check_due = self._clock() + max(CHECK_SECONDS, (self._clock() - began) / CHECK_SHARE)
+
+    def _check_chain(self, run: _Run) -> Index:
+        """Compare the newest chain of the run's history with what the run has stored."""
+        before, stored, change_bytes = run.snapshot, run.stored.position, run.change_bytes
+        index = self._archive.index()
+        self._check_encryption(index)
+        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
+        chain = self._archive.link(snapshots[-1:], Head(stored, Point(stored, 0.0)))[0] if snapshots else None
+        with self._lock:
+            if run.snapshot is not before or run is not self._run or run.has_hole:  # the listing is out of date
+                return index
+            if chain is None:
+                self._metrics.restorable(0, 0)
+                if before is not None:
+                    log.warning("the archive has lost all snapshots of this cluster")
+                    self._metrics.failed("store")
+                    run.snapshot, run.snapshot_wanted = None, "the archive has none"
+            elif chain.end.position < stored:
+                self._metrics.restorable(chain.end.revision, chain.end.time)
+                if before is not None:
+                    log.warning("the archive has lost the changes after revision %d", chain.end.revision)
+                    self._metrics.failed("store")
+                    run.has_hole = True
+            elif before is not None:
+                run.snapshot, run.bytes_at_snapshot = chain.snapshot, change_bytes - chain.change_bytes
+                self._note_snapshots(run, snapshots)
+        return index
+
+    def _report_conflicts(self, index: Index) -> None:
+        numbers = sorted(history.generation for history in conflicts.histories(index))
+        self._metrics.conflicts(len(numbers))
+        if numbers and numbers != self._conflicts:
+            log.warning(
+                "histories %s of the archive overlap in time, so a restore needs a choice: another cluster has written "
+                "to it. See kvorumctl backup list",
+                ", ".join(map(str, numbers)),
+            )
+        self._conflicts = numbers
 
 
 def _is_own(cluster: Source | Member, position: pb.ChangePosition) -> bool:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 Kind = Literal["snapshot", "segment"]
 Source = Literal["cluster", "store"]
+Task = Literal["changes", "head", "snapshot", "hash", "check", "retention", "uploads"]
 
 CONNECTIONS_MAX = 16
 HEAD_SECONDS_MAX = 5
@@ -51,7 +52,25 @@ FAILURES = Metric(
     "source",
     get_args(Source),
 )
-METRICS = (RESTORABLE_TIME, RESTORABLE_REVISION, SNAPSHOT_TIME, START_TIME, OBJECTS, BYTES, FAILURES)
+FAILING = Metric(
+    "kvorum_backup_failing", "gauge", "1 if the last attempt at this task has failed, else 0.", "task", get_args(Task)
+)
+CONFLICTS = Metric(
+    "kvorum_backup_conflicting_histories",
+    "gauge",
+    "Histories of the archive that overlap another in time, so that a restore needs a choice.",
+)
+METRICS = (
+    RESTORABLE_TIME,
+    RESTORABLE_REVISION,
+    SNAPSHOT_TIME,
+    START_TIME,
+    OBJECTS,
+    BYTES,
+    FAILURES,
+    FAILING,
+    CONFLICTS,
+)
 
 
 class BackupMetrics:
@@ -78,6 +97,14 @@ class BackupMetrics:
     def failed(self, source: Source) -> None:
         with self._lock:
             self._values[FAILURES][source] += 1
+
+    def failing(self, task: Task, is_failing: bool) -> None:
+        with self._lock:
+            self._values[FAILING][task] = is_failing
+
+    def conflicts(self, histories: int) -> None:
+        with self._lock:
+            self._values[CONFLICTS][""] = histories
 
     def collect(self) -> Iterator[prometheus_client.Metric]:
         """prometheus_client's collector interface. Its own Counter would add `_created` series."""

@@ -1,7 +1,8 @@
-"""Runs the backup agent: one thread for the changes, one for snapshots and hashes, and one for retention.
+"""Runs the backup agent: one thread for each of its tasks, so that none delays another, by its size or by failing.
 
-So neither a large snapshot nor a long deletion delays the changes. Failures that can pass are logged and retried; any
-other ends the service with that exception. Stopping never waits long for a thread, because a kill is harmless.
+Until the agent has begun to follow the cluster, a refusal by the store is a mistake in the settings, and ends the
+service. Every other failure of the store is reported and retried. Stopping never waits long for a thread, because a
+kill is harmless.
 """
 
 from __future__ import annotations
@@ -12,31 +13,50 @@ from collections.abc import Callable
 
 from kvorum import errors
 from kvorum.backup import layout
-from kvorum.backup.archive import Archive
-from kvorum.backup.objects import StoreError, StoreUnavailable
-from kvorum.backup.retention import Retention
-from kvorum.backup_agent.agent import Agent, log
-from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum.backup.archive import Archive, DamagedPiece
+from kvorum.backup.objects import Store, StoreError, StoreUnavailable
+from kvorum.backup.retention import Retention, SteadyClock
+from kvorum.backup.store import open_store
+from kvorum.backup_agent.agent import Agent
+from kvorum.backup_agent.failures import Failures, log
+from kvorum.backup_agent.metrics import BackupMetrics, Task
 from kvorum.backup_agent.source import ClusterSource
 
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
 FOLLOW_RETRY_SECONDS_MAX = 0.5
 RETRY_SECONDS_MAX = 15.0
-LOG_SECONDS = 10.0
-"""The least time between two reports of the same task's failure."""
 STOP_SECONDS = 3.0
 
 _FINAL = (errors.PermissionDenied, errors.AuthFailed, errors.UserEmpty, errors.VersionMismatch)
 
 
+def await_archive(location: str, metrics: BackupMetrics, should_stop: Callable[[], bool]) -> Archive | None:
+    """Open an archive as soon as its store is available, or return None if `should_stop()` first."""
+    failures = Failures(metrics, time.monotonic)
+    while not should_stop():
+        store: Store | None = None
+        try:
+            store = open_store(location, create=True, wait=False)
+            return Archive(store)
+        except BaseException as error:
+            if store is not None:
+                store.close()
+            if not isinstance(error, StoreUnavailable):
+                raise
+            failures.failed("changes", error)
+        time.sleep(1)
+    return None
+
+
 class Service:
     def __init__(
-        self, agent: Agent, archive: Archive, source: ClusterSource, retention_seconds: float, metrics: BackupMetrics
+        self, agent: Agent, archive: Archive, source: ClusterSource, retention: Retention, metrics: BackupMetrics
     ) -> None:
-        self._agent, self._store, self._source, self._metrics = agent, archive.store, source, metrics
-        self._retention = Retention(archive, retention_seconds)
-        self._retention_pause = min(RETENTION_SECONDS, max(retention_seconds / 10, 1.0))
+        self._agent, self._store, self._source, self._retention = agent, archive.store, source, retention
+        self._reports = Failures(metrics, time.monotonic)
+        self._clock = SteadyClock(time.time, time.monotonic)
+        self._retention_pause = min(RETENTION_SECONDS, max(retention.seconds / 10, 1.0))
         self._following = threading.Event()
         self._stopping = threading.Event()
         self._failures: list[BaseException] = []
@@ -62,10 +82,14 @@ class Service:
             raise self._failures[0]
 
     def _tasks(self) -> list[Callable[[], None]]:
+        agent, pause = self._agent, self._retention_pause
         return [
             self._follow,
-            lambda: self._repeat("take a snapshot or hash", self._snapshot_step, RETRY_SECONDS_MAX),
-            lambda: self._repeat("remove old backups", self._retention_step, RETRY_SECONDS_MAX),
+            lambda: self._once_following("snapshot", agent.take_snapshot, POLL_SECONDS, RETRY_SECONDS_MAX),
+            lambda: self._once_following("hash", agent.record_hash, POLL_SECONDS, RETRY_SECONDS_MAX),
+            lambda: self._once_following("check", agent.check_archive, POLL_SECONDS, RETRY_SECONDS_MAX),
+            lambda: self._once_following("retention", self._remove_old, pause, pause),
+            lambda: self._once_following("uploads", self._remove_unfinished, RETENTION_SECONDS, RETENTION_SECONDS),
         ]
 
     def _guarded(self, task: Callable[[], None]) -> None:
@@ -77,7 +101,7 @@ class Service:
 
     def _follow(self) -> None:
         try:
-            self._repeat("back up changes", self._follow_step, FOLLOW_RETRY_SECONDS_MAX)
+            self._repeat("changes", self._follow_step, FOLLOW_RETRY_SECONDS_MAX)
             deadline = time.monotonic() + STOP_SECONDS
             try:
                 while self._following.is_set() and self._agent.follow() and time.monotonic() < deadline:
@@ -97,43 +121,47 @@ class Service:
         self._following.set()
         return 0.0 if more else POLL_SECONDS
 
-    def _snapshot_step(self) -> float:
-        return 0.0 if self._agent.take_snapshot() or self._agent.record_hash() else POLL_SECONDS
-
-    def _retention_step(self) -> float:
-        if not self._following.is_set():  # the archive may yet turn out to be another cluster's
-            return POLL_SECONDS
-        try:
-            self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
-        except StoreError as error:  # listing uploads is a separate permission, which backups can do without
-            log.warning("cannot remove unfinished uploads: %s", error)
-        if removed := self._retention.run(time.time(), lambda damage: log.warning("%s", damage)):
+    def _remove_old(self) -> None:
+        if (history := self._agent.history) is None:
+            return
+        if removed := self._retention.run(self._clock.now(), lambda damage: log.warning("%s", damage), history):
             log.info("removed %d old objects", removed)
-        return self._retention_pause
 
-    def _repeat(self, purpose: str, step: Callable[[], float], retry_seconds_max: float) -> None:
+    def _remove_unfinished(self) -> None:
+        self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
+
+    def _once_following(self, task: Task, work: Callable[[], object], pause: float, retry_seconds_max: float) -> None:
+        """Before that, the archive may yet turn out to be another cluster's."""
+
+        def step() -> float:
+            if not self._following.is_set():
+                return POLL_SECONDS
+            work()
+            return pause
+
+        self._repeat(task, step, retry_seconds_max)
+
+    def _repeat(self, task: Task, step: Callable[[], float], retry_seconds_max: float) -> None:
         """Call `step`, which returns the pause before its next call, until the service stops."""
-        pause, retry_seconds, logged_at = 0.0, 0.0, -LOG_SECONDS
-        reported = False
+        pause = retry_seconds = 0.0
         while not self._stopping.wait(pause):
             try:
                 pause = step()
-            except (StoreUnavailable, errors.KvorumError) as error:
+            except (StoreError, DamagedPiece, errors.KvorumError) as error:
                 if self._stopping.is_set():
                     return
                 if isinstance(error, _FINAL):
                     raise
-                if _is_older_release(error) and not self._following.is_set():  # later, it may be a member that returns
-                    raise errors.ChangesUnsupported from error
-                self._metrics.failed("store" if isinstance(error, StoreUnavailable) else "cluster")
-                if time.monotonic() - logged_at >= LOG_SECONDS:
-                    log.warning("cannot %s, and will retry: %s", purpose, error)
-                    logged_at, reported = time.monotonic(), True
-                pause = retry_seconds = min(max(retry_seconds * 2, POLL_SECONDS / 2), retry_seconds_max)
+                if not self._following.is_set():
+                    if _is_older_release(error):  # later, it may be a member that returns
+                        raise errors.ChangesUnsupported from error
+                    if isinstance(error, StoreError) and not isinstance(error, StoreUnavailable):
+                        raise
+                self._reports.failed(task, error)
+                pause = retry_seconds = min(max(retry_seconds * 2, retry_seconds_max / 16), retry_seconds_max)
             else:
-                if reported:
-                    log.info("can %s again", purpose)
-                retry_seconds, reported = 0.0, False
+                self._reports.succeeded(task)
+                retry_seconds = 0.0
 
 
 def _is_older_release(error: Exception) -> bool:

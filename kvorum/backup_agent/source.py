@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from time import monotonic
 
 from kvorum import errors
@@ -17,6 +17,8 @@ from kvorum.sync.client import Client
 POLL_TIMEOUT = 1.5
 """After this time without a response, another member is tried. It doubles with each failure, for slow links."""
 TIMEOUT = 30.0
+HOLD_SECONDS = 1.0
+"""How often a member is told to keep a snapshot that is not being read. It gives up after 30 election timeouts."""
 
 
 class ClusterSource:
@@ -54,8 +56,8 @@ class ClusterSource:
         with self._connect(self._endpoints) as client:
             client.hello()
             endpoint = client.via
-        with self._connect_one(endpoint) as client:
-            yield ClusterMember(client, self._stopping)
+        with self._connect_one(endpoint) as client, closing(ClusterMember(client, self._stopping)) as member:
+            yield member
 
     def stop(self) -> None:
         """End a snapshot that is being read. Thread-safe."""
@@ -77,22 +79,41 @@ class ClusterSource:
 class ClusterMember:
     def __init__(self, client: Client, stopping: threading.Event) -> None:
         self._client, self._stopping = client, stopping
-        self._scan = SnapshotScan()
+        self._scan, self._reader = SnapshotScan(), SnapshotReader(TIMEOUT)
+        self._calling = threading.Lock()
+        self._closed = threading.Event()
 
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse:
-        return self._client.changes(position, max_bytes=1, timeout=TIMEOUT)
+        with self._calling:
+            return self._client.changes(position, max_bytes=1, timeout=TIMEOUT)
 
     def snapshot(self) -> Iterator[bytes]:
-        """The member abandons an unfinished snapshot when the connection is closed."""
-        reader, self._scan = SnapshotReader(TIMEOUT), SnapshotScan()
+        """The caller may take any time for a chunk. The member abandons the snapshot when the connection is closed."""
+        reader = self._reader
+        threading.Thread(target=self._hold, name="kvorum-hold", daemon=True).start()
         while not reader.done:
             if self._stopping.is_set():
                 raise errors.Unavailable("kvorum: the backup is stopping")
-            sent_at = monotonic()
-            response = self._client.call(reader.next_request()._replace(timeout=TIMEOUT))
-            if chunk := reader.read(response, monotonic() - sent_at):
+            with self._calling:
+                sent_at = monotonic()
+                response = self._client.call(reader.next_request()._replace(timeout=TIMEOUT))
+                chunk = reader.read(response, monotonic() - sent_at)
+            if chunk:
                 self._scan.feed(chunk)
                 yield chunk
+
+    def _hold(self) -> None:
+        while not self._closed.wait(HOLD_SECONDS):
+            with self._calling, suppress(errors.KvorumError):  # the next read reports a snapshot that is lost
+                if not self._closed.is_set() and (request := self._reader.hold_request()):
+                    self._client.call(request._replace(timeout=TIMEOUT))
+
+    def close(self) -> None:
+        with self._calling:
+            self._closed.set()
+
+    def snapshot_bytes(self) -> int:
+        return self._reader.total_bytes
 
     def snapshot_position(self) -> Position:
         return self._scan.position()

@@ -69,6 +69,10 @@ class SnapshotReader:
         self.bytes += len(answer.blob)
         return answer.blob
 
+    def hold_request(self) -> Request[pb.SnapshotResponse] | None:
+        """The request that keeps an unfinished snapshot during a pause. None if there is nothing to keep."""
+        return _request(pb.SnapshotRequest(snapshot=self._id, hold=True)) if self._id and not self.done else None
+
     def cancel_request(self) -> Request[pb.SnapshotResponse] | None:
         """The request that ends an unfinished snapshot. None if there is nothing to end."""
         return _request(pb.SnapshotRequest(snapshot=self._id, cancel=True)) if self._id and not self.done else None

@@ -14,11 +14,11 @@ import click
 
 from kvorum import errors
 from kvorum.backup import encryption
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
+from kvorum.backup.retention import Retention
 from kvorum.backup.writer import Writer
 from kvorum.backup_agent import agent, metrics
-from kvorum.backup_agent.service import Service
+from kvorum.backup_agent.failures import log
+from kvorum.backup_agent.service import Service, await_archive
 from kvorum.backup_agent.source import ClusterSource
 from kvorum.ctl.backup_keygen import keygen
 from kvorum.ctl.backup_list import list_chains
@@ -31,12 +31,6 @@ PROBE_SECONDS = 1.0
 """How long the agent waits for a member that may hang before it tries the next, unless --dial-timeout is shorter."""
 
 
-class Period(Duration):
-    """A duration that can also have days, such as 7d or 1d12h."""
-
-    days = True
-
-
 @click.group("backup", cls=Group, short_help="Keeps and inspects a continuous backup")
 def backup() -> None:
     """Keeps and inspects an archive of snapshots and of all changes between them. ARCHIVE is a directory or
@@ -46,9 +40,9 @@ def backup() -> None:
 @backup.command("run", cls=Command, short_help="Backs up the cluster continuously")
 @click.argument("location", metavar="ARCHIVE")
 @click.option(
-    "--retention", default="7d", type=Period(), help="How far back a restore must be possible.  [default: 7d]"
+    "--retention", default="7d", type=Duration(), help="How far back a restore must be possible.  [default: 7d]"
 )
-@click.option("--snapshot-interval", default="6h", type=Period(), help="The time between snapshots.  [default: 6h]")
+@click.option("--snapshot-interval", default="6h", type=Duration(), help="The time between snapshots.  [default: 6h]")
 @click.option(
     "--age-recipient", multiple=True, metavar="KEY|FILE", help="Encrypt to this age public key. Can be repeated."
 )
@@ -80,13 +74,16 @@ def run(
                 stack.enter_context(metrics.serve(counters, metrics_listen))
             except (OSError, ValueError) as error:
                 raise Failure(Exit.BAD_ARGS, str(error)) from None
-        store = stack.enter_context(open_store(location, create=True))
-        archive = Archive(store)
+        archive = await_archive(location, counters, lambda: bool(signals))
+        if archive is None:
+            raise Failure(Exit.IO, "stopped while the archive's storage was unavailable; nothing was backed up")
+        store = stack.enter_context(archive.store)
         source = ClusterSource(settings.endpoints, settings.working_client, settings.client)
         policy = agent.Policy(snapshot_interval, adopt)
         worker = agent.Agent(archive, Writer(store, recipients), source, policy, time.monotonic, counters)
+        service = Service(worker, archive, source, Retention(archive, retention, adopt=adopt), counters)
         try:
-            Service(worker, archive, source, retention, counters).run(lambda: bool(signals))
+            service.run(lambda: bool(signals))
         except (errors.PermissionDenied, errors.UserEmpty) as error:
             raise Failure(Exit.ERROR, f"{error.text} (a backup needs --user with the role root)") from None
 
@@ -116,12 +113,12 @@ def _logging() -> Iterator[None]:
     formatter.converter = time.gmtime
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(formatter)
-    agent.log.addHandler(handler)
-    agent.log.setLevel(logging.INFO)
+    log.addHandler(handler)
+    log.setLevel(logging.INFO)
     try:
         yield
     finally:
-        agent.log.removeHandler(handler)
+        log.removeHandler(handler)
 
 
 backup.add_command(list_chains)

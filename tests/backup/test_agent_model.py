@@ -56,12 +56,15 @@ class World:
 
         def remove() -> None:
             clock_error = self.random.choice([0, 0, 0, 1e9, -100])
-            self.seen["removed"] += retention.run(self.now + clock_error, lambda _: None)
+            self.seen["removed"] += worker.history is not None and retention.run(
+                self.now + clock_error, lambda _: None, worker.history
+            )
 
         return {
             "follow": worker.follow,
             "snapshot": lambda: worker.take_snapshot() or worker.record_hash(),
             "retention": remove,
+            "check": worker.check_archive,
         }
 
     def interrupt(self, failure: Exception) -> None:
@@ -82,7 +85,7 @@ class World:
             self.cluster.write()
             return
         who = self.random.randrange(len(self.tasks))
-        task = self.random.choice(["follow"] * 6 + ["snapshot"] * 2 + ["retention"])
+        task = self.random.choice(["follow"] * 6 + ["snapshot"] * 2 + ["retention", "check"])
         if (who, task) in self.busy:
             return
         self.busy.append((who, task))
@@ -112,6 +115,7 @@ class World:
         self.faults = False
         for pause in (0, agent.FLUSH_SECONDS, agent.HEAD_SECONDS):
             self.now += pause
+            self.tasks[0]["check"]()
             while self.tasks[0]["follow"]():
                 pass
             self.tasks[0]["snapshot"]()

@@ -22,8 +22,8 @@ from kvorum.backup.writer import Writer
 from kvorum.backup_agent.agent import Agent, Policy
 from kvorum.backup_agent.metrics import BackupMetrics
 from kvorum.ctl import backup_verify
-from kvorum.ctl.backup import Period
 from kvorum.ctl.errors import Failure
+from kvorum.ctl.options import Duration
 from tests.conftest import environment, slowness
 from tests.releases import archives
 
@@ -100,4 +100,4 @@ def test_the_first_agent_decides_whether_an_archive_is_encrypted(
 
 @pytest.mark.parametrize(("text", "hours"), [("7d", 168), ("1d12h", 36), ("0.5d", 12), ("90m", 1.5)])
 def test_a_period_can_begin_with_days(text: str, hours: float) -> None:
-    assert Period().convert(text, None, None) == hours * 3600
+    assert Duration().convert(text, None, None) == hours * 3600

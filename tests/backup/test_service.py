@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -9,8 +11,10 @@ import pytest
 from kvorum import errors
 from kvorum.backup.archive import Archive
 from kvorum.backup.objects import StoreError, StoreUnavailable
+from kvorum.backup.store import open_store
+from kvorum.backup_agent import service
 from kvorum.backup_agent.metrics import BackupMetrics
-from kvorum.backup_agent.service import Service
+from kvorum.backup_agent.service import Service, await_archive
 from tests.backup.model import MemoryStore
 
 
@@ -22,11 +26,39 @@ from tests.backup.model import MemoryStore
         (StoreError("no such bucket"), "no such bucket"),
     ],
 )
-def test_outages_are_retried_and_refusals_are_final(failure: Exception, text: str) -> None:
+def test_outages_are_retried_and_refusals_at_the_start_are_final(failure: Exception, text: str) -> None:
     agent = Mock(take_snapshot=lambda: False, record_hash=lambda: False)
     agent.follow.side_effect = [errors.NoLeader(), StoreUnavailable("timeout"), failure]
-    service = Service(agent, Archive(MemoryStore({})), Mock(), 60.0, BackupMetrics())
+    running = Service(agent, Archive(MemoryStore({})), Mock(), Mock(seconds=60), BackupMetrics())
     with pytest.raises((errors.KvorumError, StoreError), match=text):
-        service.run(lambda: False)
+        running.run(lambda: False)
     assert agent.follow.call_count == 3
     assert agent.flush.call_count == 1 + isinstance(failure, errors.KvorumError)  # after each failure of the cluster
+
+
+def test_no_later_refusal_ends_the_agent_and_each_is_reported(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(service, "POLL_SECONDS", 0.01)
+    refused, metrics = Mock(side_effect=StoreError("access is denied")), BackupMetrics()
+    tasks = ["changes", "snapshot", "hash", "check", "retention", "uploads"]
+
+    def all_are_failing() -> bool:
+        return all(f'kvorum_backup_failing{{task="{task}"}} 1' in metrics.render() for task in tasks)
+
+    agent = Mock(take_snapshot=refused, record_hash=refused, check_archive=refused)
+    stopping: list[bool] = []
+    agent.follow.side_effect = lambda: agent.follow.call_count > 1 and not stopping and refused()
+    archive = Mock(store=Mock(clean_up=refused))
+    running = Service(agent, archive, Mock(), Mock(seconds=60, run=refused), metrics)
+    running.run(lambda: all_are_failing() and not stopping.append(True))
+    assert caplog.text.count("and will retry: access is denied") >= len(tasks)
+
+
+def test_an_outage_at_the_start_is_outlasted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    store = open_store(str(tmp_path))
+    monkeypatch.setattr(service, "time", Mock(monotonic=time.monotonic))
+    monkeypatch.setattr(service, "open_store", Mock(side_effect=[StoreUnavailable("down"), store, StoreError("key")]))
+    assert await_archive("archive", BackupMetrics(), lambda: False).store is store
+    with pytest.raises(StoreError, match="key"):
+        await_archive("archive", BackupMetrics(), lambda: False)
