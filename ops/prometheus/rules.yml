@@ -38,7 +38,11 @@ groups:
             code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
           }[5m]))
       - record: instance:etcd_mvcc_db:quota_ratio
-        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"} / etcd_server_quota_backend_bytes{job=~".*kvorum.*"}
+        expr: |
+          (
+            etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"}
+              - (kvorum_reclaim_available_bytes{job=~".*kvorum.*"} or 0 * etcd_server_quota_backend_bytes{job=~".*kvorum.*"})
+          ) / etcd_server_quota_backend_bytes{job=~".*kvorum.*"}
       # The newest point of any agent of a cluster. An agent that has gone keeps its last value for a day. After that,
       # or if it has never run, it counts as 0 for as long as it is a target.
       - record: job:kvorum_backup_restorable:age_seconds
@@ -257,10 +261,19 @@ groups:
           summary: "Cluster {{ or $labels.cluster_job $labels.job }}: another cluster has written to its archive, so a restore needs a choice"
           runbook_url: docs/monitoring.md#kvorumbackupconflict
 
+      # The second part compares with Prometheus' clock, for a single member or a whole cluster that is wrong.
       - alert: KvorumClockSkew
-        expr: abs(kvorum_clock_skew_seconds{job=~".*kvorum.*"}) > 1
+        expr: |
+          abs(kvorum_clock_skew_seconds{job=~".*kvorum.*"}) > 1
+            or max without (process) (
+              abs(
+                kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}
+                  - timestamp(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"})
+              ) > 30
+                and idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}[2m]) > 0
+            )
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} differs from that of cluster {{ $labels.job }} by {{ $value | humanizeDuration }}"
+          summary: "The clock of {{ $labels.instance }} of cluster {{ $labels.job }} is off by {{ $value | humanizeDuration }}"
           runbook_url: docs/monitoring.md#kvorumclockskew

@@ -537,6 +537,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: kvorum, instance: b}
             exp_annotations:
-              summary: "The clock of b differs from that of cluster kvorum by 1m 30s"
+              summary: "The clock of b of cluster kvorum is off by 1m 30s"
               runbook_url: docs/monitoring.md#kvorumclockskew
       - {eval_time: 11m, alertname: KvorumClockSkew}
+
+  - name: a single member's clock is an hour ahead, and another member hangs
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum", instance="a", process="raft"}', values: "3600+60x10"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum", instance="b", process="raft"}', values: "0 60x9"}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: KvorumClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum, instance: a}
+            exp_annotations:
+              summary: "The clock of a of cluster kvorum is off by 1h 0m 0s"
+              runbook_url: docs/monitoring.md#kvorumclockskew
+
+  - name: the quota is nearly used, but by history that can be reclaimed
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="kvorum", instance="a"}', values: "1.9e9x20"}
+      - {series: 'kvorum_reclaim_available_bytes{job="kvorum", instance="a"}', values: "1e9x20"}
+      - {series: 'etcd_server_quota_backend_bytes{job="kvorum", instance="a"}', values: "2e9x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: KvorumQuotaNearlyUsed}
