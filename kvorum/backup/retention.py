@@ -23,6 +23,7 @@ file, and either its segments or a mark that they have ended.
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
@@ -68,20 +69,25 @@ class Plan(NamedTuple):
     """The other histories that were not written during the period."""
 
 
-def plan(index: Index, written: dict[str, float], own: History, seconds: float, now: float) -> Plan:
-    """`written` has the store's times of the manifests and heads, by name."""
-    stamps = {each: Stamp(written.get(each.manifest, math.inf), each.point.time) for each in index.snapshots}
-    last: dict[History, Stamp] = {}
-    dated: set[History] = set()
-    for name, time in written.items():
-        if (history := layout.parse_head_name(name)) is not None:
-            stamp = Stamp(time, index.heads[history].end.time if history in index.heads else 0.0)
-            last[history] = max(stamp, last.get(history, stamp))
-            if name != layout.head_name(history):
-                dated.add(history)
-    for snapshot, stamp in stamps.items():
-        if stamp.store < math.inf:
-            last[snapshot.history] = max(stamp, last.get(snapshot.history, stamp))
+def last_writes(archive: Archive, index: Index, heads: list[StoredObject], own: History) -> dict[History, Stamp]:
+    """The newest object of each history. The segments of other histories count too, because a head can be lost."""
+    signs = [(each.history, Stamp(index.stored[each.manifest], each.point.time)) for each in index.snapshots]
+    for stored in heads:
+        if (history := layout.parse_head_name(stored.name)) is not None:
+            time = index.heads[history].end.time if history in index.heads else 0.0
+            signs.append((history, Stamp(stored.modified, time)))
+    for history, position in {each.history: each.point.position for each in index.snapshots}.items():
+        if history != own:
+            for segment, _ in deque(archive.listed(history, position), maxlen=1):
+                signs.append((history, Stamp(segment.stored or 0.0, segment.end.time)))
+    return dict(sorted(signs))
+
+
+def plan(
+    index: Index, last: dict[History, Stamp], dated: set[History], own: History, seconds: float, now: float
+) -> Plan:
+    """`last` is from last_writes(), and `dated` has the histories with dated heads."""
+    stamps = {each: Stamp(index.stored[each.manifest], each.point.time) for each in index.snapshots}
     if own not in last:
         return Plan([], set())
     present = last[own]
@@ -152,9 +158,14 @@ class Retention:
             return 0
         own = own or index.snapshots[-1].history
         files, heads = list(self._store.list(layout.SNAPSHOTS)), list(self._store.list(layout.HEADS))
-        written = {stored.name: stored.modified for stored in files + heads}
-        bases, ended = plan(index, written, own, self.seconds, now)
-        ended -= self._rivals(index, heads, own, ended)
+        last = last_writes(self._archive, index, heads, own)
+        dated = {
+            history
+            for stored in heads
+            if (history := layout.parse_head_name(stored.name)) and stored.name != layout.head_name(history)
+        }
+        bases, ended = plan(index, last, dated, own, self.seconds, now)
+        ended -= self._rivals(index, last, own, ended)
         remover = _Remover(self._store)
         if (base := self._base(bases, ended, on_damage)) is not None:
             self._remove_before(base, index, ended, files, heads, remover)
@@ -182,7 +193,7 @@ class Retention:
             self._checked = (bases[-1:], set(ended)), base
         return self._checked[1] if self._checked[1] in bases else None
 
-    def _rivals(self, index: Index, heads: list[StoredObject], own: History, others: set[History]) -> set[History]:
+    def _rivals(self, index: Index, last: dict[History, Stamp], own: History, others: set[History]) -> set[History]:
         """Those of `others` that are earlier histories, and went on after `own` began.
 
         The store's clock decides. With an equal cluster ID the clusters' clocks must agree, because a second agent of
@@ -197,13 +208,11 @@ class Retention:
         if first is None or segment is None:
             return earlier
         rivals = set()
-        for head in heads:
-            history = layout.parse_head_name(head.name)
-            if history in earlier and history in index.heads:
-                by_clusters = index.heads[history].end.time > segment.end.time
-                by_store = by_clusters if head.modified == first.modified else head.modified > first.modified
-                if by_store and (by_clusters or clusters[history] != clusters.get(own)):
-                    rivals.add(history)
+        for history in earlier:
+            by_clusters = last[history].cluster > segment.end.time
+            by_store = by_clusters if last[history].store == first.modified else last[history].store > first.modified
+            if by_store and (by_clusters or clusters[history] != clusters.get(own)):
+                rivals.add(history)
         return rivals
 
     def _remove_before(
