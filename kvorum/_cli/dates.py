@@ -123,6 +123,9 @@ def instant(words: str, now: float) -> float:
             raise ValueError(f"is not a time of day: write '{words} 00:00', or an age such as '24h ago'")
         raise NoDate
 
+    year_given = numeric[0] if numeric else None
+    if year_given is not None and not 1969 <= year_given <= 9998:  # near its limits, datetime cannot convert zones
+        raise ValueError("is before 1970" if year_given < 1969 else "is after the year 9998")
     label = name[0] if name else ""
     zone = _zone(offset, label, region[0] if region else "")
     today = datetime.fromtimestamp(now, zone).date()
