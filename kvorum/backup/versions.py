@@ -121,11 +121,10 @@ def read(
                 try:
                     versions._read(archive, chain, last)
                     is_stuck = False
-                except point.BadSnapshot as damage:
-                    warn(str(damage))
-                except DamagedPiece as damage:
-                    warn(str(damage))
-                    is_stuck = True
+                except (point.BadSnapshot, DamagedPiece) as damage:
+                    is_stuck |= isinstance(damage, DamagedPiece)
+                    if not archive.has_expired(chain.snapshot):
+                        warn(str(damage))
             if not versions.spans:
                 raise point.Broken(f"{archive.location} has no usable snapshot of that history")
             yield versions

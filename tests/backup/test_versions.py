@@ -45,6 +45,20 @@ def changes_of(original: Archived, key: bytes) -> dict[int, pb.KeyValue | None]:
     return {at: kv for at, kv in states.items() if kv != states.get(at - 1)}
 
 
+def test_a_snapshot_that_retention_has_removed_meanwhile_is_no_damage(tmp_path: Path) -> None:
+    original = Archived(tmp_path)
+    expired = original.snapshot()
+    original.put(b"a")
+    original.snapshot()
+    original.segments()
+    archive = original.archive()
+    chains = archive.catalogue().chains
+    expired.with_suffix(".json").unlink()
+    expired.unlink()
+    with versions.read(archive, chains, b"a", 2, pytest.fail) as found:
+        assert [event.kv.mod_revision for event, _ in found.newest_first(2)] == [2]
+
+
 @pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.soak)], ids=["few", "many"])
 def test_every_version_is_listed_or_lies_in_a_gap(
     seeds: range, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
