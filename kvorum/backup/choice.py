@@ -17,7 +17,7 @@ from typing import NamedTuple
 from kvorum.backup import timeline
 from kvorum.backup.archive import Archive, Catalogue, DamagedPiece
 from kvorum.backup.conflicts import AGREEMENT_SECONDS
-from kvorum.backup.layout import History, Point
+from kvorum.backup.layout import MARKER, History, Point
 from kvorum.backup.targets import Ambiguous, Broken, ExactPoint, Outside, Target, Uncertain, history_text, show_time
 
 LISTED_MAX = 10
@@ -48,7 +48,7 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
         newest = rivals(catalogue, allowed[-1]) if allowed else []
         candidates = [each for each in allowed if each in newest]
     if not candidates:
-        if not catalogue.damage or not allowed:
+        if not allowed or all(damage.name == MARKER for damage in catalogue.damage):
             raise outside(archive, catalogue, target)
         raise broken(catalogue, target, [], None, ranges(catalogue))
 
@@ -121,8 +121,8 @@ def _placed(
         first = f"revision {found.first.revision}" if found.first else "before the first snapshot"
         last = f"revision {found.last.revision}" if found.last else "after the last change"
         raise Uncertain(
-            f"{target} is uncertain, because a clock was wrong: in history {name(catalogue, history)} it can be "
-            f"anywhere from {first} to {last}. Choose with --to-revision.{ranges(catalogue)}"
+            f"{target} is uncertain, because a clock was wrong: the times of history {name(catalogue, history)} put "
+            f"it somewhere from {first} to {last}. Choose with --to-revision.{ranges(catalogue)}"
         )
     latest = time.time() + AGREEMENT_SECONDS
     if target.time > latest >= catalogue.chains_of(history)[0].snapshot.point.time:

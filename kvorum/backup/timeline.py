@@ -3,9 +3,9 @@
     snapshot │ segment │ segment │ m  m  m │ segment │ head
                                       ▲ T
 
-The times in the names of the segments are marks that cost no download. Only where these pass T is a segment read, for
-the marks inside it. So a wrong mark in another segment has no effect. Of the snapshots' times only the first of an
-unbroken range is used, because a snapshot can get its time at the end of its upload.
+The times in the names of the segments are marks that cost no download. Only where these pass T or go back is a segment
+read, for the marks inside it. So a wrong mark in another segment has no effect. Of the snapshots' times only the first
+of an unbroken range is used, because a snapshot can get its time at the end of its upload.
 
 Release 0.2.0 writes no marks while its newest one is in the future. For the changes of such a period only the times of
 the segments are known, so a time inside one of them is uncertain.
@@ -95,14 +95,24 @@ class _Range:
         return Found(None if first == _BEFORE else first, None if cut.last == _AFTER else cut.last, cut.overruled)
 
     def _marks(self) -> Iterator[tuple[Place, int]]:
-        snapshot = self._chain.snapshot
-        start_ms = _ms(snapshot.point)
-        if start_ms <= self._time_ms:  # changes made during the upload have earlier marks, which are no step back
-            start_ms = min(start_ms, _last_mark(snapshot.resume) or start_ms)
+        """The snapshot's time is an upper bound, and the last mark before it a lower one. Changes made during the
+        upload have times in between, which are no step back."""
+        snapshot, later = self._chain.snapshot, self._later_marks()
+        following = next(later)
+        start_ms, lowest = _ms(snapshot.point), _last_mark(snapshot.resume)
+        if lowest and start_ms <= self._time_ms:
+            start_ms = min(start_ms, lowest)
+        elif lowest and following[1] > lowest - _time_marks.BACK_MS:
+            start_ms = min(start_ms, following[1])
         yield _BEFORE, start_ms
-        reached, previous = snapshot.point, None
+        yield following
+        yield from later
+
+    def _later_marks(self) -> Iterator[tuple[Place, int]]:
+        reached, previous = self._chain.snapshot.point, None
         for segment in self._archive.segments(self._chain):
-            if (_ms(reached) <= self._time_ms) != (_ms(segment.end) <= self._time_ms):
+            before, after = _ms(reached), _ms(segment.end)
+            if before <= self._time_ms < after or after <= before - _time_marks.BACK_MS:
                 yield from self._inside(reached, previous, segment)
             yield _place(segment.end), _ms(segment.end)
             reached, previous = segment.end, segment
