@@ -51,22 +51,24 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
     downs = [at for at in range(1, len(times)) if times[at] <= time_ms < times[at - 1]]  # one between two ups
     best = min(ups, key=lambda at: times[at] - times[at - 1])
     before, after = times[best - 1], times[best]
+    first = last = best
     for number, rival in enumerate(ups):
         if rival == best:
             continue
         low, high = times[rival - 1], times[rival]
         is_excursion = low <= times[downs[number]] if rival < best else times[downs[number - 1] - 1] <= high
         if not (is_excursion and low <= before and after <= high and (low, high) != (before, after)):
-            return Cut(places[ups[0]], places[ups[-1]], False)
+            first, last = ups[0], ups[-1]
 
-    first = last = best
-    for at in range(1, best - 1):
+    is_decided = first == last
+    before, after = min(times[at - 1] for at in ups if first <= at <= last), times[last]
+    for at in range(1, first - 1):
         if times[at] <= time_ms < times[at] + ERROR_FACTOR * (times[at] - before):
             first = at + 1
-    for at in range(len(times) - 2, best, -1):
+    for at in range(len(times) - 2, last, -1):
         if times[at] > time_ms > times[at] - ERROR_FACTOR * (after - times[at]):
             last = at
-    return Cut(places[first], places[last], len(ups) > 1)
+    return Cut(places[first], places[last], is_decided and len(ups) > 1)
 
 
 def _turning_points(marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tuple[Place, int]]:

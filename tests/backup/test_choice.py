@@ -309,7 +309,7 @@ def test_a_time_gives_the_true_revision_or_a_range_that_has_it(tmp_path, seeds):
             except point.Uncertain as doubt:
                 first, last = re.search(r"from \D*(\d*)\D* to \D*?(\d*)\.", str(doubt)).groups()
                 assert wrong, seed
-                assert flaps or int(first or 0) <= number + 1 <= int(last or 99), seed
+                assert int(first or 0) <= number + 1 <= int(last or 99), seed
                 seen["uncertain"] += 1
     assert seen["exact after a wrong clock"]
     assert seen["uncertain"]
