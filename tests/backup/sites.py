@@ -61,11 +61,15 @@ class Bucket(MemoryStore):
         if name in self.objects and name.endswith(".json") and (named := layout.parse_snapshot_name(name)):
             cutoff = self._clock() - RETENTION_SECONDS
             times = {each: self.written[each] for each in self.objects if str(named[0]) in each and each != name}
-            manifests = [time for each, time in times.items() if each.startswith(layout.SNAPSHOTS)]
+            old = [each for each, time in times.items() if time <= cutoff and each.startswith(layout.SNAPSHOTS)]
+            positions = [self._position(each, named[0]) for each in old if each.endswith(".json")]
             has_ended = all(time <= cutoff for each, time in times.items() if not each.startswith(layout.HASHES))
-            assert has_ended or any(self.written[name] < time <= cutoff for time in manifests), name
+            assert has_ended or any(each >= self._position(name, named[0]) for each in positions), name
             self._seen["removed a history" if has_ended else "removed a snapshot"] += 1
         super().delete(name)
+
+    def _position(self, manifest: str, history: History) -> layout.Position:
+        return layout.decode_manifest(manifest, history, self.objects[manifest]).point.position
 
 
 class Site(ModelCluster):

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import threading
 import time
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
 from kvorum.backup.archive import Archive
 from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.store import open_store
-from kvorum.backup_agent import service
+from kvorum.backup_agent import service, source
 from kvorum.backup_agent.metrics import BackupMetrics
 from kvorum.backup_agent.service import Service, await_archive
 from tests.backup.model import MemoryStore
@@ -62,3 +65,19 @@ def test_an_outage_at_the_start_is_outlasted(monkeypatch: pytest.MonkeyPatch, tm
     assert await_archive("archive", BackupMetrics(), lambda: False).store is store
     with pytest.raises(StoreError, match="key"):
         await_archive("archive", BackupMetrics(), lambda: False)
+
+
+def test_a_member_keeps_its_snapshot_during_a_slow_upload(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(source, "HOLD_SECONDS", 0.001)
+    monkeypatch.setattr(source, "SnapshotScan", Mock())
+    holds = threading.Semaphore(0)
+
+    def call(request):
+        if pb.SnapshotRequest.FromString(request.payload) == pb.SnapshotRequest(snapshot=7, hold=True):
+            holds.release()
+        return pb.SnapshotResponse(snapshot=7, blob=b"part", remaining_bytes=100)
+
+    with closing(source.ClusterMember(Mock(call=call), threading.Event())) as member:
+        assert next(member.snapshot()) == b"part"
+        assert member.snapshot_bytes() == 104
+        assert all(holds.acquire(timeout=60) for _ in range(3))
