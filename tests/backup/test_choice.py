@@ -325,6 +325,8 @@ def test_retention_at_any_moment_is_no_damage(tmp_path, command):
     cluster.put(b"key", b"000001")
     cluster.segments()
     cluster.snapshot()
+    for path in cluster.directory.rglob("*"):  # the storage's clock must agree that they are old
+        os.utime(path, (path.stat().st_mtime - 100,) * 2)
     idle(cluster, 100)
     for moment in range(1000):
         directory = shutil.copytree(cluster.directory, tmp_path / str(moment))
