@@ -22,6 +22,8 @@ from kvorum.backup.targets import Ambiguous, Broken, ExactPoint, Outside, Target
 
 LISTED_MAX = 10
 _ID_DIGITS_MIN = 8
+_INSTEAD = "Give a revision instead of the time."
+"""It names no flag, because restore, undo and diff have different ones."""
 
 
 class Choice(NamedTuple):
@@ -122,13 +124,13 @@ def _placed(
         last = f"revision {found.last.revision}" if found.last else "after the last change"
         raise Uncertain(
             f"{target} is uncertain, because a clock was wrong: the times of history {name(catalogue, history)} put "
-            f"it somewhere from {first} to {last}. Choose with --to-revision.{ranges(catalogue)}"
+            f"it somewhere from {first} to {last}. {_INSTEAD}{ranges(catalogue)}"
         )
     latest = time.time() + AGREEMENT_SECONDS
     if target.time > latest >= catalogue.chains_of(history)[0].snapshot.point.time:
         raise Uncertain(
             f"{target} is in the future, so the clock of the cluster or of this machine is wrong. By the cluster's, it "
-            f"is at revision {found.place.revision}. Choose with --to-revision.{ranges(catalogue)}"
+            f"is at revision {found.place.revision}. {_INSTEAD}{ranges(catalogue)}"
         )
     if found.overruled:
         warn(f"a clock was wrong at other revisions, whose times were ignored: {target} can be less exact")
@@ -188,7 +190,10 @@ def _options(catalogue: Catalogue, histories: Iterable[History]) -> str:
 
 
 def outside(archive: Archive, catalogue: Catalogue, target: Target) -> Outside:
-    return Outside(f"{archive.location} does not have {target}.{ranges(catalogue)}")
+    missing = str(target)
+    if target.generation is not None and not any(map(target.allows, catalogue.histories)):
+        missing = f"history {history_text(target.generation, target.id_prefix)}"
+    return Outside(f"{archive.location} does not have {missing}.{ranges(catalogue)}")
 
 
 def broken(

@@ -192,7 +192,7 @@ class _Versions:
         elif self.more:
             out.note("there are older versions; --limit 0 lists all")
         elif compacted > 1 and has_archive:
-            out.note(f"the history begins at revision {compacted}; any older versions are not in the archive")
+            out.note(f"this history of the archive begins at revision {compacted}, and has no older versions")
         elif compacted > 1:
             out.note(f"the history before revision {compacted} is compacted; --archive reads older versions")
         elif not out.items and not self._gaps:

@@ -6,6 +6,7 @@ import random
 import re
 import shutil
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -20,6 +21,7 @@ from kvorum.backup.point import ExactPoint, Target
 from kvorum.backup.retention import Retention
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
+from kvorum.ctl import browse
 from kvorum.ctl.main import cli
 from tests.backup.archived import Archived
 from tests.backup.test_restore_archive import flip
@@ -63,6 +65,20 @@ def restore(tmp_path, capsys, monkeypatch):
 
 
 # ---- histories
+
+
+@pytest.mark.parametrize("target", [{}, {"revision": 3}, {"time": T0 + 3}])
+def test_a_history_that_does_not_exist_is_named_as_the_cause(tmp_path, target):
+    with pytest.raises(point.Outside, match=r"does not have history 7\.\nAvailable: .*\(history 1\)"):
+        read(written(tmp_path), history="7", **target)
+
+
+def test_the_start_of_a_history_is_not_called_the_start_of_the_archive():
+    out = Mock(json=False)
+    listing = browse._Versions(out, limit=0, full=False)
+    listing.compact_revision = 1004
+    listing.end(b"key", 0, has_archive=True)
+    out.note.assert_called_once_with("this history of the archive begins at revision 1004, and has no older versions")
 
 
 def test_a_drill_beside_idle_production_needs_a_choice(tmp_path):
@@ -255,7 +271,7 @@ def test_a_time_in_the_future_is_refused_although_a_clock_has_shown_it(tmp_path)
     marks = Marks(tmp_path, 10)
     marks.put(10_000 * DAY)
     marks.segment(10_000 * DAY)
-    with pytest.raises(point.Uncertain, match="is in the future"):
+    with pytest.raises(point.Uncertain, match=r"is in the future.*\. Give a revision instead of the time\."):
         marks.at(9_000 * DAY)
 
 
@@ -282,7 +298,7 @@ def test_changes_without_marks_after_one_from_the_future_are_uncertain(tmp_path)
     for mark, end in ((DAY, 4), (None, 10), (None, 18)):  # as release 0.2.0 writes them
         marks.put(mark)
         marks.segment(end)
-    with pytest.raises(point.Uncertain, match="from revision 3 to revision 4"):
+    with pytest.raises(point.Uncertain, match=r"from revision 3 to revision 4\. Give a revision instead of the time\."):
         marks.at(13)
     assert marks.at(18) == 4
 
