@@ -13,9 +13,10 @@ from typing import Any
 import click
 import pytest
 
-from kvorum.ctl import kv, main, watch
+from kvorum.ctl import archives, kv, main, watch
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
+from kvorum.undo import plan
 from tests.client.fake import CLUSTER, FakeNode
 from tests.client.test_ctl import Start, Stream, ctl
 
@@ -25,6 +26,9 @@ HELPERS: dict[str, Callable[..., Any]] = {
     "get": kv.range_request,
     "del": kv.delete_request,
     "watch": watch._watch_arguments,
+    "history": archives.sources,
+    "diff": archives.sources,
+    "undo": plan.target_of,
 }
 """The functions to which a command passes all its options."""
 
@@ -36,7 +40,7 @@ def commands(command: click.Command = main.cli, path: str = "") -> Iterator[tupl
 
 
 def names_read(function: Callable[..., Any]) -> set[str]:
-    """The variables that the function reads, and the strings that it uses as an index."""
+    """The variables that the function reads, and the strings that it uses as an index or pass to `options.get`."""
     function = inspect.unwrap(function)
     function = inspect.getclosurevars(function).nonlocals.get("function", function)  # of with_settings
     (definition,) = ast.parse(inspect.getsource(function)).body
@@ -47,6 +51,8 @@ def names_read(function: Callable[..., Any]) -> set[str]:
             found.add(node.id)
         elif isinstance(node, ast.Subscript) and isinstance(node.slice, ast.Constant):
             found.add(str(node.slice.value))
+        elif isinstance(node, ast.Call) and ast.unparse(node.func) == "options.get":
+            found.add(ast.literal_eval(node.args[0]))
     return found
 
 
