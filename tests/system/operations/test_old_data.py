@@ -95,9 +95,9 @@ def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point:
     old, expected = tmp_path / "old", archives.expected(release, "backup")[point]
     archives.unpack(release, "backup", old)
     keys = [str(old / "key" / "identity.txt")] if kind == "encrypted" else []
-    target = restore_archive.target_of(expected["revision"] if point == "middle" else None, None, None)
+    flags = restore_archive.PointFlags(expected["revision"] if point == "middle" else None, None, None, None)
     with closing(Upgraded(tmp_path, 1)) as cluster:
-        assert restore_archive.main(cluster.settings_of(0), str(old / kind), keys, target, restore.Options()) == 0
+        assert restore_archive.main(cluster.settings_of(0), str(old / kind), keys, flags, restore.Options()) == 0
         with cluster:
             assert contents.data(cluster, 0) == expected
 
