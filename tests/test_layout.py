@@ -48,6 +48,7 @@ LAYERS = (
     ),
     *("storage.store_state", "storage.proposal_format", "storage.log", "storage.engine"),
     *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.salvage", "storage.migrations"),
+    "cluster.certificates",
     *("cluster.version", "cluster.scheduler", "cluster.raft", "cluster.runtime", "cluster.config", "cluster.ipc"),
     "cluster.startup",
     *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway", "cluster.http", "cluster.monitoring"),

@@ -1,0 +1,170 @@
+"""Makes CAs, and issues and renews certificates. New keys are ECDSA P-256; a CA may also have an RSA or EdDSA key."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from cluster.certificates import reading
+from cluster.certificates.reading import CertificateError, extension
+
+DAY = 86400
+CA_DAYS, DAYS, DAYS_MAX = 3650, 365, 36500
+BACKDATED_SECONDS = DAY
+"""Certificates are valid from this long ago, for machines whose clock is behind or in the wrong time zone."""
+NAME_BYTES_MAX = 64
+"""The limit of a common name in RFC 5280."""
+
+Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
+
+
+@dataclass(frozen=True)
+class Pair:
+    """A certificate chain and its private key, in PEM format."""
+
+    certificate: bytes
+    key: bytes = field(repr=False)
+
+
+def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
+    """A self-signed CA. Raises CertificateError."""
+    pem, subject = _new_key(), _subject(name)
+    key = _key(pem)
+    builder = _builder(subject, key, now, _end(now, days), is_ca=True).issuer_name(subject)
+    return Pair(_sign(builder, key), pem)
+
+
+def issue(
+    ca: Pair, name: str, hosts: Iterable[str] = (), *, now: float, days: int = DAYS, key: bytes | None = None
+) -> Pair:
+    """A member's certificate, for server and client use, or without `hosts` a client's. It ends with its CA at the
+    latest. Without `key`, it gets a new one. Raises CertificateError."""
+    names = [_alternative_name(host) for host in dict.fromkeys(map(reading.normal_host, hosts))]
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH] * bool(names) + [ExtendedKeyUsageOID.CLIENT_AUTH]
+    return _issue(ca, _subject(name), names, usages, now, days, key)
+
+
+def renew(ca: Pair, chain: bytes, *, now: float, days: int | None = None, key: bytes | None = None) -> Pair:
+    """Like `issue`, with the subject, the names and the usages of the first certificate of `chain`, whichever CA signed
+    that. Raises CertificateError."""
+    old = reading.certificates(chain)[0]
+    if old.has_key(_key(ca.key)):
+        raise CertificateError("it is the CA's own certificate; a CA is replaced by a rotation")
+    names = list(extension(old.parsed, x509.SubjectAlternativeName) or ())
+    usages = list(extension(old.parsed, x509.ExtendedKeyUsage) or ())
+    return _issue(ca, old.parsed.subject, names, usages, now, DAYS if days is None else days, key)
+
+
+def signers(ca: Pair) -> list[reading.Certificate]:
+    """The certificate of the CA's key, and those above it. The file may hold others too. Raises CertificateError."""
+    listed, key = reading.certificates(ca.certificate), _key(ca.key)
+    own = [one for one in listed if one.has_key(key)]
+    if not own:
+        raise CertificateError("the CA's key does not belong to the CA's certificate")
+    signer = max(own, key=lambda one: one.ends)
+    usage = extension(signer.parsed, x509.KeyUsage)
+    if not signer.is_ca or (usage and not usage.key_cert_sign):
+        raise CertificateError(f"{signer.subject} is not a CA: it may not sign certificates")
+    return reading.path([signer, *(one for one in listed if one not in own)], ())
+
+
+def _issue(
+    ca: Pair,
+    subject: x509.Name,
+    names: Sequence[x509.GeneralName],
+    usages: Sequence[x509.ObjectIdentifier],
+    now: float,
+    days: int,
+    key: bytes | None,
+) -> Pair:
+    above, ca_key, pem = signers(ca), _key(ca.key), key or _new_key()
+    issuer, first_to_end = above[0].parsed, min(above, key=lambda one: one.ends)
+    if first_to_end.ends <= now:
+        raise CertificateError(f"the CA {first_to_end.subject} expired on {_time(first_to_end.ends):%Y-%m-%d}")
+    if subject == issuer.subject:  # OpenSSL would take it for self-signed
+        raise CertificateError(f"a certificate needs another name than its CA, {above[0].subject}")
+    builder = _builder(subject, _key(pem), now, min(_end(now, days), first_to_end.ends), is_ca=False)
+    if identifier := extension(issuer, x509.SubjectKeyIdentifier):
+        authority = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
+    else:
+        authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
+    builder = builder.issuer_name(issuer.subject).add_extension(authority, critical=False)
+    if names:
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=not list(subject))
+    if usages:
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+    intermediates = b"".join(one.pem for one in above if one.subject != one.issuer)
+    return Pair(_sign(builder, ca_key) + intermediates, pem)
+
+
+def _builder(subject: x509.Name, key: Key, now: float, end: float, *, is_ca: bool) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=isinstance(key, rsa.RSAPrivateKey),
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_time(now - BACKDATED_SECONDS))
+        .not_valid_after(_time(end))
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+    )
+
+
+def _sign(builder: x509.CertificateBuilder, key: Key) -> bytes:
+    digest = hashes.SHA256() if isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) else None
+    return builder.sign(key, digest).public_bytes(serialization.Encoding.PEM)
+
+
+def _new_key() -> bytes:
+    return ec.generate_private_key(ec.SECP256R1()).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def _key(pem: bytes) -> Key:
+    key = reading.private_key(pem)
+    if not isinstance(key, Key):
+        raise CertificateError("the private key is not an ECDSA, RSA or EdDSA key")
+    return key
+
+
+def _subject(name: str) -> x509.Name:
+    if not name.isprintable() or not 0 < len(name.encode()) <= NAME_BYTES_MAX:
+        raise CertificateError(f"the name {name!r} must have 1 to {NAME_BYTES_MAX} bytes of printable text")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+
+
+def _alternative_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
+
+
+def _end(now: float, days: int) -> float:
+    if not 1 <= days <= DAYS_MAX:
+        raise CertificateError(f"a validity of {days} days: expected 1 to {DAYS_MAX}")
+    return now + days * DAY
+
+
+def _time(seconds: float) -> datetime:
+    return datetime.fromtimestamp(int(seconds), UTC)

@@ -1,0 +1,166 @@
+"""Reads certificates and keys in PEM format, and answers questions about chains.
+
+A *chain* is a certificate followed by the intermediate CAs that signed it. A *bundle* is a set of trusted CAs. Times
+are seconds since the Unix epoch. A node never imports this package, because `cryptography` costs each process memory.
+"""
+
+from __future__ import annotations
+
+import base64
+import ipaddress
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+RENEWAL_SHARE = 1 / 3
+"""Renewal is due when less than this share of a certificate's lifetime is left."""
+
+_KEY = re.compile(rb"-----BEGIN ([A-Z0-9 ]*)PRIVATE KEY-----(.*?)-----END", re.DOTALL)
+_HOST_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_-]{0,62}(\.[a-z0-9_][a-z0-9_-]{0,62})*")
+E = TypeVar("E", bound=x509.ExtensionType)
+
+
+class CertificateError(ValueError):
+    """A certificate, key or name is unusable. The text says why, and contains no secret."""
+
+
+@dataclass(frozen=True)
+class Certificate:
+    pem: bytes = field(repr=False)
+    common_name: str
+    subject: str
+    issuer: str
+    hosts: tuple[str, ...]
+    starts: float
+    ends: float
+    is_ca: bool
+    serves: bool  # a server may present it
+    connects: bool  # a client may present it
+    fingerprint: str
+    parsed: x509.Certificate = field(repr=False, compare=False)
+
+    def signed(self, other: Certificate) -> bool:
+        try:
+            other.parsed.verify_directly_issued_by(self.parsed)
+        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+            return False
+        return True
+
+    def has_key(self, key: PrivateKeyTypes) -> bool:
+        return key.public_key() == self.parsed.public_key()
+
+
+def certificates(pem: bytes) -> list[Certificate]:
+    """The certificates of a chain or a bundle; at least one. Raises CertificateError."""
+    if b"CERTIFICATE-----" not in pem:
+        raise CertificateError("it contains no certificate in PEM format")
+    try:
+        return [_described(one) for one in x509.load_pem_x509_certificates(pem)]
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
+        raise CertificateError("it contains a damaged certificate") from error
+
+
+def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+    return next((one.value for one in certificate.extensions if isinstance(one.value, kind)), None)
+
+
+def _described(parsed: x509.Certificate) -> Certificate:
+    names = extension(parsed, x509.SubjectAlternativeName) or ()
+    constraints, usages = extension(parsed, x509.BasicConstraints), extension(parsed, x509.ExtendedKeyUsage)
+    any_usage = usages is None or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
+    common_names = parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return Certificate(
+        pem=parsed.public_bytes(serialization.Encoding.PEM),
+        common_name=str(common_names[-1].value) if common_names else "",
+        subject=parsed.subject.rfc4514_string(),
+        issuer=parsed.issuer.rfc4514_string(),
+        hosts=tuple(str(one.value).lower() for one in names if isinstance(one, x509.DNSName | x509.IPAddress)),
+        starts=parsed.not_valid_before_utc.timestamp(),
+        ends=parsed.not_valid_after_utc.timestamp(),
+        is_ca=constraints.ca if constraints else parsed.version is x509.Version.v1 and parsed.issuer == parsed.subject,
+        serves=any_usage or ExtendedKeyUsageOID.SERVER_AUTH in (usages or ()),
+        connects=any_usage or ExtendedKeyUsageOID.CLIENT_AUTH in (usages or ()),
+        fingerprint=parsed.fingerprint(hashes.SHA256()).hex(),
+        parsed=parsed,
+    )
+
+
+def private_key(pem: bytes) -> PrivateKeyTypes:
+    """The first private key. As in a node, its content decides the format, not its label. Raises CertificateError."""
+    found = _KEY.search(pem)
+    if not found:
+        raise CertificateError("it contains no private key in PEM format")
+    if b"ENCRYPTED" in found[1] or b"Proc-Type" in found[2]:
+        raise CertificateError("the key has a password; `openssl pkey -in FILE -out COPY` makes a copy without one")
+    try:
+        return serialization.load_der_private_key(base64.b64decode(found[2]), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise CertificateError("the private key is damaged, or of an unknown kind") from error
+
+
+def key_matches(chain: bytes, key: bytes) -> bool:
+    """Whether `key` belongs to the first certificate. Raises CertificateError."""
+    return certificates(chain)[0].has_key(private_key(key))
+
+
+def path(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
+    """The first certificate and its signers, up to a trusted one if there is any. Of two signers, the one that lasts
+    longer is taken. Dates are not checked."""
+    found = [chain[0]]
+    while found[-1] not in trusted:
+        signers = [one for one in (*trusted, *chain) if one not in found and one.is_ca and one.signed(found[-1])]
+        if not signers:
+            break
+        found.append(max(signers, key=lambda one: (one in trusted, one.ends)))
+    return found
+
+
+def anchor(chain: bytes, trusted: bytes) -> Certificate | None:
+    """The certificate of the bundle `trusted` that the chain leads to. Raises CertificateError."""
+    anchors = certificates(trusted)
+    last = path(certificates(chain), anchors)[-1]
+    return last if last in anchors else None
+
+
+def ends(chain: bytes, trusted: bytes = b"") -> float:
+    """When the certificate or one of its signers expires. Raises CertificateError."""
+    return min(one.ends for one in path(certificates(chain), certificates(trusted) if trusted else ()))
+
+
+def renewal_due(chain: bytes, now: float) -> bool:
+    """Whether the first certificate is in the last part of its lifetime, or past it. Raises CertificateError."""
+    first = certificates(chain)[0]
+    return first.ends - now < RENEWAL_SHARE * (first.ends - first.starts)
+
+
+def normal_host(text: str) -> str:
+    """A host name or address in the form of `Certificate.hosts`. Raises CertificateError."""
+    try:
+        return str(ipaddress.ip_address(text.strip().strip("[]").partition("%")[0]))
+    except ValueError:
+        pass
+    try:
+        name = text.strip().removesuffix(".").encode("idna").decode().lower()
+    except UnicodeError:
+        name = ""
+    if len(name) > 253 or not _HOST_NAME.fullmatch(name) or re.fullmatch(r"\d+(\.\d+)+", name):
+        raise CertificateError(f"{text!r} is not a host name or an IP address (give no scheme and no port)")
+    return name
+
+
+def covers(chain: bytes, host: str) -> bool:
+    """Whether the first certificate is valid for this name or address. Raises CertificateError."""
+    hosts, name = certificates(chain)[0].hosts, normal_host(host)
+    return name in hosts or (not name.replace(".", "").isdigit() and f"*.{name.partition('.')[2]}" in hosts)
+
+
+def bundle(*pems: bytes) -> bytes:
+    """All certificates of these files, each once. Empty files are skipped. Raises CertificateError."""
+    return b"".join(dict.fromkeys(one.pem for pem in pems if pem.strip() for one in certificates(pem)))
