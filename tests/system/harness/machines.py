@@ -1,13 +1,17 @@
-"""Debian machines with nothing but Python on them, to install the packages on.
+"""Debian machines with nothing but Python, sshd and sudo on them, to install the packages on.
 
 Each has its own files, systemd, processes and network, in Linux namespaces. Its files are an overlay over a directory
 that debootstrap makes once, below build/. This needs root, debootstrap and Debian's packages.
+
+The tests reach the machines' addresses directly, so they can be a controller or a client. The machines know each other
+as host1, host2 ..., and so does the configuration that `admit` writes for ssh.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -16,18 +20,20 @@ from pathlib import Path
 
 from tests import skips
 from tests.conftest import slowness
-from tests.system.harness.cluster import eventually
+from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.network import Network
 from tests.system.realclients.installs import kept
 
-DEBIAN = ["--variant=minbase", "--include=systemd,systemd-sysv,python3.11,iproute2", "bookworm"]
+PACKAGES = "systemd,systemd-sysv,python3.11,iproute2,openssh-server,python3,sudo"
+DEBIAN = ["--variant=minbase", f"--include={PACKAGES}", "bookworm"]
+ADMIN = "admin"
+"""The user that `admit` creates."""
 MIRROR = "http://deb.debian.org/debian"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 BOOT = """
 set -e
-mount -t tmpfs tmpfs "$own"
-mkdir "$own/upper" "$own/work" "$own/root"
+mkdir -p "$own/upper" "$own/work" "$own/root"
 mount -t overlay -o "lowerdir=$base,upperdir=$own/upper,workdir=$own/work" overlay "$own/root"
 cd "$own/root"
 mount -t proc proc proc
@@ -39,6 +45,8 @@ mkdir dev/pts dev/shm
 mount -t devpts -o newinstance,ptmxmode=0666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
+echo "$name" > etc/hostname
+echo "$name" > proc/sys/kernel/hostname
 pivot_root . mnt
 umount -l /mnt
 exec env -i container=test PATH="$PATH" /lib/systemd/systemd
@@ -59,20 +67,46 @@ def _debian() -> Path:
     return kept("debian", repr(DEBIAN), install) / "root"
 
 
-class Machine:
-    """A machine that has booted."""
+def built_package() -> Path:
+    """The Debian package of this clone, with the wheels beside it. $KVORUM_TEST_DEB names one that is built already."""
+    if prebuilt := os.environ.get("KVORUM_TEST_DEB"):
+        return Path(prebuilt).resolve(strict=True)
+    subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
+    (found,) = (ROOT / "build/packages").glob("*.deb")
+    return found
 
-    def __init__(self, network: Network, number: int, cgroup: Path) -> None:
-        self.address = network.host(number)
-        self._own = tempfile.mkdtemp(prefix="machine-")
-        enter = ["sh", "-c", f'echo $$ > "{cgroup}/cgroup.procs" && exec "$@"', "sh"]
+
+class Machine:
+    """A machine whose files are in `disk`. They outlast `power_off` and `reboot`."""
+
+    def __init__(self, network: Network, number: int, cgroup: Path, disk: Path) -> None:
+        self.name, self.address = f"host{number + 1}", network.host(number)
+        self._inside, self._cgroup, self._disk = network.inside(number), cgroup, disk
+
+    def power_on(self) -> None:
+        """Boot the machine. Its services may still be starting when this returns."""
+        environment = {"PATH": PATH, "own": str(self._disk), "base": str(_debian()), "name": self.name}
+        self._cgroup.mkdir()
+        enter = ["sh", "-c", f'echo $$ > "{self._cgroup}/cgroup.procs" && exec "$@"', "sh"]
         spaces = ["unshare", "--mount", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "--kill-child"]
         self._process = subprocess.Popen(
-            [*enter, *network.inside(number), *spaces, "sh", "-c", BOOT],
-            env={"PATH": PATH, "own": self._own, "base": str(_debian())},
-            stdin=subprocess.DEVNULL,
+            [*enter, *self._inside, *spaces, "sh", "-c", BOOT], env=environment, stdin=subprocess.DEVNULL
         )
         eventually(self._booted, what="a machine has booted")
+
+    def power_off(self) -> None:
+        """Kill all its processes at once. Its address then refuses connections."""
+        if self._cgroup.exists():
+            self._process.kill()
+            self._process.wait()
+            _remove(self._cgroup)
+
+    def reboot(self) -> None:
+        """Stop the services in order, and boot again."""
+        os.kill(int(self._init()), signal.SIGRTMIN + 4)  # what `systemctl poweroff` does
+        self._process.wait(120 * slowness())
+        self.power_off()
+        self.power_on()
 
     def _init(self) -> str:
         with open(f"/proc/{self._process.pid}/task/{self._process.pid}/children", encoding="ascii") as file:
@@ -80,9 +114,13 @@ class Machine:
 
     def _booted(self) -> bool:
         assert self._process.poll() is None, "the machine went down"
-        return self._enter("systemctl is-system-running").stdout.strip() in ("running", "degraded")
+        # A member without a quorum delays the end of the boot, so this does not wait for that.
+        return (
+            self.attempt("test -d /run/systemd/system; systemctl is-active ssh; test ! -e /run/nologin").returncode == 0
+        )
 
-    def _enter(self, command: str, stdin: bytes | None = None) -> subprocess.CompletedProcess[str]:
+    def attempt(self, command: str, stdin: bytes | None = None) -> subprocess.CompletedProcess[str]:
+        """Run a command as root, which may fail. `stdout` has its errors, too."""
         spaces = ["nsenter", f"--target={self._init()}", "--all", "--root", "--wd"]
         done = subprocess.run(
             [*spaces, "sh", "-ec", command],
@@ -97,7 +135,7 @@ class Machine:
 
     def run(self, command: str) -> str:
         """Run a command as root. Returns what it prints."""
-        done = self._enter(command)
+        done = self.attempt(command)
         assert done.returncode == 0, f"{command}: {done.stdout}"
         return done.stdout
 
@@ -105,25 +143,20 @@ class Machine:
         """Copy a file or directory to the machine."""
         packed = subprocess.run(["tar", "-C", source.parent, "-c", source.name], stdout=subprocess.PIPE, check=True)
         command = f"mkdir /var/tmp/copy; cd /var/tmp/copy; tar -x; mv * {target}; cd ..; rmdir copy"
-        done = self._enter(command, packed.stdout)
+        done = self.attempt(command, packed.stdout)
         assert done.returncode == 0, done.stdout
 
     def write(self, path: str, text: str) -> None:
-        done = self._enter(f"mkdir -p $(dirname {path}); cat > {path}", text.encode())
+        done = self.attempt(f"mkdir -p $(dirname {path}); cat > {path}", text.encode())
         assert done.returncode == 0, done.stdout
 
     def state(self, unit: str) -> str:
         """`active`, `activating`, `failed` ..."""
-        return self._enter(f"systemctl is-active {unit}").stdout.strip()
+        return self.attempt(f"systemctl is-active {unit}").stdout.strip()
 
     def pid(self, unit: str) -> int:
         """The main process of a service."""
         return int(self.run(f"systemctl show --property=MainPID --value {unit}"))
-
-    def close(self) -> None:
-        self._process.kill()
-        self._process.wait()
-        os.rmdir(self._own)
 
 
 @contextmanager
@@ -136,14 +169,33 @@ def booted(count: int) -> Iterator[list[Machine]]:
         stack.callback(cgroups.rmdir)
         subprocess.run(["mount", "-t", "cgroup2", "cgroup2", cgroups], check=True)
         stack.callback(subprocess.run, ["umount", cgroups], check=True)
-        machines = []
-        for number in range(count):
-            cgroup = cgroups / f"{cgroups.name}-{number}"
-            cgroup.mkdir()
-            stack.callback(_remove, cgroup)
-            machines.append(Machine(network, number, cgroup))
-            stack.callback(machines[-1].close)
+        disks = Path(tempfile.mkdtemp(prefix="machines-"))
+        stack.callback(disks.rmdir)
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disks], check=True)
+        stack.callback(subprocess.run, ["umount", disks], check=True)
+        machines = [Machine(network, n, cgroups / f"{cgroups.name}-{n}", disks / str(n)) for n in range(count)]
+        hosts = "127.0.0.1 localhost\n" + "".join(f"{machine.address} {machine.name}\n" for machine in machines)
+        for machine in machines:
+            stack.callback(machine.power_off)
+            machine.power_on()
+            machine.write("/etc/hosts", hosts)
         yield machines
+
+
+def admit(machines: list[Machine], directory: Path) -> Path:
+    """Let a new key log in as ADMIN, who may use sudo, and as root. Returns a configuration file for `ssh -F`."""
+    key, known, config = (directory / name for name in ("id_ed25519", "known_hosts", "ssh_config"))
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    for machine in machines:
+        machine.run(f"useradd --create-home --shell /bin/bash {ADMIN}")
+        machine.write(f"/etc/sudoers.d/{ADMIN}", f"{ADMIN} ALL=(ALL) NOPASSWD: ALL\n")
+        for home in ("/root", f"/home/{ADMIN}"):
+            machine.write(f"{home}/.ssh/authorized_keys", key.with_suffix(".pub").read_text())
+    known.write_text("".join(f"{one.address} {one.run('cat /etc/ssh/ssh_host_ed25519_key.pub')}" for one in machines))
+    names = "".join(f"Host {machine.name}\n  HostName {machine.address}\n" for machine in machines)
+    options = f"User {ADMIN}", f'IdentityFile "{key}"', "IdentitiesOnly yes", f'UserKnownHostsFile "{known}"'
+    config.write_text(names + "Host *\n" + "".join(f"  {option}\n" for option in options))
+    return config
 
 
 def _remove(cgroup: Path) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from base64 import b64decode
 from pathlib import Path
 
@@ -16,17 +15,14 @@ import pytest
 from tests import manual
 from tests.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
-from tests.system.harness.machines import Machine, booted
+from tests.system.harness.machines import Machine, booted, built_package
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
 
 @pytest.fixture(scope="module")
 def package() -> Path:
-    """The Debian package. The wheels are in the same directory."""
-    subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
-    (found,) = (ROOT / "build/packages").glob("*.deb")
-    return found
+    return built_package()
 
 
 def here(text: str, machines: list[Machine]) -> str:
