@@ -161,6 +161,15 @@ class Poller:
         if lib.poller_allow(self._poller, source, b"".join(keys), len(keys)):
             raise MemoryError
 
+    def rekey(self, source: int, secrets: Collection[bytes]) -> None:
+        """Replace the secret key of a Router with CURVE by one or two. Open connections stay."""
+        if lib.poller_rekey(self._poller, source, b"".join(secrets), len(secrets)):
+            raise ValueError(f"a socket has one or two CURVE keys, not {len(secrets)}")
+
+    def disconnect_key(self, source: int, key: bytes) -> None:
+        """End all connections of the client with this public key."""
+        lib.poller_disconnect_key(self._poller, source, key)
+
     def advise(self, source: int, text: bytes, *, counted: bool) -> None:
         """Make a Router with CURVE fail the first request of a client without CURVE with this text. The client's
         messages are still never reported. `counted`: such a client counts in `refusals`."""

@@ -1,9 +1,12 @@
 """CURVE for kvorum clients: the settings, and the files with keys.
 
-    kvorum keygen server ──▶ server.key_secret ──▶ --native-curve-secret-key, the same for all members
-                             server.key ─────────▶ clients authenticate the cluster with it
-    kvorum keygen ada ─────▶ ada.key_secret ─────▶ identifies the client
-                             ada.key ────────────▶ into the directory --native-curve-allowed-keys
+    kvorum keygen cluster ──▶ cluster.key_secret ──▶ --native-curve-secret-key, the same for all members
+                              cluster.key ─────────▶ clients authenticate the cluster with it
+    kvorum keygen ada ──────▶ ada.key_secret ──────▶ identifies the client
+                              ada.key ─────────────▶ into the directory --native-curve-allowed-keys
+
+To rotate the cluster's key, every member gets the new one as cluster.key_secret.next, and accepts both. When the
+clients have the new public key, renaming that file to cluster.key_secret retires the old one.
 
 The file format is that of CZMQ, pyzmq and others (rfc.zeromq.org/spec/4). This module has no cryptography: ZeroMQ
 generates and uses the keys (cluster/ipc/client_keys.py).
@@ -22,6 +25,8 @@ from cluster.config.values import Get
 
 PUBLIC, SECRET = ".key", ".key_secret"
 """The extensions of key files."""
+NEXT = ".next"
+"""Appended to the path of the cluster's key file, it names the file of the new key during a rotation."""
 _LINE = re.compile(r"""\s*([\w-]+)\s*=\s*("[^"]*"|'[^']*'|[^#\s]+)""")
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
 _BASE85 = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz!#$%&()*+-;<=>?@^_`{|}~"
@@ -60,7 +65,7 @@ def read(path: str) -> KeyFile:
     """Parse a key file. Raises OSError, naming the file, if it is missing or has no valid key."""
     found: dict[str, str] = {}
     try:
-        with open(path, encoding="utf-8") as file:
+        with open(path, encoding="utf-8-sig") as file:
             for line in file:
                 if match := _LINE.match(line):
                     found[match[1]] = match[2].strip("\"'")
@@ -72,6 +77,53 @@ def read(path: str) -> KeyFile:
     if not found.get("user", "").isprintable():
         raise OSError(f"{path}: the user name contains unprintable characters")
     return KeyFile(keys[0], keys[1], found.get("user", ""))
+
+
+def read_pair(path: str) -> KeyFile:
+    """Like `read`, for a file that must have a secret key and its public key."""
+    import zmq  # imported lazily, see `generate`
+    from zmq.utils import z85
+
+    key = read(path)
+    if not key.secret or zmq.curve_public(z85.encode(key.secret)) != z85.encode(key.public):
+        raise OSError(f"{path}: it needs a secret key, and the public key that belongs to it")
+    return key
+
+
+class ClusterKeys:
+    """The cluster's key pairs, as its files last had them. A file that is unusable changes nothing.
+
+    Raises:
+      OSError: the file at `path` is unusable.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self.pairs: tuple[KeyFile, ...] = (read_pair(path),)
+        """The current key, and during a rotation the next one."""
+        self.failure = ""
+        """Why the last `refresh` could not use a file; "" if it could."""
+        self.refresh()
+
+    @property
+    def current(self) -> KeyFile:
+        return self.pairs[0]
+
+    def refresh(self) -> None:
+        # The next key is read first. In the other order, a rename between the two reads would hide it from both.
+        upcoming, failure = self.pairs[1:], ""
+        try:
+            upcoming = (read_pair(self._path + NEXT),)
+        except OSError as error:
+            if os.path.lexists(self._path + NEXT):
+                failure = str(error)
+            else:
+                upcoming = ()
+        try:
+            self.pairs = (read_pair(self._path), *upcoming)
+        except OSError as error:
+            failure = str(error)
+        self.failure = failure
 
 
 def generate(user: str = "") -> tuple[str, str]:

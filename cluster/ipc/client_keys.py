@@ -1,13 +1,16 @@
 """Accepts only clients whose CURVE keys are allowed (cluster/config/curve.py), and maps the keys to users.
 
-    the directory with keys ──each second, if it has changed──▶ ClientKeys ─┬─▶ GuardedPort          calls, watches
-                                                                            └─▶ SubscriberKeys       broadcasts
+    the cluster's key files ─┬─each second──▶ ClientKeys ─┬─▶ GuardedPort          calls, watches
+    the directory with keys ─┘                            └─▶ SubscriberKeys       broadcasts
 
 kvorum's own sockets get a list of the keys (native/src/zmtp/zmtp_curve.h). libzmq's broadcast socket has each
 connection checked through ZeroMQ's authentication protocol (ZAP, rfc.zeromq.org/spec/27).
 
-A key that is removed from the directory is refused for new connections, and no longer maps to a user. Open connections
-stay open.
+During a rotation, kvorum's own sockets accept both of the cluster's keys. libzmq has one key for a port, so broadcasts
+use the current one. A client that already has the next key gets the same events on its watch streams.
+
+A key that is removed is refused for new connections. Open connections stay, unless the key named a user: those would
+lose their user, so they are closed, and a client whose key file was replaced returns with its new key.
 """
 
 from __future__ import annotations
@@ -38,33 +41,47 @@ class ClientKeys:
     """
 
     def __init__(self, config: Curve) -> None:
-        self.own = curve.read(config.secret_key)
-        if not self.own.secret or zmq.curve_public(z85.encode(self.own.secret)) != z85.encode(self.own.public):
-            raise OSError(f"{config.secret_key}: it needs a secret key, and the public key that belongs to it")
+        self.own = curve.ClusterKeys(config.secret_key)
         self._directory, self.is_node_key = config.allowed_keys, config.is_node_key
         self._known: dict[str, tuple[_Stamp, curve.KeyFile]] = {}  # by path
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
-        self._failure = ""
-        self.users = self._read(self._scan())
-        """The allowed keys, each with its user, or "". The cluster's own key is included: health checks and the status
-        pages of other members use it."""
+        self._failures: list[str] = []
+        self._allowed = self._read(self._scan())
+        self.users = self._users()
+        """The allowed keys, each with its user, or "". The cluster's own keys are included: the status pages of other
+        members use them."""
 
     def refresh(self) -> bool:
-        """Read the files that have changed or were unusable. Returns whether `users` has changed."""
+        """Read the files that have changed or were unusable. Returns whether `users` or `own` has changed."""
         now = time.monotonic()
         if now < self._check_at:
             return False
         self._check_at = now + CHECK_SECONDS
+        users, pairs = self.users, self.own.pairs
+        self.own.refresh()
+        if self.own.pairs != pairs:
+            accepted = " and ".join([z85.encode(pair.public).decode() for pair in self.own.pairs])
+            log.info(f"the cluster's CURVE key has changed; clients can now use {accepted}")
+        failures = [self.own.failure] if self.own.failure else []
         try:
-            found, self._failure = self._scan(), ""
+            self._allowed = self._read(self._scan())
         except OSError as error:
-            if str(error) != self._failure:
-                self._failure = str(error)
-                log.warn(f"{error}; until that is fixed, the previous keys stay allowed")
-            return False
-        before, self.users = self.users, self._read(found)
-        return self.users != before
+            failures.append(str(error))
+        for failure in failures:
+            if failure not in self._failures:
+                log.warn(f"{failure}; until that is fixed, the previous keys stay in use")
+        self._failures = failures
+        self.users = self._users()
+        return self.users != users or self.own.pairs != pairs
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether previous keys are in use, because the cluster's key files or the directory are unusable."""
+        return bool(self._failures)
+
+    def _users(self) -> dict[bytes, str]:
+        return self._allowed | {pair.public: "" for pair in self.own.pairs}
 
     def _scan(self) -> dict[str, _Stamp]:
         """The key files, each with a stamp that changes when the file does."""
@@ -93,7 +110,7 @@ class ClientKeys:
                 if unusable[path] != self._unusable.get(path):
                     log.warn(f"{error}; this client key is not accepted")
         self._known, self._unusable = known, unusable
-        return {key.public: key.user for _, key in known.values()} | {self.own.public: ""}
+        return {key.public: key.user for _, key in known.values()}
 
 
 class GuardedPort:
@@ -101,16 +118,27 @@ class GuardedPort:
 
     def __init__(self, poller: Poller, socket: int, keys: ClientKeys, advice: bytes) -> None:
         self._poller, self._socket, self._keys = poller, socket, keys
-        poller.allow(socket, keys.users)
+        self._removed: dict[bytes, str] = {}
+        self._install()
         poller.advise(socket, advice, counted=not keys.is_node_key)  # every client finds a node key through the advice
 
     def tick(self) -> None:
+        before = self._keys.users
         if self._keys.refresh():
-            self._poller.allow(self._socket, self._keys.users)
+            self._install()
+            self._removed = {key: user for key, user in before.items() if user and key not in self._keys.users}
+            for key in self._removed:
+                self._poller.disconnect_key(self._socket, key)
+
+    def _install(self) -> None:
+        self._poller.rekey(self._socket, [pair.secret for pair in self._keys.own.pairs])
+        self._poller.allow(self._socket, self._keys.users)
 
     def user(self, client: bytes) -> str:
-        """The user to whom this client's key is mapped; "" if there is none, or if the key is no longer allowed."""
-        return self._keys.users.get(self._poller.client_key(self._socket, client), "")
+        """The user to whom this client's key is mapped, or "". Requests that arrived before a key was removed and
+        its connections were closed keep their user."""
+        key = self._poller.client_key(self._socket, client)
+        return self._keys.users.get(key, self._removed.get(key, ""))
 
 
 class SubscriberKeys:
@@ -137,7 +165,7 @@ class SubscriberKeys:
                 self._refused(1, f"{peer}: its key is not allowed: {z85.encode(key).decode()}")
             self._zap.send_multipart([version, request, *verdict, b"", b""], zmq.NOBLOCK)
         if failed:
-            self._refused(failed, "a client does not use CURVE, or disconnected during the handshake")
+            self._refused(failed, "a client does not use CURVE or the current key, or left during the handshake")
 
     def _refused(self, count: int, reason: str) -> None:
         self._metrics.refused_connections.add(count)

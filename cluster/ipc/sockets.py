@@ -258,10 +258,27 @@ def broadcaster(context: zmq.Context[zmq.Socket[bytes]], url: str, curve: KeyFil
         socket.setsockopt(zmq.ZAP_DOMAIN, b"kvorum")
         socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)  # refuse everyone if there is no ZAP handler
     try:
-        socket.bind(url.replace(f"//{listeners.WILDCARD}:", "//*:").replace("%25", "%"))
-    except zmq.ZMQError as error:
-        raise OSError(error.errno, f"cannot listen on {url}: {error.strerror}") from error
+        _bind(socket, _listening(url))
+    except OSError:
+        socket.close()
+        raise
     return socket
+
+
+def rekey_broadcaster(socket: zmq.Socket[bytes], curve: KeyFile) -> None:
+    """Change the key of a `broadcaster`, which ends its connections. libzmq copies the key when it binds, so it binds
+    again, to a duplicate of the descriptor: the port is never free. Raises OSError if no descriptor is left."""
+    fd = os.dup(int(socket.getsockopt(zmq.USE_FD)))
+    socket.unbind(socket.getsockopt_string(zmq.LAST_ENDPOINT))
+    socket.setsockopt(zmq.CURVE_SECRETKEY, curve.secret)
+    _bind(socket, fd)
+
+
+def _bind(socket: zmq.Socket[bytes], fd: int) -> None:
+    """Give a listening descriptor to libzmq, which then ignores the address that it is told to bind."""
+    os.set_blocking(fd, False)
+    socket.setsockopt(zmq.USE_FD, fd)
+    socket.bind("tcp://*:*")
 
 
 def shut_down(fd: int, port: int) -> None:

@@ -66,6 +66,11 @@ class SubscriberLimit:
                 failures += 1
         return failures
 
+    def forget_all(self) -> None:
+        """Call this when the socket has been unbound: libzmq does not report the connections that this ends."""
+        self._unauthenticated.clear()
+        self._authenticated.clear()
+
     def _evict(self) -> None:
         connections = self._unauthenticated if len(self._unauthenticated) > self._limit // 4 else self._authenticated
         fd = next(iter(connections))

@@ -269,8 +269,8 @@ class ApplyLink:
         self._sockets = own = Sockets(self._ticker)
         batch_bytes_max = Limits(node.max_txn_ops, node.max_request_bytes).batch_bytes_max
         keys = ClientKeys(node.curve) if node.curve else None
-        listener = sockets.client_listener(urls, sockets.RESPONSES_MAX, batch_bytes_max, keys.own if keys else None)
-        self._clients = own.add(listener)
+        curve = keys.own.current if keys else None
+        self._clients = own.add(sockets.client_listener(urls, sockets.RESPONSES_MAX, batch_bytes_max, curve))
         self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
         self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
@@ -377,8 +377,8 @@ class WatchLink:
         urls = [node.listen_watch, f"ipc://{node.ipc('streams')}"]
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
-        keys = ClientKeys(node.curve) if node.curve else None
-        curve = keys.own if keys else None
+        self._keys = keys = ClientKeys(node.curve) if node.curve else None
+        self._broadcast_key = curve = keys.own.current if keys else None
         self._clients = own.add(sockets.client_listener(urls, sockets.WATCH_MAX, curve=curve))
         self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
         self._adopter = passing.Adopter(own.poller, self._clients, node.ipc("passing"), own.wake_on)
@@ -386,7 +386,7 @@ class WatchLink:
         self._subscriber_keys = SubscriberKeys(context, keys, metrics) if keys else None
         if self._subscriber_keys:
             own.wake_on(self._subscriber_keys.fd, True)
-        broadcaster = sockets.broadcaster(context, node.listen_broadcast, curve)
+        self._broadcaster = broadcaster = sockets.broadcaster(context, node.listen_broadcast, curve)
         self._broadcast = own.add(broadcaster)
         self._limit = SubscriberLimit(
             broadcaster, sockets.connection_limit(sockets.SUBSCRIBERS_MAX), metrics.refused_connections
@@ -438,7 +438,20 @@ class WatchLink:
             self._meter.tick(_now())
             if self._port:
                 self._port.tick()
+                self._rekey_broadcasts()
             yield Tick()
+
+    def _rekey_broadcasts(self) -> None:
+        """Follow the cluster's current key. Subscribers return to their streams, and subscribe again."""
+        if self._keys is None or self._keys.own.current == self._broadcast_key:
+            return
+        try:
+            sockets.rekey_broadcaster(self._broadcaster, self._keys.own.current)
+        except OSError as error:  # the next tick tries again
+            self._refusals.log_reason(f"port for broadcasts: cannot change its key: {error.strerror}")
+            return
+        self._broadcast_key = self._keys.own.current
+        self._limit.forget_all()
 
     def _adopt(self) -> None:
         """Take connections from the request port, and respond to their Hellos. The process sees only what follows."""

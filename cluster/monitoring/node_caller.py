@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import zmq
 from zmq.utils import z85
 
-from cluster.config import curve
-from cluster.config.curve import KeyFile
+from cluster.config.curve import ClusterKeys, KeyFile
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
 from kvorum import etcd_pb2 as pb
@@ -33,7 +33,7 @@ class NodeCaller:
 
     def __init__(self, config: NodeConfig, secret: Callable[[], bytes]) -> None:
         self._config, self._context, self._secret = config, zmq.Context(), secret
-        self._curve = curve.read(config.curve.secret_key) if config.curve and not config.curve.is_node_key else None
+        self._keys: ClusterKeys | None = None
 
     def read(self, serializable: bool, deadline: float) -> str:
         """Read a key. Returns the error text, or "" on success."""
@@ -50,17 +50,32 @@ class NodeCaller:
         config = self._config
         if url in ("", config.listen_native):
             return self._call(
-                f"ipc://{config.ipc('calls')}", None, config.node_token.encode(), method, request, deadline
+                f"ipc://{config.ipc('calls')}", [None], config.node_token.encode(), method, request, deadline
             )
         if config.curve and config.curve.is_node_key and is_loopback(url):
             key = self._node_key_at(url, deadline)
-            return self._call(url, key, self._secret() if key else b"", method, request, deadline)
-        return self._call(url, self._curve, self._secret(), method, request, deadline)
+            return self._call(url, [key], self._secret() if key else b"", method, request, deadline)
+        try:
+            keys = self._cluster_keys()
+        except OSError as error:
+            return str(error), b""
+        return self._call(url, keys, self._secret(), method, request, deadline)
+
+    def _cluster_keys(self) -> Sequence[KeyFile | None]:
+        """The keys that another member might accept. Raises OSError if no key could ever be read."""
+        curve = self._config.curve
+        if curve is None or curve.is_node_key:
+            return [None]
+        if self._keys is None:
+            self._keys = ClusterKeys(curve.secret_key)
+        else:
+            self._keys.refresh()
+        return self._keys.pairs
 
     def _node_key_at(self, url: str, deadline: float) -> KeyFile | None:
         """The key of the node on this machine at `url`. A key file of another account is ignored."""
         hello = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
-        failure, body = self._call(url, None, b"", Method.HELLO, hello, deadline)
+        failure, body = self._call(url, [None], b"", Method.HELLO, hello, deadline)
         referral = Referral.find(body) if failure else None
         found = read_node_key(referral.key_file) if referral else None
         if found is None or found[1] != os.geteuid():
@@ -68,12 +83,19 @@ class NodeCaller:
         return KeyFile(z85.decode(found[0].public), z85.decode(found[0].secret), "")
 
     def _call(
-        self, url: str, key: KeyFile | None, token: bytes, method: Method, request: bytes, deadline: float
+        self, url: str, keys: Sequence[KeyFile | None], token: bytes, method: Method, request: bytes, deadline: float
     ) -> tuple[str, bytes]:
-        caller = sockets.client_dealer(self._context, url, key)
+        """Dial with each key, and call over the first connection that opens: in a rotation, the other member can be a
+        step ahead or behind."""
+        opened = contextlib.ExitStack()
         try:
-            if not caller.poll(_ms_until(deadline), zmq.POLLOUT):
+            dialed = zmq.Poller()
+            for key in keys:
+                dialed.register(opened.enter_context(sockets.client_dealer(self._context, url, key)), zmq.POLLOUT)
+            connected = dialed.poll(_ms_until(deadline))
+            if not connected:
                 return DEADLINE_EXCEEDED, b""
+            caller = connected[0][0]
             login = wire.encode(0, wire.Kind.TOKEN, 0, 1, token) if token else b""
             caller.send(login + wire.encode(method, wire.Kind.CALL, int(bool(token)), 1, request), zmq.NOBLOCK)
             while caller.poll(_ms_until(deadline)):
@@ -85,7 +107,7 @@ class NodeCaller:
         except (zmq.ZMQError, wire.MalformedBatch) as error:
             return str(error), b""
         finally:
-            caller.close(linger=0)
+            opened.close()
 
 
 def _ms_until(deadline: float) -> int:

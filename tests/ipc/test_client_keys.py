@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import random
 import shutil
 import time
 from collections.abc import Callable
@@ -82,7 +84,8 @@ def test_a_key_that_could_not_be_read_is_read_again(
         keys.refresh()
         assert not keys.refresh()
     assert keys.users == {ada: "", directory.server: ""}
-    assert capfd.readouterr().err.count("Too many open files") == 1
+    logged = capfd.readouterr().err
+    assert (logged.count("open files; this client key is not"), logged.count("open files; until that is")) == (1, 1)
     assert keys.refresh()
     assert keys.users == {ada: "", bob: "", directory.server: ""}
 
@@ -111,6 +114,57 @@ def test_the_nodes_own_file_needs_both_keys_of_a_pair(directory: Directory) -> N
             ClientKeys(directory.config._replace(secret_key=str(directory.root / name)))
 
 
+def test_the_clusters_keys_follow_its_files_and_survive_unusable_ones(directory: Directory) -> None:
+    """The model: a good file counts, a missing next file ends its key, and anything else changes nothing."""
+    made = [directory.make(f"cluster{number}") for number in range(3)]
+    texts = {key: (directory.root / f"cluster{number}.key_secret").read_text() for number, key in enumerate(made)}
+    files = Path(directory.config.secret_key), Path(directory.config.secret_key + curve.NEXT)
+    keys, rng = ClientKeys(directory.config), random.Random(1)
+    current, upcoming = keys.own.current, []
+    content, seen = [current, None], set()
+    for _ in range(150):
+        which, key = rng.randrange(2), rng.choice(made)
+        step = rng.choice(["write", "write", "cut", "remove", "rename"])
+        if step == "rename" and files[1].exists():
+            files[1].rename(files[0])
+            content = [content[1], None]
+        elif step == "remove":
+            files[which].unlink(missing_ok=True)
+            content[which] = None
+        else:
+            files[which].write_text(texts[key][: rng.randrange(len(texts[key]) - 2)] if step == "cut" else texts[key])
+            content[which] = "damaged" if step == "cut" else key
+        before = current, *upcoming
+        if isinstance(content[0], curve.KeyFile):
+            current = content[0]
+            upcoming = upcoming if content[1] == "damaged" else [content[1]] if content[1] else []
+        assert keys.refresh() == ((current, *upcoming) != before)
+        assert keys.own.pairs == (current, *upcoming)
+        assert keys.users == {pair.public: "" for pair in keys.own.pairs}
+        assert keys.is_stale == (content[0] is None or "damaged" in content)
+        seen.add((len(upcoming), keys.is_stale))
+    assert len(seen) == 4
+
+
+@pytest.mark.parametrize("reads_before", [0, 1])
+def test_a_rename_during_a_check_does_not_hide_the_new_key(
+    directory: Directory, monkeypatch: pytest.MonkeyPatch, reads_before: int
+) -> None:
+    new, path = directory.make("new"), directory.config.secret_key
+    os.rename(directory.root / "new.key_secret", path + curve.NEXT)
+    keys, read, reads = curve.ClusterKeys(path), curve.read, []
+
+    def racing(name: str) -> curve.KeyFile:
+        if len(reads) == reads_before:
+            os.rename(path + curve.NEXT, path)
+        reads.append(name)
+        return read(name)
+
+    monkeypatch.setattr(curve, "read", racing)
+    keys.refresh()
+    assert (keys.current, keys.failure) == (new, "")
+
+
 def test_who_may_not_subscribe_is_logged_and_counted(
     directory: Directory,
     context: zmq.Context[zmq.Socket[bytes]],
@@ -122,7 +176,7 @@ def test_who_may_not_subscribe_is_logged_and_counted(
     directory.allow("ada")
     keys = ClientKeys(directory.config)
     guard = SubscriberKeys(context, keys, metrics)
-    socket = sockets.broadcaster(context, url, keys.own)
+    socket = sockets.broadcaster(context, url, keys.own.current)
     limit = SubscriberLimit(socket, 100, metrics.refused_connections)
     told = ""
 

@@ -49,6 +49,12 @@ class Lone:
     def allow(self, keys: list[bytes]) -> None:
         self._ends.allow(self._end, keys)
 
+    def rekey(self, secrets: list[bytes]) -> None:
+        self._ends.rekey(self._end, secrets)
+
+    def disconnect_key(self, key: bytes) -> None:
+        self._ends.disconnect_key(self._end, key)
+
     def advise(self, text: bytes, *, counted: bool) -> None:
         self._ends.advise(self._end, text, counted=counted)
 

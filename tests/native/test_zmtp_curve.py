@@ -34,9 +34,11 @@ def listener(place: Place, message_max: int = 0) -> Lone:
     return made
 
 
-def caller(context: Context, url: str, keys: tuple[bytes, bytes] = CLIENT) -> zmq.Socket[bytes]:
+def caller(
+    context: Context, url: str, keys: tuple[bytes, bytes] = CLIENT, server: bytes = SERVER[0]
+) -> zmq.Socket[bytes]:
     dealer = libzmq(context, zmq.DEALER)
-    dealer.curve_serverkey, (dealer.curve_publickey, dealer.curve_secretkey) = SERVER[0], keys
+    dealer.curve_serverkey, (dealer.curve_publickey, dealer.curve_secretkey) = server, keys
     dealer.connect(url)
     return dealer
 
@@ -134,6 +136,39 @@ def test_the_client_says_first_which_mechanism_it_uses(place: Place) -> None:
     client.sendall(GREETING)
     assert heard(client, end, 52)[:5] == b"CURVE"
     assert end.refusal() == "127.0.0.1: it does not use CURVE"
+
+
+def test_a_listener_accepts_either_of_two_keys_until_one_is_retired(context: Context, place: Place) -> None:
+    end, new = listener(place), zmq.curve_keypair()
+    end.rekey([z85.decode(SERVER[1]), z85.decode(new[1])])
+    clients = [caller(context, place.url, server=key) for key in (SERVER[0], new[0])]
+    for client in clients:
+        client.send(b"both")
+    assert [message[1] for message in end.take(2)] == [b"both"] * 2
+    end.rekey([z85.decode(new[1])])
+    clients.append(caller(context, place.url, server=new[0]))
+    for client in clients:
+        client.send(b"open or new")
+    assert [message[1] for message in end.take(3)] == [b"open or new"] * 3
+    assert not end.refusals()
+    late = caller(context, place.url)
+    until(lambda: "for another server's key" in end.refusal(), end)
+    late.close()
+    for count in (0, 3):
+        with pytest.raises(ValueError, match="one or two"):
+            end.rekey([z85.decode(new[1])] * count)
+
+
+def test_the_connections_of_one_key_can_be_ended(context: Context, place: Place) -> None:
+    end = listener(place)
+    end.allow([z85.decode(CLIENT[0]), z85.decode(STRANGER[0])])
+    clients = [caller(context, place.url, keys) for keys in (CLIENT, CLIENT, STRANGER)]
+    for number, client in enumerate(clients):
+        client.send(b"%d" % number)
+    names = {text: name for name, text in end.take(3)}
+    end.disconnect_key(z85.decode(CLIENT[0]))
+    until(lambda: end.address(names[b"0"]) is None and end.address(names[b"1"]) is None, end)
+    assert end.address(names[b"2"]) == "127.0.0.1"
 
 
 def test_keys_that_are_no_longer_allowed_end_no_connection(context: Context, place: Place) -> None:

@@ -150,6 +150,14 @@ int poller_allow(struct poller *p, int source, const unsigned char *keys, uint32
     return zmtp_allow(p->sources[source].zmtp, keys, count);
 }
 
+int poller_rekey(struct poller *p, int source, const unsigned char *secrets, uint32_t count) {
+    return zmtp_rekey(p->sources[source].zmtp, secrets, count);
+}
+
+void poller_disconnect_key(struct poller *p, int source, const unsigned char *key) {
+    zmtp_disconnect_key(p->sources[source].zmtp, key);
+}
+
 int poller_advise(struct poller *p, int source, const char *text, int counted) {
     return zmtp_advise(p->sources[source].zmtp, text, counted);
 }

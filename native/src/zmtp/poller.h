@@ -55,6 +55,8 @@ int poller_add_dealer(struct poller *p, const struct zmtp_limits *limits, const 
 int poller_encrypt(struct poller *p, int source, const struct tls_config *config, const char *host);
 int poller_curve(struct poller *p, int source, const unsigned char *secret);
 int poller_allow(struct poller *p, int source, const unsigned char *keys, uint32_t count);
+int poller_rekey(struct poller *p, int source, const unsigned char *secrets, uint32_t count);
+void poller_disconnect_key(struct poller *p, int source, const unsigned char *key);
 int poller_advise(struct poller *p, int source, const char *text, int counted);
 const void *poller_client_key(struct poller *p, int source, const char *name, size_t name_size);
 uint32_t poller_connections(struct poller *p, int source);

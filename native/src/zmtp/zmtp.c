@@ -354,6 +354,10 @@ int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count) {
     return curve_allow(z->curve, keys, count) ? 0 : -1;
 }
 
+int zmtp_rekey(struct zmtp *z, const unsigned char *secrets, uint32_t count) {
+    return curve_rekey(z->curve, secrets, count) ? 0 : -1;
+}
+
 int zmtp_advise(struct zmtp *z, const char *text, bool counted) {
     free(z->advice);
     z->advice = strdup(text);

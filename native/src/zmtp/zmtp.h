@@ -82,6 +82,11 @@ int zmtp_encrypt(struct zmtp *z, const struct tls_config *config, const char *ho
  * ENOSYS: libsodium is missing. */
 int zmtp_curve(struct zmtp *z, const unsigned char *secret);
 int zmtp_allow(struct zmtp *z, const unsigned char *keys, uint32_t count);
+/* Replace the secret key of zmtp_curve by one or two; a client may use either. Open connections stay. Returns 0, or -1
+ * for another count. */
+int zmtp_rekey(struct zmtp *z, const unsigned char *secrets, uint32_t count);
+/* Like zmtp_disconnect, for all connections of the client with this public key. */
+void zmtp_disconnect_key(struct zmtp *z, const unsigned char *key);
 /* Tell the clients without CURVE why they are refused, instead of ending their handshake: the first call or stream of
  * such a client fails with PERMISSION_DENIED and this text (kvorum/wire.py). Its connection never opens, so the owner sees
  * none of its messages, and it ends like any unfinished handshake. `counted`: it also counts as a refusal. The text is

@@ -60,6 +60,15 @@ void zmtp_disconnect(struct zmtp *z, const void *name, size_t name_size) {
     pthread_mutex_unlock(&z->lock);
 }
 
+void zmtp_disconnect_key(struct zmtp *z, const unsigned char *key) {
+    pthread_mutex_lock(&z->lock);
+    for (uint32_t i = 0; i < z->slots_count; i++) {
+        struct connection *c = z->slots[i];
+        if (c && c->open && c->curve && !memcmp(curve_client(c->curve), key, CURVE_KEY_BYTES)) zmtp_stop_writing(c);
+    }
+    pthread_mutex_unlock(&z->lock);
+}
+
 static void write_record_head(unsigned char *to, size_t size, bool more) {
     uint32_t length = htole32((uint32_t)size);
     memset(to, 0, RECORD_HEAD_BYTES);

@@ -77,7 +77,10 @@ bool curve_load(void *library) {
 /* ---- the keys of a ROUTER */
 
 struct curve_keys {
-    byte secret[KEY], public[KEY];
+    struct {
+        byte secret[KEY], public[KEY];
+    } own[CURVE_OWN_KEYS_MAX];
+    uint32_t own_count;
     byte *allowed; /* sorted */
     uint32_t count;
 };
@@ -88,15 +91,24 @@ struct curve_keys *curve_keys_new(const byte *secret) {
         return NULL;
     }
     struct curve_keys *k = calloc(1, sizeof *k);
-    if (!k) return NULL;
-    memcpy(k->secret, secret, KEY);
-    sodium.public_of(k->public, secret);
+    if (k) curve_rekey(k, secret, 1);
     return k;
+}
+
+bool curve_rekey(struct curve_keys *k, const byte *secrets, uint32_t count) {
+    if (!count || count > CURVE_OWN_KEYS_MAX) return false;
+    sodium.erase(k->own, sizeof k->own);
+    for (uint32_t i = 0; i < count; i++) {
+        memcpy(k->own[i].secret, secrets + i * KEY, KEY);
+        sodium.public_of(k->own[i].public, k->own[i].secret);
+    }
+    k->own_count = count;
+    return true;
 }
 
 void curve_keys_free(struct curve_keys *k) {
     if (!k) return;
-    sodium.erase(k->secret, KEY);
+    sodium.erase(k->own, sizeof k->own);
     free(k->allowed);
     free(k);
 }
@@ -128,6 +140,7 @@ struct curve {
     byte transient[KEY];     /* C', until it is open */
     byte shared[KEY];        /* of C' and S' */
     byte client[KEY];        /* C */
+    byte server[KEY];        /* S: the one that HELLO was for */
     uint64_t sent, received; /* the last nonces, which rise */
 };
 
@@ -180,15 +193,26 @@ static uint64_t number(const byte *from) {
     return be64toh(found);
 }
 
+/* Find the ROUTER's key that HELLO is for. `shared` gets the key that it makes with C'. */
+static bool find_server_key(const struct curve_keys *k, struct curve *c, const byte *hello, byte shared[KEY]) {
+    byte with[NONCE], zeros[64];
+    nonce(with, "CurveZMQHELLO---", hello + HELLO_NONCE);
+    for (uint32_t i = 0; i < k->own_count; i++) {
+        if (sodium.agree(shared, c->transient, k->own[i].secret) ||
+            sodium.open(zeros, hello + HELLO_BOX, MAC + sizeof zeros, with, shared))
+            continue;
+        memcpy(c->server, k->own[i].public, KEY);
+        return true;
+    }
+    return false;
+}
+
 static enum curve_step welcome(const struct curve_keys *k, struct curve *c, byte *hello, size_t size, byte *answer,
                                size_t *answer_size) {
     byte with[NONCE], shared[KEY];
     if (size != HELLO_BYTES || memcmp(hello, "\5HELLO\1", 7)) return CURVE_BROKEN;
     memcpy(c->transient, hello + HELLO_KEY, KEY);
-    nonce(with, "CurveZMQHELLO---", hello + HELLO_NONCE);
-    if (sodium.agree(shared, c->transient, k->secret) ||
-        sodium.open(hello + HELLO_BOX, hello + HELLO_BOX, MAC + 64, with, shared))
-        return CURVE_BROKEN;
+    if (!find_server_key(k, c, hello, shared)) return CURVE_BROKEN;
     /* A server without a state for each connection would find its keys in the cookie that the client returns. Here it
      * means nothing. */
     memcpy(answer, "\7WELCOME", 8);
@@ -204,13 +228,13 @@ static enum curve_step welcome(const struct curve_keys *k, struct curve *c, byte
 }
 
 /* Whether the client has the secret key of C: with it, it has boxed C' and S for S'. */
-static bool is_vouched(const struct curve_keys *k, const struct curve *c, byte *initiate) {
+static bool is_vouched(const struct curve *c, byte *initiate) {
     byte with[NONCE], shared[KEY], *vouch = initiate + VOUCH_BOX;
     nonce(with, "VOUCH---", initiate + VOUCH_NONCE);
     bool is_boxed = !sodium.agree(shared, c->client, c->secret) &&
                     !sodium.open(vouch, vouch, MAC + 2 * KEY, with, shared);
     sodium.erase(shared, KEY);
-    return is_boxed && !memcmp(vouch, c->transient, KEY) && !memcmp(vouch + KEY, k->public, KEY);
+    return is_boxed && !memcmp(vouch, c->transient, KEY) && !memcmp(vouch + KEY, c->server, KEY);
 }
 
 static enum curve_step admit(const struct curve_keys *k, struct curve *c, byte *initiate, size_t size, byte *answer,
@@ -222,7 +246,7 @@ static enum curve_step admit(const struct curve_keys *k, struct curve *c, byte *
         sodium.open(initiate + INITIATE_KEY, initiate + INITIATE_BOX, size - INITIATE_BOX, with, c->shared))
         return CURVE_BROKEN;
     memcpy(c->client, initiate + INITIATE_KEY, KEY);
-    if (!is_vouched(k, c, initiate)) return CURVE_BROKEN;
+    if (!is_vouched(c, initiate)) return CURVE_BROKEN;
     if (!curve_is_allowed(k, c->client)) {
         *found = sizeof "\5ERROR\003400" - 1; /* what libzmq sends, and reports to the client's program */
         memcpy(answer, "\5ERROR\003400", *found);

@@ -10,7 +10,8 @@
  * All cryptography is libsodium's, the one that libzmq uses. This file only has the layout of the commands.
  *
  * Before a client has shown an allowed key, it costs its buffer, `struct curve`, and four multiplications on the curve
- * (0.1 ms each). One that doesn't know the ROUTER's public key costs one. */
+ * (0.1 ms each). One that doesn't know the ROUTER's public key costs one. HELLO does not name the key that it is for, so
+ * a ROUTER with two keys tries both, which can cost one more. */
 #ifndef KVORUM_ZMTP_CURVE_H
 #define KVORUM_ZMTP_CURVE_H
 
@@ -20,6 +21,7 @@
 
 enum {
     CURVE_KEY_BYTES = 32,
+    CURVE_OWN_KEYS_MAX = 2,
     CURVE_HEAD_BYTES = 33,    /* in front of the data of a frame; the last of them has the data's flags */
     CURVE_ANSWER_BYTES = 168, /* the longest command of a handshake that is sent */
     CURVE_PROPERTIES_BYTES = 64, /* ... and most of its properties */
@@ -33,6 +35,8 @@ struct curve_keys;
 /* `secret` has CURVE_KEY_BYTES. NULL with errno; ENOSYS: libsodium is missing. */
 struct curve_keys *curve_keys_new(const unsigned char *secret);
 void curve_keys_free(struct curve_keys *k);
+/* Replace the ROUTER's secret keys. Handshakes that have begun go on. False: `count` is not 1 to CURVE_OWN_KEYS_MAX. */
+bool curve_rekey(struct curve_keys *k, const unsigned char *secrets, uint32_t count);
 /* Let in these clients, by their public keys, and no others. Open connections stay. False: no memory, and nothing has
  * changed. */
 bool curve_allow(struct curve_keys *k, const unsigned char *keys, uint32_t count);
