@@ -1,6 +1,7 @@
 """The KVORUMCTL_ and ETCDCTL_ environment variables.
 
-A variable that has no effect causes a warning, which does not show its value.
+A variable that has no effect causes a warning, which does not show its value. One environment can serve both tools: if
+KVORUMCTL_ENDPOINTS is set, etcdctl's variables for TLS belong to etcdctl's endpoints.
 """
 
 from __future__ import annotations
@@ -34,6 +35,9 @@ def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[
             continue
         flag = "--" + variable.partition("_")[2].lower().replace("_", "-")
         if flag in unsupported_flags.BOOLEANS and BOOLEANS.get(value) == unsupported_flags.BOOLEANS[flag]:
+            continue
+        is_etcdctls = variable.startswith("ETCDCTL_") and environment.get("KVORUMCTL_ENDPOINTS")
+        if is_etcdctls and unsupported_flags.FLAGS.get(flag) == unsupported_flags.TLS:
             continue
         if (variable, value) != ("ETCDCTL_API", "3"):
             yield f"{variable} is ignored: {unsupported_flags.FLAGS.get(flag, 'kvorumctl has no such variable')}"
