@@ -120,7 +120,7 @@ class CallTransport(Transport[Connection]):
         if address.startswith("http://"):
             self._look_up(connection, "")
         else:
-            self._dial(connection, address, self._keys.given, now)
+            self._dial(connection, address, self._keys.reread(), now)
 
     def _received(self, connection: Connection, socket: Socket, batch: bytes, now: float) -> None:
         if connection.phase is Phase.HELLO_SENT and len(batch) >= HEADER.size and self._keys.given is None:
@@ -133,7 +133,7 @@ class CallTransport(Transport[Connection]):
                 socket.abandon("does not have the node's key: another program may be listening on its port")
                 return
             if not failed:
-                self._keys.current = socket.curve
+                self._keys.found = socket.curve
         self._channel.received(connection, batch, now)
 
     def _accept_referral(self, connection: Connection, address: str, error: bytes) -> bool:

@@ -1,6 +1,7 @@
 """The end of a key prefix, and a client's keys for CURVE, ZeroMQ's encryption and authentication mechanism.
 
 `kvorum keygen` creates key files, and so do pyzmq and other ZeroMQ libraries. Local sockets (ipc://) need no keys.
+A client reads its files again for each connection, so keys can be rotated while it runs.
 
 A node that restricts etcd's API generates a *node key*: one key pair that both ends use, in a file that only the node's
 user can read (cluster/config/exposure.py). A client finds it without configuration:
@@ -13,11 +14,13 @@ impostor on the port learns nothing about the key, whichever file it names.
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import os
 import re
 import stat
 import struct
+from pathlib import Path
 from typing import NamedTuple
 
 __all__ = ["Curve"]
@@ -55,11 +58,7 @@ class Curve(NamedTuple):
             return None
         if not server_key or not client_key:
             raise ValueError("CURVE needs two files: the cluster's public key and the client's secret key")
-        server, _ = _load(server_key)
-        public, secret = _load(client_key)
-        if secret is None:
-            raise ValueError(f"{os.fspath(client_key)} has no secret key: the file NAME.key_secret is needed")
-        return cls(server, public, secret)
+        return cls(_load(server_key)[0], *_load_pair(client_key))
 
 
 class Referral(NamedTuple):
@@ -114,22 +113,42 @@ def is_loopback(address: str) -> bool:
 
 
 class Keyring:
-    """The keys of one client, which its transports share. `given`: those that the program has passed.
+    """The keys of one client, which its transports share. The arguments and errors are those of Curve.of.
 
     A client that has used a node key does not fall back while that file exists: on loopback it accepts neither a peer
     without a key nor a key of another account. Otherwise a process that takes the port while the node restarts would
     receive the client's password and writes.
     """
 
-    def __init__(self, given: Curve | None = None) -> None:
-        self.given = given
-        self.current = given
-        """The keys of the node that has last responded to Hello. Watches use them too."""
+    def __init__(
+        self, server_key: str | os.PathLike[str] | None = None, client_key: str | os.PathLike[str] | None = None
+    ) -> None:
+        self.given = Curve.of(server_key, client_key)
+        """The keys that the program's files had when they were last usable."""
+        self.found: Curve | None = None
+        """Without given keys: the node key of the node that has last responded to Hello. Watches use it too."""
+        # The program may change its directory. Links are not resolved: Kubernetes replaces secrets by changing one.
+        self._files = [Path(path).absolute() for path in (server_key, client_key) if path]
         self._used_file = ""
 
     def adopt(self, other: Keyring) -> None:
-        """Continue with the keys of another client, without reading their files again."""
-        self.given, self.current, self._used_file = other.given, other.current, other._used_file
+        """Continue with the keys of another client, even if their files are unusable now."""
+        self.given, self.found, self._files, self._used_file = other.given, other.found, other._files, other._used_file
+
+    def reread(self) -> Curve | None:
+        """The given keys, for a new connection. A file that is missing or half written keeps its last key."""
+        keys = self.given
+        if keys is not None and self._files:
+            with contextlib.suppress(OSError, ValueError):
+                keys = keys._replace(server=_load(self._files[0])[0])
+            with contextlib.suppress(OSError, ValueError):
+                keys = Curve(keys.server, *_load_pair(self._files[1]))
+            self.given = keys
+        return keys
+
+    def current(self) -> Curve | None:
+        """The keys for a new connection of a watch."""
+        return self.reread() or self.found
 
     def node_key(self, path: str) -> Curve | None:
         """The node key in this file. None if it is unreadable, or belongs to another account than the last one."""
@@ -158,6 +177,13 @@ def _load(path: str | os.PathLike[str]) -> tuple[bytes, bytes | None]:
         raise ValueError(f"{damaged}: a key is not 40 characters of Z85")
     if secret is not None and curve_public(secret) != public:
         raise ValueError(f"{damaged}: its two keys do not belong together")
+    return public, secret
+
+
+def _load_pair(path: str | os.PathLike[str]) -> tuple[bytes, bytes]:
+    public, secret = _load(path)
+    if secret is None:
+        raise ValueError(f"{os.fspath(path)} has no secret key: the file NAME.key_secret is needed")
     return public, secret
 
 

@@ -383,7 +383,7 @@ class Transport(Generic[C]):
                 self._open(connection, connection.endpoint, now)
 
     def _open(self, connection: C, address: str, now: float) -> None:
-        self._dial(connection, address, self._keys.current, now)
+        self._dial(connection, address, self._keys.current(), now)
 
     def _dial(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         self._forget_name(connection)
@@ -487,7 +487,7 @@ class WatchTransport(Transport[W]):
             if not channel.subscriptions or not connection.broadcast:
                 return False
             try:
-                subscriber = self._subscribers[connection] = SubSocket(connection.broadcast, self._keys.current)
+                subscriber = self._subscribers[connection] = SubSocket(connection.broadcast, self._keys.current())
             except zmq.ZMQError:  # the address is unusable: the watches stay on their streams
                 channel.subscriptions.clear()
                 connection.broadcast = ""

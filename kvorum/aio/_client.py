@@ -37,7 +37,7 @@ from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
-from kvorum.keys import Curve, Keyring
+from kvorum.keys import Keyring
 from kvorum.results import KVMetadata
 from kvorum.sync.client import renewer_client
 from kvorum.txn import Key, Transactions, Txn
@@ -119,7 +119,7 @@ class Client(BrowseMethods):
             login=Login.of(user, password),
             exactly_once=exactly_once,
         )
-        keys = Keyring(Curve.of(curve_server_key, curve_client_key))
+        keys = Keyring(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._run_callbacks, self._restart, keys, CallTransport
         )

@@ -25,6 +25,7 @@ from kvorum.ctl import environment, failover, go_format, passwords, unsupported_
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import LAST_LIST, GoFlags, ListOption
 from kvorum.ctl.printer import FORMATS, Printer
+from kvorum.keys import Keyring
 from kvorum.sync.client import Client
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -54,6 +55,11 @@ class Settings:
     @cached_property
     def _login(self) -> passwords.User | None:
         return passwords.user(self.user, self.password)
+
+    @cached_property
+    def _keys(self) -> Keyring:
+        """A command that runs for long creates clients at any time, also while a key file is being replaced."""
+        return Keyring(self.curve_server_key, self.curve_client_key)
 
     def printer(self, *, values_only: bool = False) -> Printer:
         return Printer(sys.stdout.buffer, self.write_out, hex=self.hex, values_only=values_only)
@@ -101,7 +107,8 @@ class Settings:
                     Exit.BAD_ARGS, f"{endpoint}: kvorumctl has no TLS yet; use the node's --listen-native-url"
                 )
         try:
-            return Client(
+            self._keys.reread()
+            client = Client(
                 endpoints,
                 timeout=self.command_timeout,
                 discover=False,
@@ -109,11 +116,11 @@ class Settings:
                 dial_timeout=self.dial_timeout,
                 user=login.name if login else None,
                 password=login.password if login else None,
-                curve_server_key=self.curve_server_key,
-                curve_client_key=self.curve_client_key,
             )
         except (ValueError, OSError) as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
+        client._keys.adopt(self._keys)
+        return client
 
     @contextmanager
     def connected(self) -> Iterator[Client]:

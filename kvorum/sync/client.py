@@ -24,7 +24,7 @@ from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
-from kvorum.keys import Curve, Keyring
+from kvorum.keys import Keyring
 from kvorum.results import KVMetadata, Member
 from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.engine import Engine
@@ -133,7 +133,7 @@ class Client(WatchMethods, BrowseMethods):
                 exactly_once=exactly_once,
             )
 
-        self._keys = Keyring(Curve.of(curve_server_key, curve_client_key))
+        self._keys = Keyring(curve_server_key, curve_client_key)
         self._engine = Engine(new_channel, self._keys)
         self._channel = self._engine.channel
         self._closed = False

@@ -69,7 +69,9 @@ class WatchThread:
         self._discover = discover
         self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless)
         self._poller = Poller()
-        keys = curve if isinstance(curve, Keyring) else Keyring(curve)
+        keys = curve if isinstance(curve, Keyring) else Keyring()
+        if isinstance(curve, Curve):
+            keys.given = curve
         self._transport: WatchTransport[Connection] = WatchTransport(
             self._channel, self._poller.watch, self._poller.unwatch, keys
         )

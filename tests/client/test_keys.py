@@ -8,7 +8,7 @@ import pytest
 from zmq.auth import create_certificates, load_certificate
 
 import kvorum
-from kvorum.keys import Curve
+from kvorum.keys import Curve, Keyring
 
 
 def test_a_client_takes_its_own_keys_and_the_clusters_public_one(tmp_path: Path) -> None:
@@ -23,3 +23,24 @@ def test_a_client_takes_its_own_keys_and_the_clusters_public_one(tmp_path: Path)
         kvorum.client(curve_client_key=secret)
     with pytest.raises(OSError, match="missing"):
         kvorum.client(curve_server_key=server, curve_client_key=tmp_path / "missing")
+
+
+def test_files_are_read_again_and_an_unusable_one_keeps_its_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("server", "client", "new-server", "new-client"):
+        create_certificates(tmp_path, name)
+    monkeypatch.chdir(tmp_path)
+    first, second = Keyring("server.key", "client.key_secret"), Keyring()
+    second.adopt(first)
+    monkeypatch.chdir("/")
+    server, client = tmp_path / "server.key", tmp_path / "client.key_secret"
+    for path in server, client:
+        before, text = Curve.of(server, client), path.with_name(f"new-{path.name}").read_text().rstrip()
+        path.unlink()
+        assert first.reread() == before
+        for size in range(0, len(text) - 1, 7):
+            path.write_text(text[:size])
+            assert first.reread() == before
+        path.write_text(text)
+        assert first.reread() == second.current() == Curve.of(server, client) != before
