@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import os
+import pwd
 import sys
+from pathlib import Path
 
 from cluster.config import curve
 from cluster.runtime.exits import Exit
 
+SERVICE_ACCOUNT, SERVICE_DIRECTORY = "kvorum", "/etc/kvorum"
 
-def main(name: str, user: str) -> int:
-    """Write NAME.key and NAME.key_secret. Returns the exit code; USAGE if the files can't be created, or one exists."""
+
+def main(name: str, user: str, owner: str = "") -> int:
+    """Write NAME.key and NAME.key_secret, the second for the account `owner`. Returns the exit code; USAGE if the files
+    can't be created, or one exists."""
     if not user.isprintable() or '"' in user:
         print(f"kvorum: --user {user!r}: expected printable characters without quotes", file=sys.stderr)
+        return Exit.USAGE
+    try:
+        account = pwd.getpwnam(owner) if owner else _default_owner(name)
+    except KeyError:
+        print(f"kvorum: --owner {owner!r}: this machine has no such account", file=sys.stderr)
         return Exit.USAGE
     public, secret = curve.generate(user)
     made: list[str] = []
@@ -20,11 +30,28 @@ def main(name: str, user: str) -> int:
         for path, mode, text in ((name + curve.SECRET, 0o600, secret), (name + curve.PUBLIC, 0o644, public)):
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "w") as file:
                 made.append(path)
+                os.fchmod(file.fileno(), mode)  # whatever the umask, a member must be able to read a public key
+                if account and text is secret:
+                    os.fchown(file.fileno(), account.pw_uid, account.pw_gid)
                 file.write(text)
     except OSError as error:
         for path in made:
             os.unlink(path)
         print(f"kvorum: {error.filename or name}: {error.strerror}", file=sys.stderr)
         return Exit.USAGE
-    print(f"{name}{curve.PUBLIC} is public; {name}{curve.SECRET} is secret")
+    belongs = f", and belongs to {account.pw_name}" if account else ""
+    print(f"{name}{curve.PUBLIC} is public; {name}{curve.SECRET} is secret{belongs}")
     return 0
+
+
+def _default_owner(name: str) -> pwd.struct_passwd | None:
+    """The service's account, if root makes a key in one of the service's directories."""
+    directory = os.path.realpath(os.path.dirname(name))
+    if os.geteuid() != 0 or not os.path.isdir(directory):
+        return None
+    try:
+        account = pwd.getpwnam(SERVICE_ACCOUNT)
+    except KeyError:
+        return None
+    is_configuration = Path(directory).is_relative_to(os.path.realpath(SERVICE_DIRECTORY))
+    return account if is_configuration or os.stat(directory).st_uid == account.pw_uid else None

@@ -227,6 +227,13 @@ def _parser() -> argparse.ArgumentParser:
         metavar="NAME",
         help="authenticate a client with this key as user NAME, without a password",
     )
+    keygen.add_argument(
+        "--owner",
+        default="",
+        metavar="ACCOUNT",
+        help="give the secret key file to this account (default: kvorum, if root creates it in /etc/kvorum or in a "
+        "directory of kvorum)",
+    )
     keygen.set_defaults(run=_keygen)
 
     commands.add_parser("version", help="print the version").set_defaults(run=_version)
@@ -382,7 +389,7 @@ def _verify(arguments: dict[str, Any]) -> int:
 def _keygen(arguments: dict[str, object]) -> int:
     from cluster.cli.keygen import main as make_keys
 
-    return make_keys(str(arguments["file"]), str(arguments["user"]))
+    return make_keys(str(arguments["file"]), str(arguments["user"]), str(arguments["owner"]))
 
 
 def _version(arguments: dict[str, object]) -> int:

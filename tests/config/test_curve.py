@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,28 @@ def test_keygen_makes_files_that_pyzmq_reads(tmp_path: Path) -> None:
     assert (secret.stat().st_mode & 0o777, public.stat().st_mode & 0o777) == (0o600, 0o644)
     assert curve.read(str(secret)) == (z85.decode(keys[0]), z85.decode(keys[1]), "ada")
     assert curve.read(str(public)) == (z85.decode(keys[0]), b"", "ada")
+
+
+def test_keygen_gives_the_secret_key_to_its_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if os.geteuid():
+        pytest.skip("only root can give a file away")
+    monkeypatch.setattr(keygen, "SERVICE_ACCOUNT", "nobody")
+    monkeypatch.setattr(keygen, "SERVICE_DIRECTORY", str(tmp_path / "etc"))
+    monkeypatch.chdir(tmp_path)
+    service = pwd.getpwnam("nobody").pw_uid
+    for name in ("etc", "etcetera", "data"):
+        os.mkdir(name)
+    os.chown("data", service, -1)
+    cases = [("etc/a", "", service), ("data/a", "", service), ("etcetera/a", "", 0), ("a", "", 0)]
+    before = os.umask(0o077)
+    try:
+        for name, owner, expected in [*cases, ("b", "nobody", service), ("etc/b", "root", 0)]:
+            assert keygen.main(name, "", owner) == 0
+            assert (os.stat(f"{name}.key_secret").st_uid, os.stat(f"{name}.key").st_mode & 0o777) == (expected, 0o644)
+    finally:
+        os.umask(before)
+    assert keygen.main("c", "", "no such account") == Exit.USAGE
+    assert not list(tmp_path.glob("c.*"))
 
 
 @pytest.mark.parametrize("existing", ["ada.key", "ada.key_secret"])
