@@ -103,12 +103,14 @@ class Peers:
         return peer == self._own or tick - self._last_contact.get(peer, -self._reach_ticks - 1) <= self._reach_ticks
 
     def check_strict_reconfig(self, request: ChangeRequest, tick: int) -> Refusal | None:
-        """etcd's rules for changes of voters (--strict-reconfig-check). To add one, all voters must be reachable. To
-        remove one that is reachable, the other reachable voters must be a majority of those that remain."""
+        """etcd's rules for changes of voters (--strict-reconfig-check). To add one, the reachable voters must be a
+        majority even if the new one never starts; only a single voter is exempt, or it could never grow. To remove one
+        that is reachable, the other reachable voters must be a majority of those that remain."""
         voters = self.newest.voters
         reachable = {voter for voter in voters if self.reachable(voter, tick)}
         if request.kind is ChangeKind.VOTER and request.member not in self.newest.urls:
-            return Refusal.UNHEALTHY if reachable != voters else None
+            needed = 1 if len(voters) == 1 else (len(voters) + 1) // 2 + 1
+            return Refusal.UNHEALTHY if len(reachable) < needed else None
         if request.kind is ChangeKind.REMOVED and request.member in reachable:
             left = len(voters) - 1
             return Refusal.UNHEALTHY if len(reachable) - 1 < left // 2 + 1 else None

@@ -50,11 +50,13 @@ def test_members_that_have_left_yield_their_links_to_the_present_ones() -> None:
     assert len(made.urls) == LINKS_MAX - 1
 
 
-@pytest.mark.parametrize(("heard", "refused"), [({2, 3}, False), ({2}, True)])
-def test_a_voter_is_added_only_while_all_voters_are_reachable(heard: set[int], refused: bool) -> None:
-    request = ChangeRequest(0, ChangeKind.VOTER, 4, b"")
-    assert peers(3, heard).check_strict_reconfig(request, 120) is (Refusal.UNHEALTHY if refused else None)
-    assert peers(3, heard).check_strict_reconfig(request, 200) is Refusal.UNHEALTHY, "that was long ago"
+@pytest.mark.parametrize(("voters", "needed"), [(1, 1), (2, 2), (3, 3), (4, 3), (5, 4), (6, 4), (7, 5)])
+def test_a_voter_is_added_if_the_quorum_does_not_depend_on_it(voters: int, needed: int) -> None:
+    request = ChangeRequest(0, ChangeKind.VOTER, 9, b"")
+    for up in range(1, voters + 1):
+        made = peers(voters, {*range(2, up + 1)})
+        assert made.check_strict_reconfig(request, 120) is (Refusal.UNHEALTHY if up < needed else None)
+        assert made.check_strict_reconfig(request, 200) is (Refusal.UNHEALTHY if voters > 1 else None), "long ago"
 
 
 def test_a_member_that_is_down_may_always_be_removed() -> None:
