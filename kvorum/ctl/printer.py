@@ -404,7 +404,6 @@ class Printer:
         self._field("Leader", status.leader)
         self._field("IsLearner", _bool(status.isLearner))
         self._field("RaftIndex", status.raftIndex)
-        self._field("RaftTerm", status.raftTerm)
         self._field("RaftAppliedIndex", status.raftAppliedIndex)
         self._field("Errors", f"[{' '.join(status.errors)}]")
         self._field("Endpoint", go_format.quote(endpoint.encode()))
@@ -445,7 +444,8 @@ class Printer:
     def _header(self, header: pb.ResponseHeader) -> None:
         self._field("ClusterID", self._id(header.cluster_id))
         self._field("MemberID", self._id(header.member_id))
-        self._field("Revision", header.revision)
+        if header.revision > 0:
+            self._field("Revision", header.revision)
         self._field("RaftTerm", header.raft_term)
 
     def _id(self, id: int) -> str:
