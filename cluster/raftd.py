@@ -553,7 +553,10 @@ class Raftd:
         if always or core.term != before.term or core.leader != before.leader:
             alone = core.alone and not self._peers.urls  # so no other member can ask for a change
             full, out_of_touch = int(self._reporter.full), self._contact.out_of_touch
-            self._status = Status(self._session, core.term, core.leader, core.commit, full, int(alone), out_of_touch)
+            voter, learner = int(core.id in self._peers.newest.voters), int(core.id in self._peers.newest.learners)
+            self._status = Status(
+                self._session, core.term, core.leader, core.commit, full, int(alone), out_of_touch, voter, learner
+            )
             self.link.to_apply(self._status)
 
     @property

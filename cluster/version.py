@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from kvorum import __version__
 
 KVORUM = __version__
@@ -19,3 +21,9 @@ ETCD_FIRST = "3.6.0"
 FEATURE_LEVEL = 4
 """The highest feature level, which selects the rules for applying log entries, that this version supports
 (cluster/apply/session/features.py). The releases 03e358d and 89e0005 have 0."""
+
+
+def page(cluster: str) -> bytes:
+    """The body of GET /version. `cluster` is the cluster version, or "" while it is unknown."""
+    versions = {"etcdserver": ETCD, "etcdcluster": cluster or "not_decided", "storage": cluster or "unknown"}
+    return json.dumps(versions | {"kvorum": KVORUM}, separators=(",", ":")).encode()

@@ -1,7 +1,7 @@
 """Calls about this member and its cluster: Hello, Status, MemberList, MoveLeader, Downgrade.
 
 The names of the members and their client URLs are replicated state. Each member publishes its own in a log entry
-whenever they differ from that state.
+whenever they differ from that state. Its own responses have them even before that entry is applied.
 """
 
 from __future__ import annotations
@@ -83,6 +83,9 @@ class Maintenance:
         """etcd's Maintenance.Status. It includes metrics on request, for `kvorumctl top`."""
         request = parsed(pb.StatusRequest, payload)
         keyspace, node, raft, mark = self._keyspace, self._node, self._raft.status, self._raft.high_water
+        is_learner = self._raft.is_learner
+        if is_learner is None:
+            raise errors.Unavailable("kvorum: this member has not heard from its cluster yet")
         applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
@@ -95,7 +98,7 @@ class Maintenance:
             raftAppliedIndex=applied,
             errors=problems,
             dbSizeInUse=in_use,
-            isLearner=self._raft.is_learner,
+            isLearner=is_learner,
             storageVersion=self.cluster_version or version.ETCD,
             dbSizeQuota=self._quota.quota_bytes,
             downgradeInfo=pb.DowngradeInfo(),
@@ -117,7 +120,8 @@ class Maintenance:
 
     def read_members(self, caller: Caller, payload: bytes) -> Result:
         """The response to MemberList, from the current state of the store."""
-        reply = pb.MemberListResponse(members=list_members(self._keyspace.membership, self._keyspace.members))
+        published = [*self._keyspace.members, self._node.publication]
+        reply = pb.MemberListResponse(members=list_members(self._keyspace.membership, published))
         return Result(0, 0, reply.SerializeToString())
 
     def downgrade(self, caller: Caller, payload: bytes) -> None:

@@ -78,6 +78,7 @@ class MembershipChanges:
     def __init__(self, session: Session, reader: Reader, replies: Replies, *, strict: bool, learners_max: int) -> None:
         self._keyspace, self._raft, self._reader, self._replies = session.keyspace, session.raft, reader, replies
         self._strict, self._learners_max, self._rng = strict, learners_max, session.rng
+        self._own = session.node.publication
         self._number = 0
         self._in_flight: _InFlight | None = None
         self._sent = 0  # the tick in which it was sent last
@@ -100,7 +101,7 @@ class MembershipChanges:
         if self._in_flight is not None:
             self._waiting.append((caller, payload, arrived))
             return
-        raft, before, published = self._raft, self._keyspace.membership, self._keyspace.members
+        raft, before, published = self._raft, self._keyspace.membership, [*self._keyspace.members, self._own]
         started = {each.member.ID for each in published if each.member.name}
         plan = self._plan(before, started, parse(caller.method, payload))
         self._number += 1
@@ -147,7 +148,7 @@ class MembershipChanges:
         self._retry()  # the leader accepts only changes that are based on the newest membership
 
     def _respond(self, change: _InFlight, outcome: Membership) -> None:
-        members = list_members(outcome, self._keyspace.members)
+        members = list_members(outcome, [*self._keyspace.members, self._own])
         reply: pb.MemberAddResponse | pb.MemberRemoveResponse
         if change.caller.method == Method.MEMBER_ADD:
             reply = pb.MemberAddResponse(member=change.member, members=members)
@@ -269,7 +270,8 @@ def promote(before: Membership, request: pb.MemberPromoteRequest, started: set[i
 
 
 def list_members(membership: Membership, published: Iterable[pb.MemberPublish]) -> list[pb.Member]:
-    """All members by ID, with their published names and client URLs, which are empty for unstarted members."""
+    """All members by ID, with their published names and client URLs, which are empty for unstarted members. A
+    member's last publication counts."""
     known = {each.member.ID: each.member for each in published}
     return [
         pb.Member(

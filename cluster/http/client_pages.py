@@ -80,6 +80,8 @@ class ClientPages:
                     self._continue(request, True)
                 else:  # a leader can have been elected since the last check
                     self._call(request, Method.STATUS, pb.StatusRequest(), _has_leader, lambda failure: False)
+            case pages.UnpublishedQuery():
+                self._continue(request, self._checks.is_unpublished())
             case pages.VersionQuery():
                 self._continue(request, self._cluster_version())
             case pages.CrashLoopQuery():

@@ -7,7 +7,8 @@ port (cluster/monitoring/server.py). The gateway must never block, while the sup
 suit both, a page is a generator that yields queries and is sent their results. This module does no I/O.
 
 As in etcd, /health reports "true" if no alarm is active, there is a leader, and a linearizable read succeeds. That read
-requires a quorum, and requires this node to be applying committed entries.
+requires a quorum, and requires this node to be applying committed entries. etcd serves nothing until the member list
+has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires it.
 """
 
 from __future__ import annotations
@@ -47,6 +48,10 @@ class LeaderQuery(NamedTuple):
     """The result is whether this member has a leader."""
 
 
+class UnpublishedQuery(NamedTuple):
+    """The result is whether the replicated member list still lacks this member's present name and URLs."""
+
+
 class VersionQuery(NamedTuple):
     """The result is the cluster version, or "" while it is unknown."""
 
@@ -60,7 +65,7 @@ class MetricsQuery(NamedTuple):
 
 
 T = TypeVar("T")
-Query = ReadQuery | StatusQuery | LeaderQuery | VersionQuery | CrashLoopQuery | MetricsQuery
+Query = ReadQuery | StatusQuery | LeaderQuery | UnpublishedQuery | VersionQuery | CrashLoopQuery | MetricsQuery
 Steps = Generator[Query, Any, T]
 
 _NOT_FOUND: Page = (404, TEXT, b"404 page not found\n")
@@ -85,9 +90,7 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
         return _NOT_ALLOWED
     if path == "/version":
         known = yield VersionQuery()
-        cluster, storage = known or "not_decided", known or "unknown"
-        versions = {"etcdserver": version.ETCD, "etcdcluster": cluster, "storage": storage, "kvorum": version.KVORUM}
-        return 200, JSON, json.dumps(versions, separators=(",", ":")).encode()
+        return 200, JSON, version.page(known)
     if checks is not None:
         return (yield from _probe("/" + path.split("/")[1], checks, results, verbose="verbose" in query))
     health = yield from _health(query.get("exclude", []), serializable=query.get("serializable", [""])[-1] == "true")
@@ -119,7 +122,7 @@ def _health(exclude: Sequence[str], *, serializable: bool) -> Steps[Page]:
         reason = f"ALARM {active[0] if active[0] in ('NOSPACE', 'CORRUPT') else 'UNKNOWN'}"
     elif not serializable and not (yield LeaderQuery()):
         reason = "RAFT NO LEADER"
-    elif failure := failure or (yield ReadQuery(serializable)):
+    elif failure := failure or (yield from _read(serializable=serializable)):
         reason = f"RANGE ERROR:{failure}"
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":")).encode()
     return (503, TEXT, body + b"\n") if reason else (200, JSON, body)
@@ -159,8 +162,14 @@ def _run_check(check: str) -> Steps[str]:
         return failure or ("not supported for learner" if status.isLearner else "")
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
-    read: str = yield ReadQuery(serializable=check == "serializable_read")
-    return read
+    return (yield from _read(serializable=check == "serializable_read"))
+
+
+def _read(*, serializable: bool) -> Steps[str]:
+    failure: str = yield ReadQuery(serializable)
+    if not failure and not serializable and (yield UnpublishedQuery()):
+        return "kvorum: the member list does not have this member's name and URLs yet"
+    return failure
 
 
 def _alarms_in(status: pb.StatusResponse) -> list[str]:

@@ -314,7 +314,8 @@ class Status(NamedTuple):
     """The state of this member's core, sent when it changes and every tick. `leader` is 0 if there is none. `commit`
     can be ahead of the entries that Committed has delivered. `full` is 1 while the disk of the log is full, and `alone`
     is 1 while this is a single-member cluster according to both the core and the store. `out_of_touch` is in
-    ticks (cluster/replica/leader_contact.py)."""
+    ticks (cluster/replica/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest membership
+    that raft has heard of; both are 0 until a new member has heard of its own addition."""
 
     session: int
     term: int
@@ -323,6 +324,8 @@ class Status(NamedTuple):
     full: int = 0
     alone: int = 0
     out_of_touch: int = NEVER_IN_TOUCH
+    is_voter: int = 0
+    is_learner: int = 0
 
 
 class Upcoming(NamedTuple):

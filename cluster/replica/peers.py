@@ -31,6 +31,7 @@ class KnownMembership(NamedTuple):
     base: int
     data: bytes
     voters: frozenset[int]
+    learners: frozenset[int]
     urls: dict[int, str]
     removed: dict[int, str]
 
@@ -46,7 +47,8 @@ def read_membership(base: int, data: bytes) -> KnownMembership:
     urls, removed = (
         {one.ID: ",".join(one.peerURLs) for one in members} for members in (membership.members, membership.removed)
     )
-    return KnownMembership(base, data, frozenset(configuration.voters), urls, removed)
+    voters, learners = frozenset(configuration.voters), frozenset(configuration.learners)
+    return KnownMembership(base, data, voters, learners, urls, removed)
 
 
 class Peers:

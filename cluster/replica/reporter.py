@@ -74,7 +74,7 @@ class RaftReporter:
         metrics.term.set(core.term)
         metrics.proposals_committed.set(core.commit)
         metrics.log_first_index.set(core.log.first_index)
-        metrics.is_learner.set(core.id in core.configuration.learners)
+        metrics.is_learner.set(core.id in self._peers.newest.learners)
 
     def _report_peers(self, now: int) -> None:
         metrics, peers = self._metrics, self._peers

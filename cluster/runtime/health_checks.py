@@ -11,7 +11,7 @@ from functools import cached_property
 
 from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import Labels, MetricSet, SeriesSpec
-from cluster.runtime.metrics import metrics_directory
+from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 
 FILE = "health"
 PROBES = {
@@ -69,6 +69,15 @@ class HealthChecks:
         metrics = HealthMetrics()
         metrics.open(os.path.join(metrics_directory(self._run_dir), FILE) if self._run_dir else None)
         return metrics
+
+    @cached_property
+    def _apply(self) -> ApplyMetrics:
+        return ApplyMetrics()
+
+    def is_unpublished(self) -> bool:
+        """Whether apply reports that the member list lacks this member's present name and URLs."""
+        path = os.path.join(metrics_directory(self._run_dir), "apply")
+        return os.path.exists(path) and not self._apply.value(path, "kvorum_member_published")
 
     def health(self, healthy: bool) -> None:
         self._metrics.responses[healthy].add()

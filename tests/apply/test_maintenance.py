@@ -11,7 +11,8 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from tests.apply.harness import TIMEOUT, ApplydHarness, attached, put
+from storage.state.membership import first
+from tests.apply.harness import MEMBERS, TIMEOUT, ApplydHarness, Node, attached, put
 
 
 def ask(harness: ApplydHarness, method: Method, request: Message) -> tuple[int, bytes]:
@@ -50,3 +51,21 @@ def test_a_write_that_is_refused_for_the_cluster_s_state_is_in_the_log_once(capf
 def test_an_unknown_downgrade_action_is_refused() -> None:
     request = pb.DowngradeRequest.FromString(b"\x08\x07\x12\x033.6")
     assert ask(attached(), Method.DOWNGRADE, request) == (errors.Code.UNKNOWN, b"etcdserver: unknown method")
+
+
+def test_a_member_lists_its_own_name_before_it_is_published(monkeypatch: pytest.MonkeyPatch) -> None:
+    own = pb.Member(ID=1, name="one", clientURLs=["http://one:2379"])
+    monkeypatch.setattr(Node, "publication", pb.MemberPublish(member=own))
+    _, body = ask(attached(), Method.MEMBER_LIST, pb.MemberListRequest())
+    listed = [(member.name, member.clientURLs) for member in pb.MemberListResponse.FromString(body).members]
+    assert listed == [("one", ["http://one:2379"]), ("", []), ("", [])]
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_an_added_member_reports_its_role_before_its_store_has_it(is_learner: bool) -> None:
+    harness = attached()
+    harness.keyspace.membership = first(MEMBERS.roster.members, joins=True)
+    assert ask(harness, Method.STATUS, pb.StatusRequest())[0] == Code.UNAVAILABLE
+    harness.turn(Status(harness.session, 1, 2, 0, is_voter=not is_learner, is_learner=is_learner))
+    status, body = ask(harness, Method.STATUS, pb.StatusRequest())
+    assert (status, pb.StatusResponse.FromString(body).isLearner) == (0, is_learner)

@@ -10,6 +10,7 @@ import pytest
 from cluster import version
 from cluster.http.access import Access
 from cluster.ipc.message_types import Tick
+from cluster.runtime.health_checks import HealthChecks
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from native import edge
@@ -126,6 +127,17 @@ def test_health_with_a_leader_that_was_just_elected(world: World, client: Client
     world.applied(world.link.apply[-1], pb.StatusResponse(leader=7).SerializeToString())
     world.applied(world.link.apply[-1], b"")
     assert said(client.got()) == (200, b"ok\n")
+
+
+def test_a_member_is_not_ready_before_the_member_list_has_it(
+    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(HealthChecks, "is_unpublished", lambda self: True)
+    for path, expected in (("/readyz/linearizable_read", 503), ("/livez", 200)):
+        client.get(path)
+        world.applied(world.link.apply[-1], b"")
+        status, body = said(client.got())
+        assert (status, b"member list" in body) == (expected, expected == 503)
 
 
 def test_an_endpoint_may_be_written_with_a_slash_at_its_end(world: World, client: Client) -> None:

@@ -30,6 +30,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage import formats
 from storage.keyspace import Keyspace
+from storage.log.configuration import members
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
 PENDING_BYTES_MAX = 64 << 20
@@ -83,8 +84,13 @@ class RaftClient:
         self._reported_at = 0
 
     @property
-    def is_learner(self) -> bool:
-        return self.member_id in self._keyspace.membership.configuration.learners
+    def is_learner(self) -> bool | None:
+        """None if that is not known yet. Until the store has the entry that added this member, only raft can know it,
+        from the peers."""
+        membership, own = self._keyspace.membership, self.member_id
+        if own in members(membership.configuration) or own in membership.removed:
+            return own in membership.configuration.learners
+        return bool(self.status.is_learner) if self.status.is_voter or self.status.is_learner else None
 
     @property
     def is_single_member(self) -> bool:
