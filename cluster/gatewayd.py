@@ -325,7 +325,7 @@ def main(argv: Sequence[str]) -> int:
     if config.tls is not None and any(map(listeners.encrypted, config.listen_gateway)):
         try:
             certificates.load(front, config.tls)
-            tls_log = certificates.TlsLog(front)
+            tls_log = certificates.TlsLog(front, config.run_dir, name)
         except edge.TlsError as tls_error:  # the files were valid at node startup, so a restart can succeed
             return process.fatal(1, f"TLS: {tls_error}")
     try:

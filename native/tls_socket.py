@@ -3,7 +3,6 @@ native/src/tls/tls_trust.h."""
 
 from __future__ import annotations
 
-import os
 import select
 import socket
 import threading
@@ -11,29 +10,39 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from native import tls_survey
 from native._edge import ffi, lib
+
+_LOCK = threading.RLock()
+"""Held while files are read, and during each step of a handshake."""
+
+
+def survey() -> list[tls_survey.State]:
+    """What the servers of this process have loaded. The process must have no Edge."""
+    with _LOCK:
+        return tls_survey.survey(ffi, lib)
+
+
+def _free(server: Any) -> None:
+    with _LOCK:
+        lib.tls_server_free(server)
 
 
 class TlsServer:
     """The TLS files of a port, for any number of threads. `config` has fields of tls_config; "" stands for NULL."""
 
     def __init__(self, config: Mapping[str, str | int]) -> None:
-        fields = {
-            name: ffi.new("char[]", os.fsencode(value)) if isinstance(value, str) else value
-            for name, value in config.items()
-            if value
-        }
+        fields = tls_survey.fields(ffi, config)
         server = lib.tls_server_new(ffi.new("struct tls_config *", fields))
         if server == ffi.NULL:
             raise MemoryError
-        self._server = ffi.gc(server, lib.tls_server_free)
-        self.lock = threading.Lock()  # held while the files are read, and during each step of a handshake
+        self._server = ffi.gc(server, _free)
         self.error = ""  # why the last wrap() could not use the current files
 
     def wrap(self, connection: socket.socket) -> TlsSocket | None:
         """Take over a connection, after reading the files if they have changed. Returns None if the files have never
         been usable; the caller then still owns the connection."""
-        with self.lock:
+        with _LOCK:
             tls = lib.tls_server_accept(self._server, connection.fileno())
             self.error = ffi.string(lib.tls_server_error(self._server)).decode(errors="replace")
         return None if tls == ffi.NULL else TlsSocket(self, ffi.gc(tls, lib.tls_socket_free), connection.detach())
@@ -100,7 +109,7 @@ class TlsSocket(socket.socket):
             if self._established:
                 result: int = lib.tls_socket_step(self._tls, operation, buffer, size, reason)
             else:
-                with self._server.lock:
+                with _LOCK:
                     result = lib.tls_socket_step(self._tls, operation, buffer, size, reason)
             if result >= 0:
                 return result

@@ -16,10 +16,9 @@ from prometheus_client.registry import Collector
 
 from cluster import version
 from cluster.config.node import NodeConfig
-from cluster.config.validity import certificate_dates
-from cluster.monitoring import call_metrics
+from cluster.monitoring import call_metrics, tls
 from cluster.monitoring.etcd_features import IdleMetrics, feature_gates
-from cluster.runtime import call_counts, crash_loops, health_checks, native_calls
+from cluster.runtime import call_counts, crash_loops, health_checks, loaded_files, native_calls
 from cluster.runtime.metric_set import OWN, MetricSet
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
@@ -162,12 +161,19 @@ class NodeMetrics:
             size.add_metric([directory], disk.total)
         ends = GaugeMetricFamily(
             "kvorum_certificate_ends_seconds",
-            "Expiry time of the certificate, in seconds since the Unix epoch.",
+            "Earliest expiry among the certificates that are loaded from the file, in seconds since the Unix epoch.",
             labels=["file"],
         )
-        for path, _, end in certificate_dates(self._config):
-            ends.add_metric([path], end)
-        yield from (free, size, ends)
+        failed = GaugeMetricFamily(
+            "kvorum_reload_failed",
+            "1 if a file with certificates, keys or revocations cannot be loaded as it is now, otherwise 0.",
+            labels=["file"],
+        )
+        for one in loaded_files.merged([*loaded_files.read(self._config.run_dir), *tls.loaded(self._config)]):
+            failed.add_metric([one.path], float(bool(one.error)))
+            if one.ends is not None:
+                ends.add_metric([one.path], one.ends)
+        yield from (free, size, ends, failed)
         yield feature_gates(self._config)
         quota = self._config.quota_backend_bytes
         yield GaugeMetricFamily(

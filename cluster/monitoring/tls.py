@@ -14,11 +14,24 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING
 
+from cluster.config import listeners
+from cluster.config.node import NodeConfig
 from cluster.config.tls import Tls
 from cluster.runtime import log
+from cluster.runtime.loaded_files import Loaded
+from cluster.startup.tls_watch import files_of
 
 if TYPE_CHECKING:
     from native.tls_socket import TlsSocket
+
+
+def loaded(config: NodeConfig) -> list[Loaded]:
+    """What this port has loaded."""
+    if not any(map(listeners.encrypted, config.listen_metrics)):
+        return []
+    from native import tls_socket
+
+    return [one for state in tls_socket.survey() for one in files_of(state, for_peers=False)]
 
 
 class TlsFiles:

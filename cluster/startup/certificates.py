@@ -25,7 +25,9 @@ from cluster.config.tls import Tls
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
+from cluster.startup.tls_watch import TlsWatch
 from native import edge
+from native._edge import ffi, lib
 from native.edge import Edge, TlsError
 
 
@@ -46,12 +48,11 @@ def load(front: Edge, tls: Tls | PeerTls) -> None:
 
 
 class TlsLog:
-    """Logs failures to reload TLS files, once per distinct error, and rejected TLS connections."""
+    """Logs rejected TLS connections, and watches the TLS files of a gateway."""
 
-    def __init__(self, front: Edge) -> None:
-        self._front = front
-        self._loads = self._failures = self._refused = 0
-        self._last = ""
+    def __init__(self, front: Edge, run_dir: str, process: str) -> None:
+        self._front, self._watch = front, TlsWatch(ffi, lib, run_dir, process)
+        self._refused = 0
         self._refusals = log.RateLimited()
 
     def check(self) -> None:
@@ -60,14 +61,7 @@ class TlsLog:
         if refused:
             more = f" (and {refused - 1} more)" if refused > 1 else ""
             self._refusals.warn(f"TLS: no connection with {self._front.tls_refusal}{more}")
-        loads, failures, error = stats["tls_loads"], stats["tls_load_failures"], self._front.tls_error
-        if failures > self._failures and error != self._last:
-            log.warn(f"TLS: {error}")
-            self._last = error
-        elif loads > self._loads and self._last:
-            log.info("TLS: the files are usable again")
-            self._last = ""
-        self._loads, self._failures = loads, failures
+        self._watch.check()
 
 
 def generate_self_signed(tls: Tls | PeerTls, urls: Sequence[str]) -> None:

@@ -4,22 +4,28 @@
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
 
+#include "tls_periods.h"
 #include "tls_trust.h"
 
 enum { YOUNG_SECONDS = 2 };
 enum { CRL = TLS_FILES - 1 }; /* its index in the stamps; the files of the context come before it */
 enum { SECURITY_LEVEL = 1 };  /* RSA from 1024 bits and no SHA-1, as in Go, whatever the system's default is */
 
+static struct tls_files *sets; /* all that have a config */
+static pthread_mutex_t sets_lock = PTHREAD_MUTEX_INITIALIZER;
+
 static SSL_CTX *complain(struct tls_files *f, SSL_CTX *context, const char *what, const char *file) {
     unsigned long error = ERR_peek_error();
     const char *reason = ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
     snprintf(f->error, sizeof f->error, "%s %s: %s", what, file, reason ? reason : "it is of no use");
+    f->unusable = file;
     ERR_clear_error();
     SSL_CTX_free(context);
     return NULL;
@@ -144,6 +150,7 @@ static bool read_context(struct tls_files *f, const struct tls_config *c, const 
     bool is_young = young(stamps, CRL);
     SSL_CTX *context = load(f, c);
     if (!context) return false;
+    if (!tls_periods(f, context, c->ca != NULL)) return complain(f, context, "no memory for", "TLS") != NULL;
     SSL_CTX_free(f->context); /* its connections have references of their own */
     f->context = context;
     memcpy(f->stamps, stamps, CRL * sizeof *stamps);
@@ -155,6 +162,7 @@ static bool read_context(struct tls_files *f, const struct tls_config *c, const 
 static STACK_OF(X509_CRL) *read_lists(struct tls_files *f, const char *path) {
     STACK_OF(X509_CRL) *lists = tls_read_revocations(path);
     int error = errno;
+    if (!lists) f->unusable = path;
     if (!lists)
         snprintf(f->error, sizeof f->error, "CRL %s: %s", path,
                  error == EBADMSG ? "it is damaged, or not a revocation list in DER or PEM" : strerror(error));
@@ -218,11 +226,25 @@ static bool copy_texts(struct tls_config *c) {
     return copied;
 }
 
+static void set_listed(struct tls_files *f, bool listed) {
+    pthread_mutex_lock(&sets_lock);
+    struct tls_files **place = &sets;
+    while (*place && *place != f) place = &(*place)->next;
+    if (*place && !listed) {
+        *place = f->next;
+    } else if (!*place && listed) {
+        f->next = NULL;
+        *place = f;
+    }
+    pthread_mutex_unlock(&sets_lock);
+}
+
 bool tls_files_use(struct tls_files *f, const struct tls_config *config) {
     struct tls_config copy = *config;
     if (!copy_texts(&copy)) return false;
     drop_texts(&f->config);
     f->config = copy;
+    set_listed(f, true);
     return true;
 }
 
@@ -245,24 +267,44 @@ int tls_files_read(struct tls_files *f, const struct tls_config *config) {
     f->loads++;
     drop_texts(&f->config);
     f->config = copy;
+    set_listed(f, true);
     return 0;
 }
 
 void tls_files_free(struct tls_files *f) {
+    set_listed(f, false);
+    free(f->trusted);
+    f->trusted = NULL;
+    f->trusted_count = 0;
     drop_texts(&f->config);
     use_lists(f, NULL);
     SSL_CTX_free(f->context);
     f->context = NULL;
 }
 
-bool tls_validity(const char *pem, int length, int64_t dates[2]) {
-    BIO *text = BIO_new_mem_buf(pem, length);
-    X509 *x = text ? PEM_read_bio_X509(text, NULL, NULL, (void *)"") : NULL; /* "": never prompt for a password */
-    struct tm tm[2];
-    bool found = x && ASN1_TIME_to_tm(X509_get0_notBefore(x), &tm[0]) && ASN1_TIME_to_tm(X509_get0_notAfter(x), &tm[1]);
-    for (int i = 0; found && i < 2; i++) dates[i] = timegm(&tm[i]);
-    X509_free(x);
-    BIO_free(text);
-    ERR_clear_error();
-    return found;
+/* ---- all sets of the process */
+
+bool tls_survey(int index, struct tls_state *state) {
+    pthread_mutex_lock(&sets_lock);
+    struct tls_files *f = sets;
+    while (f && index--) f = f->next;
+    pthread_mutex_unlock(&sets_lock);
+    if (!f) return false;
+    bool usable = tls_files_refresh(f);
+    *state = (struct tls_state){&f->config, f->chain, f->anchor, .unusable = usable ? NULL : f->unusable,
+                                .error = usable ? "" : f->error};
+    state->trusted = tls_next_to_expire(f->trusted, f->trusted_count, time(NULL));
+    return true;
+}
+
+struct tls_files *tls_spare_new(const struct tls_config *config) {
+    struct tls_files *f = calloc(1, sizeof *f);
+    if (f && tls_files_use(f, config)) return f;
+    free(f);
+    return NULL;
+}
+
+void tls_spare_free(struct tls_files *f) {
+    tls_files_free(f);
+    free(f);
 }

@@ -8,6 +8,8 @@
  * of a renewal, change nothing: the context stays what it was, and `error` says why. Open connections keep their
  * certificates.
  *
+ * A process calls tls_survey each second. So an idle port also follows the files, and what it has loaded can be reported.
+ *
  * The CRL is read independently of the other files. While it is unusable, every certificate is refused, as in etcd: the
  * previous list might admit a certificate that the new one revokes.
  *
@@ -42,8 +44,27 @@ struct tls_config {
                                          certificate is its user (edge.h) */
 };
 
-/* The start and the end of validity of the first certificate in PEM text, in Unix seconds. False: there is none. */
-bool tls_validity(const char *pem, int length, int64_t dates[2]);
+/* The validity of a certificate, in Unix seconds. All zero: there is none. */
+struct tls_period {
+    int64_t begins, ends;
+};
+
+/* What one set of files has loaded. The texts are valid until the set is used again. */
+struct tls_state {
+    const struct tls_config *config;
+    struct tls_period chain;          /* the first to expire of the certificate and its signers in the same file */
+    struct tls_period anchor;         /* the trusted CA that this chain leads to */
+    struct tls_period trusted;        /* the first to expire of the trusted CAs that have not expired yet */
+    const char *unusable;             /* the file that cannot be loaded now; NULL: none */
+    const char *error;                /* why not */
+};
+
+/* Refresh the set with this index, of all sets in the process, and describe it. False: there are fewer. No other thread
+ * may use or free the set meanwhile. */
+bool tls_survey(int index, struct tls_state *state);
+/* A set that no connection uses, so that tls_survey covers its files. The config is copied. NULL: no memory. */
+struct tls_files *tls_spare_new(const struct tls_config *config);
+void tls_spare_free(struct tls_files *f);
 
 /* cdef: end */
 
@@ -58,7 +79,7 @@ struct tls_stamp {
     int64_t size, seconds, nanoseconds;
 };
 
-/* All zero is a valid beginning. Don't move it while there are connections. */
+/* All zero is a valid beginning. Don't move it once it has a config. */
 struct tls_files {
     const char *host;                 /* the name or address that this side connects to; NULL: it listens */
     void (*prepare)(SSL_CTX *context); /* more settings; NULL: none */
@@ -69,6 +90,11 @@ struct tls_files {
     bool young, crl_young;            /* they were read so soon after a change that a further change may not show */
     uint64_t loads, load_failures;    /* how often they were read; how often changed files were unusable */
     char error[512];                  /* the last one; after tls_files_refresh, with its consequence */
+    const char *unusable;             /* the file that `error` is about */
+    struct tls_period chain, anchor;  /* of the context */
+    struct tls_period *trusted;       /* of its CAs */
+    int trusted_count;
+    struct tls_files *next;           /* in the list of all sets that have a config */
 };
 
 /* Use these files from now on. The config is copied. Returns 0; or -1 with the reason in `error`, and nothing has

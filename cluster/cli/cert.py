@@ -1,0 +1,234 @@
+"""`kvorum cert`: creates CAs, issues and renews certificates, and edits the files of trusted CAs.
+
+A pair is FILE.pem and FILE.key. A renewal keeps the key, so it replaces one file in one step, and a running node never
+sees a pair that does not match. New pairs are written key first, and never replace a file.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import glob
+import os
+import pwd
+import secrets
+import sys
+import time
+from collections.abc import Iterator
+
+from cluster.certificates import files, issuing, reading
+from cluster.certificates.issuing import Pair
+from cluster.certificates.reading import Certificate, CertificateError
+from cluster.runtime.exits import Exit
+from cluster.startup import service
+from kvorum._printable import printable
+
+FILE_BYTES_MAX = 16 << 20
+_EXTENSIONS = (".pem", ".crt", ".cer")
+
+
+def main(given: argparse.Namespace) -> int:
+    """Run the subcommand `given.act`. Returns the exit code."""
+    actions = {"create-ca": _create_ca, "issue": _issue, "renew": _renew, "show": _show}
+    try:
+        (actions | {"trust": _trust, "distrust": _distrust})[given.act](given)
+    except CertificateError as error:
+        print(f"kvorum: {error}", file=sys.stderr)
+        return Exit.USAGE
+    except OSError as error:
+        print(f"kvorum: {error.filename}: {error.strerror}", file=sys.stderr)
+        return Exit.USAGE
+    return 0
+
+
+def _create_ca(given: argparse.Namespace) -> None:
+    stem = _stem(given.file)
+    name = f"kvorum {os.path.basename(stem)[:12]} {secrets.token_hex(4)}" if given.name is None else given.name
+    _create(stem, issuing.make_ca(name, time.time(), given.days), None)
+
+
+def _issue(given: argparse.Namespace) -> None:
+    stem = _stem(given.file)
+    hosts = [host for text in given.host for host in text.split(",")]
+    name = os.path.basename(stem) if given.name is None else given.name
+    pair = issuing.issue(_ca(given), name, hosts, now=time.time(), days=given.days)
+    _create(stem, pair, _owner(given.owner, stem))
+    _note_early_end(pair.certificate, given.days)
+
+
+def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
+    certificate, key = f"{stem}.pem", f"{stem}.key"
+    for path in (certificate, key):
+        if os.path.lexists(path):
+            raise CertificateError(f"{path} exists, and is never overwritten: give another name, or remove it first")
+    os.makedirs(os.path.dirname(stem) or ".", mode=0o700, exist_ok=True)
+    files.write(key, pair.key, 0o600, replace=False, owner=owner)
+    try:
+        files.write(certificate, pair.certificate, 0o644, replace=False)
+    except OSError:
+        os.unlink(key)
+        raise
+    print(f"{certificate} is valid until {_date(reading.ends(pair.certificate))}; {key} is secret")
+
+
+def _renew(given: argparse.Namespace) -> None:
+    """All files are checked before the first is written."""
+    ca, now = _ca(given), time.time()
+    renewed: list[tuple[str, bytes, bytes]] = []
+    for path in dict.fromkeys(map(_certificate_path, given.file)):
+        chain, key = _read(path), _key_path(path)
+        with _about(path):
+            old = reading.certificates(chain)[0]
+            if old.is_ca:
+                raise CertificateError("it is a CA; a CA is replaced by a rotation")
+            is_same_ca = issuing.signers(ca)[0].signed(old)
+            if not is_same_ca and not given.new_ca:
+                raise CertificateError(
+                    f"another CA has signed it ({printable(old.issuer)}). To change its CA, make all members and clients "
+                    "trust the new one, and then add --new-ca"
+                )
+            if given.if_due and is_same_ca and not reading.renewal_due(chain, now):
+                print(f"{path} is not due: it is valid until {_date(old.ends)}")
+            elif given.new_key:
+                pair = issuing.renew(ca, chain, now=now, days=given.days)
+                renewed.append((path, pair.certificate, pair.key))
+            elif os.access(key, os.R_OK) and not _belongs(old, key):
+                raise CertificateError(f"{key} is not its key; --new-key replaces both files")
+            else:
+                others = _without_certificates(chain)  # such as its key
+                renewed.append((path, issuing.extend(ca, chain, now=now, days=given.days) + others, b""))
+    for path, certificate, new_key in renewed:
+        if new_key:
+            files.write(_key_path(path), new_key, 0o600, owner=_owner(None, path))
+        files.write(path, certificate, 0o644)
+        print(f"{path} is renewed until {_date(reading.ends(certificate))}")
+        _note_early_end(certificate, given.days)
+
+
+def _without_certificates(pem: bytes) -> bytes:
+    return b"".join(block[0] + b"\n" for block in reading.BLOCK.finditer(pem) if block[1] != b"CERTIFICATE")
+
+
+def _belongs(certificate: Certificate, key: str) -> bool:
+    with _about(key):
+        return certificate.has_key(reading.private_key(_read(key)))
+
+
+def _note_early_end(certificate: bytes, days: int) -> None:
+    if reading.ends(certificate) < time.time() + (days - 1) * issuing.DAY:
+        print(f"kvorum: the certificate ends with its CA, in less than {days} days: rotate the CA", file=sys.stderr)
+
+
+def _show(given: argparse.Namespace) -> None:
+    now = time.time()
+    for path in map(_certificate_path, given.file):
+        for one in _certificates(path):
+            usages = ["CA"] if one.is_ca else ["server"] * one.serves + ["client"] * one.connects
+            left = f"{(one.ends - now) / issuing.DAY:.0f} days left"
+            state = "expired" if one.ends < now else "not valid yet" if one.starts > now else left
+            print(f"{path}: {printable(one.subject)}")
+            print(f"  issuer   {printable(one.issuer)}")
+            print(f"  use      {', '.join(usages) or 'not for TLS'}")
+            if one.hosts:
+                print(f"  hosts    {printable(', '.join(one.hosts))}")
+            print(f"  valid    {_date(one.starts)} to {_date(one.ends)} ({state})")
+            print(f"  SHA-256  {one.fingerprint}")
+
+
+def _trust(given: argparse.Namespace) -> None:
+    path, added = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
+    if leaf := next((one for one in added if not one.is_ca), None):
+        raise CertificateError(f"{given.ca}: {printable(leaf.subject)} is not a CA")
+    _write_bundle(path, [*_certificates(path), *added])
+
+
+def _distrust(given: argparse.Namespace) -> None:
+    path, removed = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
+    before = _certificates(path)
+    kept = [one for one in before if one not in removed]
+    if not kept:
+        raise CertificateError(f"{path} would be empty: trust the new CA first")
+    for neighbour, chain in () if given.force else _chains_beside(path):
+        if reading.path(chain, before)[-1] in before and reading.path(chain, kept)[-1] not in kept:
+            raise CertificateError(f"{neighbour} still depends on this CA: renew it first, or add --force")
+    _write_bundle(path, kept)
+
+
+def _chains_beside(bundle: str) -> Iterator[tuple[str, list[Certificate]]]:
+    directory = glob.escape(os.path.dirname(bundle))
+    for path in sorted(path for end in _EXTENSIONS for path in glob.glob(os.path.join(directory, f"*{end}"))):
+        with contextlib.suppress(CertificateError):  # a key, for example
+            chain = _certificates(path)
+            if not chain[0].is_ca:
+                yield path, chain
+
+
+def _write_bundle(path: str, trusted: list[Certificate]) -> None:
+    trusted = list(dict.fromkeys(trusted))
+    if trusted != _certificates(path):
+        files.write(path, b"".join(one.pem for one in trusted) + _without_certificates(_read(path)), 0o644)
+    print(f"{path} trusts {'; '.join(printable(one.subject) for one in trusted)}")
+
+
+def _ca(given: argparse.Namespace) -> Pair:
+    certificate = _certificate_path(given.ca)
+    key = given.ca_key or _key_path(certificate)
+    _certificates(certificate)
+    ca = Pair(_read(certificate), _read(key))
+    with _about(f"{certificate} with {key}"):
+        issuing.signers(ca)
+    return ca
+
+
+def _owner(name: str | None, path: str) -> tuple[int, int] | None:
+    try:
+        user = pwd.getpwnam(name) if name else service.reader_of(path)
+    except KeyError:
+        raise CertificateError(f"--owner {name!r}: there is no such user") from None
+    return (user.pw_uid, user.pw_gid) if user else None
+
+
+def _stem(path: str) -> str:
+    if not os.path.basename(path) or (os.path.isdir(path) and not os.path.exists(f"{path}.pem")):
+        raise CertificateError(f"{path!r} is not the name of a file")
+    return os.path.splitext(path)[0] if path.lower().endswith(_EXTENSIONS) else path
+
+
+def _certificate_path(given: str) -> str:
+    """The extension may be omitted."""
+    return next(filter(os.path.isfile, (given + end for end in ("", *_EXTENSIONS))), given)
+
+
+def _key_path(certificate: str) -> str:
+    """FILE.key, or cfssl's FILE-key.pem if only that exists."""
+    stem = _stem(certificate)
+    return next(filter(os.path.exists, (f"{stem}.key", f"{stem}-key.pem")), f"{stem}.key")
+
+
+def _certificates(path: str) -> list[Certificate]:
+    with _about(path):
+        return reading.certificates(_read(path))
+
+
+def _read(path: str) -> bytes:
+    with open(path, "rb") as file:
+        content = file.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise OSError(0, f"it is larger than {FILE_BYTES_MAX >> 20} MiB", path)
+    return content
+
+
+@contextlib.contextmanager
+def _about(path: str) -> Iterator[None]:
+    try:
+        yield
+    except CertificateError as error:
+        raise CertificateError(f"{path}: {error}") from error
+
+
+def printable(text: str) -> str:
+    return printable(text)
+
+
+def _date(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(seconds))

@@ -1,0 +1,255 @@
+"""`kvorum node --check`: finds what a start would refuse, and certificates that other machines would refuse.
+
+It calls the code that a start uses, but takes no lock, opens no port of the node and writes nothing, so it can run
+beside the node. Root does the checks with the rights of the node's user. It does not contact other members, or read the
+WAL and the store.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import json
+import os
+import pwd
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from cluster.apply.auth.jwt_tokens import JwtTokens
+from cluster.certificates import reading
+from cluster.certificates.reading import CertificateError
+from cluster.config import exposure, listeners, tokens
+from cluster.config.node import NodeConfig
+from cluster.config.peer_tls import PeerTls
+from cluster.config.tls import Tls
+from cluster.ipc.client_keys import ClientKeys
+from cluster.runtime import log
+from cluster.runtime.exits import Exit
+from cluster.startup import certificates, data_dir, service
+from cluster.startup.data_dir import UnusableDataDir
+from native.edge import Edge, TlsError
+
+
+def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
+    """Print all findings. `file` is the configuration file, or "". Returns 0, or USAGE if there is an error."""
+    config = exposure.restrict(config)
+    check = _Check(config)
+    check.warnings += [*notes, *config.warnings, *exposure.warnings(config)]
+    if refusal := exposure.refusal(config):
+        check.errors.append(refusal)
+    check.addresses()
+    user = _user(config, file)
+    for module in ("jwt", "encodings.idna"):  # the user may have no access to this installation
+        importlib.import_module(module)
+    with _rights_of(user):
+        if service.is_within(file, service.SETTINGS) and not os.access(file, os.R_OK, effective_ids=True):
+            check.errors.append(f"{file}: Permission denied")
+        check.directories()
+        check.tls()
+        check.keys()
+    for warning in dict.fromkeys(check.warnings):
+        print(f"kvorum: warning: {warning}", file=sys.stderr)
+    for error in dict.fromkeys(check.errors):
+        who = f" (for the node's user, {user.pw_name})" if user and "Permission denied" in error else ""
+        print(f"kvorum: {error}{who}", file=sys.stderr)
+    if check.errors:
+        return Exit.USAGE
+    print(f"the configuration of {config.name} is valid")
+    return 0
+
+
+class _Check:
+    def __init__(self, config: NodeConfig) -> None:
+        self._config = config
+        self.errors: list[str] = []
+        self.warnings: list[str] = []
+
+    def addresses(self) -> None:
+        """A port that is in use is only a warning: its user may be what the node is going to replace."""
+        config = self._config
+        settings = {
+            "listen-peer-urls": config.listen_peers,
+            "listen-client-urls": config.listen_client,
+            "listen-client-http-urls": config.listen_http,
+            "listen-native-url": (config.listen_native,),
+            "listen-watch-url": (config.listen_watch,),
+            "listen-broadcast-url": (config.listen_broadcast,),
+            "listen-metrics-urls": config.listen_metrics,
+        }
+        used = set() if _is_running(config) else _listening_ports()
+        for setting, url in ((setting, url) for setting, urls in settings.items() for url in urls):
+            problem = f"cannot listen on {url} (--{setting})"
+            if path := listeners.path(url):
+                if not service.is_within(path, service.RUNTIME) and not os.path.isdir(os.path.dirname(path) or "."):
+                    self.errors.append(f"{problem}: its directory does not exist")
+                continue
+            try:
+                listeners.bound(f"{url.rpartition(':')[0]}:0").close()
+            except OSError as error:
+                self.errors.append(f"{problem}: {error.strerror}")
+            port = listeners.host_and_port(url)[1]
+            if port in used and setting not in config.movable_ports:
+                self.warnings.append(f"another process listens on port {port} (--{setting})")
+
+    def directories(self) -> None:
+        config = self._config
+        created = {"data-dir": config.data_dir, "wal-dir": config.wal_dir}
+        errors = [self._writable(setting, path, is_directory=True) for setting, path in created.items()]
+        if config.audit_log:
+            errors.append(self._writable("audit-log", config.audit_log))
+        for output in config.log_outputs if config.log_rotation is None else ():
+            if output not in log.STANDARD:
+                errors.append(self._writable("log-outputs", output))
+        self.errors += filter(None, errors)
+        if not errors[0] and not _is_left_to_systemd(config.data_dir):
+            try:
+                data_dir.inspect(config)
+            except UnusableDataDir as unusable:
+                self.errors.append(str(unusable))
+
+    def _writable(self, setting: str, path: str, *, is_directory: bool = False) -> str:
+        """Why the node cannot write or create `path`; "" if it can."""
+        if _is_left_to_systemd(path):
+            return ""
+        path = os.path.abspath(path)
+        nearest = next(str(one) for one in (Path(path), *Path(path).parents) if os.path.lexists(one))
+        problem = f"cannot write {path} (--{setting})"
+        if os.path.isdir(nearest) != (is_directory or nearest != path):
+            return f"{problem}: {nearest} is {'a' if os.path.isdir(nearest) else 'not a'} directory"
+        if not os.access(nearest, os.W_OK | (os.X_OK if os.path.isdir(nearest) else 0), effective_ids=True):
+            return f"{problem}: Permission denied at {nearest}"
+        parent = os.path.dirname(path)
+        is_made_first = setting == "audit-log" and service.is_within(self._config.data_dir, parent)
+        if not is_directory and nearest not in (path, parent) and not is_made_first:
+            return f"{problem}: its directory does not exist"
+        return ""
+
+    def tls(self) -> None:
+        config, peers = self._config, self._config.peer_tls
+        if config.tls and self._loads(config.tls):
+            chain = Path(config.tls.certificate).read_bytes()
+            for host in _hosts(config.advertise_client_urls):
+                if not _covers(chain, host):
+                    self.warnings.append(f"{config.tls.certificate} is not valid for {host}, which clients are told")
+        if peers.certificate and self._loads(peers) and not peers.unchecked:
+            own = [url for member in config.members if member.id == config.member_id for url in member.peer_urls]
+            hosts = _hosts([*config.initial_peer_urls_text.split(","), *own, *config.listen_peers])
+            chain = Path(peers.certificate).read_bytes()
+            if hosts and not any(_covers(chain, host) for host in hosts):
+                self.errors.append(f"{peers.certificate} is not valid for {' or '.join(hosts)}, this member's address")
+        outgoing = peers._replace(certificate=peers.client_certificate, key=peers.client_key)
+        if outgoing.certificate not in ("", peers.certificate):
+            self._loads(outgoing)
+
+    def _loads(self, tls: Tls | PeerTls) -> bool:
+        """Check one set of files. Returns whether its certificate can be examined further."""
+        if tls.make_years and not (os.path.exists(tls.certificate) and os.path.exists(tls.key)):
+            return False  # a start generates them
+        if tls.crl and not os.path.exists(tls.crl):
+            self.warnings.append(f"the CRL {tls.crl} does not exist; until it does, every certificate is refused")
+        try:
+            with contextlib.closing(Edge([])) as front:
+                certificates.load(front, tls)
+        except TlsError as error:
+            self.errors.append(f"TLS: {error}")
+            return False
+        try:
+            self._examine(tls)
+        except CertificateError as error:  # OpenSSL, which the node uses, is more lenient
+            self.warnings.append(f"the dates and names of {tls.certificate} and its CA were not checked: {error}")
+            return False
+        return not tls.make_years
+
+    def _examine(self, tls: Tls | PeerTls) -> None:
+        now, chain = time.time(), reading.certificates(Path(tls.certificate).read_bytes())
+        trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
+        path = reading.path(chain, trusted)
+        is_for_peers = isinstance(tls, PeerTls)
+        for one in () if isinstance(tls, PeerTls) and tls.unchecked else path:
+            what = f"{tls.certificate if one in chain else tls.ca}: the certificate {one.subject!r}"
+            if one.ends < now:
+                self.errors.append(f"{what} expired on {time.strftime('%F %T UTC', time.gmtime(one.ends))}")
+            elif one.starts > now:
+                self.errors.append(f"{what} is not valid yet; check this machine's clock")
+        if trusted and all(one.ends < now for one in trusted):
+            self.errors.append(f"{tls.ca}: every CA in it has expired")
+        if is_for_peers and trusted and path[-1] not in trusted:
+            self.errors.append(f"{tls.certificate} is not signed by a CA in {tls.ca}, so the members would refuse it")
+        if tls.certificate == self._config.peer_tls.client_certificate and trusted and not chain[0].connects:
+            self.errors.append(f"{tls.certificate} is not valid for client use, which a member needs to connect")
+
+    def keys(self) -> None:
+        config = self._config
+        if config.curve and not config.curve.is_node_key:
+            try:
+                ClientKeys(config.curve)
+            except OSError as error:
+                self.errors.append(str(error))
+        if jwt := tokens.parse(config.auth_token):
+            try:
+                JwtTokens(jwt)
+            except (OSError, ValueError) as unusable:
+                self.errors.append(f"--auth-token: {unusable}")
+
+
+def _hosts(urls: Sequence[str]) -> list[str]:
+    """The hosts of the URLs with TLS."""
+    secured = [url.strip().partition("://")[2] for url in urls if url.strip().startswith(("https://", "tls://"))]
+    hosts = (address.rpartition(":")[0].strip("[]") for address in secured)
+    return [host for host in dict.fromkeys(hosts) if host not in ("", "0.0.0.0", "::", listeners.WILDCARD)]
+
+
+def _covers(chain: bytes, host: str) -> bool:
+    try:
+        return reading.covers(chain, host)
+    except CertificateError:  # no certificate can name it
+        return False
+
+
+def _user(config: NodeConfig, file: str) -> pwd.struct_passwd | None:
+    """The user that runs the node, if that is not the user of this process, and this is root."""
+    if os.geteuid():
+        return None
+    with contextlib.suppress(OSError, KeyError):
+        if owner := os.stat(config.data_dir).st_uid:
+            return pwd.getpwuid(owner)
+    return service.reader_of(config.data_dir) or (service.reader_of(file) if file else None)
+
+
+@contextlib.contextmanager
+def _rights_of(user: pwd.struct_passwd | None) -> Iterator[None]:
+    if user is None:
+        yield
+        return
+    group, groups = os.getegid(), os.getgroups()
+    os.initgroups(user.pw_name, user.pw_gid)
+    os.setegid(user.pw_gid)
+    os.seteuid(user.pw_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(group)
+        os.setgroups(groups)
+
+
+def _is_left_to_systemd(path: str) -> bool:
+    """Whether `path` is in the service's directory, and systemd has yet to create that or to give it to its user."""
+    if not service.is_within(path, service.STATE):
+        return False
+    return not os.path.exists(service.STATE) or os.stat(service.STATE).st_uid == 0 != os.geteuid()
+
+
+def _is_running(config: NodeConfig) -> bool:
+    try:
+        return os.path.exists(f"/proc/{json.loads(Path(config.data_dir, 'pids.json').read_bytes())['supervisor']}")
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
+def _listening_ports() -> set[int]:
+    tables = [path for path in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if path.exists()]
+    rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
+    return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}

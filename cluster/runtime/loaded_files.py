@@ -1,0 +1,63 @@
+"""What the processes of a node have loaded from files with certificates and keys, for /metrics and Status.
+
+A process keeps its previous certificate while the new file is unusable, so the files themselves do not tell. Each
+process writes RUN-DIR/loaded.NAME whenever its state changes.
+"""
+
+from __future__ import annotations
+
+import glob
+import json
+import os
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from cluster.runtime import log
+
+
+class Loaded(NamedTuple):
+    """`begins` and `ends` belong to the certificate that expires first. `error` says why the file is unusable now."""
+
+    path: str
+    begins: int | None = None
+    ends: int | None = None
+    error: str = ""
+
+
+class Publisher:
+    def __init__(self, run_dir: str, name: str) -> None:
+        self._path, self._temporary = os.path.join(run_dir, f"loaded.{name}"), os.path.join(run_dir, f"{name}.new")
+        self._written: list[Loaded] | None = None
+        self._failures = log.RateLimited()
+
+    def publish(self, files: Iterable[Loaded]) -> None:
+        """A failure is logged, and the next call tries again."""
+        state = merged(files)
+        if state == self._written:
+            return
+        try:
+            with open(self._temporary, "w", encoding="ascii") as file:
+                json.dump(state, file)
+            os.replace(self._temporary, self._path)
+            self._written = state
+        except OSError as error:
+            self._failures.warn(f"cannot record the state of certificates and keys for monitoring: {error}")
+
+
+def read(run_dir: str) -> list[Loaded]:
+    """What all processes have published."""
+    found: list[Loaded] = []
+    for name in glob.glob("loaded.*", root_dir=run_dir):
+        with open(os.path.join(run_dir, name), encoding="ascii") as file:
+            found += (Loaded(*one) for one in json.load(file))
+    return merged(found)
+
+
+def merged(files: Iterable[Loaded]) -> list[Loaded]:
+    """One entry for each path, with the earliest end and any error."""
+    found: dict[str, Loaded] = {}
+    for one in files:
+        other = found.get(one.path, one)
+        first = one if other.ends is None or (one.ends is not None and one.ends < other.ends) else other
+        found[one.path] = first._replace(error=other.error or one.error)
+    return [found[path] for path in sorted(found)]

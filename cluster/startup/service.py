@@ -1,0 +1,25 @@
+"""The user and the directories of the packaged service (ops/systemd/kvorum.service), for commands that root runs."""
+
+from __future__ import annotations
+
+import os
+import pwd
+from pathlib import Path
+
+USER = "kvorum"
+SETTINGS, STATE, RUNTIME = "/etc/kvorum", "/var/lib/kvorum", "/run/kvorum"
+"""systemd creates the last two before each start, and gives them to the user."""
+
+
+def is_within(path: str, directory: str) -> bool:
+    return Path(os.path.abspath(path)).is_relative_to(directory)
+
+
+def reader_of(path: str) -> pwd.struct_passwd | None:
+    """The service's user, if root runs this process and `path` is among the service's files."""
+    if os.geteuid() or not (is_within(path, SETTINGS) or is_within(path, STATE)):
+        return None
+    try:
+        return pwd.getpwnam(USER)
+    except KeyError:
+        return None

@@ -1,0 +1,62 @@
+"""What a process has loaded from TLS files (`tls_survey` in native/src/tls/tls_files.h).
+
+The edge and the poller each have a copy of that C code, so the caller passes the `ffi` and `lib` of one of them.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+Period = tuple[int, int]
+
+
+class State(NamedTuple):
+    """The fields of tls_state, with the paths of its config. "" and None stand for none."""
+
+    certificate: str
+    key: str
+    ca: str
+    crl: str
+    chain: Period | None
+    anchor: Period | None
+    trusted: Period | None
+    unusable: str
+    error: str
+
+
+def survey(ffi: Any, lib: Any) -> list[State]:
+    """Load the files that have changed, and describe every set of files."""
+
+    def text(pointer: Any) -> str:
+        return "" if pointer == ffi.NULL else str(ffi.string(pointer).decode(errors="replace"))
+
+    def period(found: Any) -> Period | None:
+        return (found.begins, found.ends) if found.begins or found.ends else None
+
+    states: list[State] = []
+    one = ffi.new("struct tls_state *")
+    while lib.tls_survey(len(states), one):
+        paths = text(one.config.certificate), text(one.config.key), text(one.config.ca), text(one.config.crl)
+        periods = period(one.chain), period(one.anchor), period(one.trusted)
+        states.append(State(*paths, *periods, text(one.unusable), text(one.error)))
+    return states
+
+
+def spare(ffi: Any, lib: Any, config: Mapping[str, str | int]) -> object:
+    """Include files that no socket uses in surveys, as long as the result is kept."""
+    kept = fields(ffi, config)
+    files = lib.tls_spare_new(ffi.new("struct tls_config *", kept))
+    if files == ffi.NULL:
+        raise MemoryError
+    return ffi.gc(files, lib.tls_spare_free)
+
+
+def fields(ffi: Any, config: Mapping[str, str | int]) -> dict[str, Any]:
+    """The initializer of a tls_config, in which "" stands for NULL. It owns the texts."""
+    return {
+        name: ffi.new("char[]", os.fsencode(value)) if isinstance(value, str) else value
+        for name, value in config.items()
+        if value
+    }
