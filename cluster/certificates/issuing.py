@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes as PublicKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from cluster.certificates import reading
@@ -37,7 +38,7 @@ def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
     """A self-signed CA. Raises CertificateError."""
     pem, subject = _new_key(), _subject(name)
     key = _key(pem)
-    builder = _builder(subject, key, now, _end(now, days), is_ca=True).issuer_name(subject)
+    builder = _builder(subject, key.public_key(), now, _end(now, days), is_ca=True).issuer_name(subject)
     return Pair(_sign(builder, key), pem)
 
 
@@ -48,18 +49,30 @@ def issue(
     latest. Without `key`, it gets a new one. Raises CertificateError."""
     names = [_alternative_name(host) for host in dict.fromkeys(map(reading.normal_host, hosts))]
     usages = [ExtendedKeyUsageOID.SERVER_AUTH] * bool(names) + [ExtendedKeyUsageOID.CLIENT_AUTH]
-    return _issue(ca, _subject(name), names, usages, now, days, key)
+    pem = key or _new_key()
+    return Pair(_issue(ca, _subject(name), names, usages, now, days, _key(pem).public_key()), pem)
 
 
 def renew(ca: Pair, chain: bytes, *, now: float, days: int | None = None, key: bytes | None = None) -> Pair:
     """Like `issue`, with the subject, the names and the usages of the first certificate of `chain`, whichever CA signed
     that. Raises CertificateError."""
+    pem = key or _new_key()
     old = reading.certificates(chain)[0]
+    return Pair(_again(ca, old, now, DAYS if days is None else days, _key(pem).public_key()), pem)
+
+
+def extend(ca: Pair, chain: bytes, *, now: float, days: int = DAYS) -> bytes:
+    """Like `renew`, for the same key, which need not be at hand. Returns the new chain. Raises CertificateError."""
+    old = reading.certificates(chain)[0]
+    return _again(ca, old, now, days, old.parsed.public_key())
+
+
+def _again(ca: Pair, old: reading.Certificate, now: float, days: int, key: PublicKey) -> bytes:
     if old.has_key(_key(ca.key)):
         raise CertificateError("it is the CA's own certificate; a CA is replaced by a rotation")
     names = list(extension(old.parsed, x509.SubjectAlternativeName) or ())
     usages = list(extension(old.parsed, x509.ExtendedKeyUsage) or ())
-    return _issue(ca, old.parsed.subject, names, usages, now, DAYS if days is None else days, key)
+    return _issue(ca, old.parsed.subject, names, usages, now, days, key)
 
 
 def signers(ca: Pair) -> list[reading.Certificate]:
@@ -82,15 +95,15 @@ def _issue(
     usages: Sequence[x509.ObjectIdentifier],
     now: float,
     days: int,
-    key: bytes | None,
-) -> Pair:
-    above, ca_key, pem = signers(ca), _key(ca.key), key or _new_key()
+    key: PublicKey,
+) -> bytes:
+    above, ca_key = signers(ca), _key(ca.key)
     issuer, first_to_end = above[0].parsed, min(above, key=lambda one: one.ends)
     if first_to_end.ends <= now:
         raise CertificateError(f"the CA {first_to_end.subject} expired on {_time(first_to_end.ends):%Y-%m-%d}")
     if subject == issuer.subject:  # OpenSSL would take it for self-signed
         raise CertificateError(f"a certificate needs another name than its CA, {above[0].subject}")
-    builder = _builder(subject, _key(pem), now, min(_end(now, days), first_to_end.ends), is_ca=False)
+    builder = _builder(subject, key, now, min(_end(now, days), first_to_end.ends), is_ca=False)
     if identifier := extension(issuer, x509.SubjectKeyIdentifier):
         authority = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
     else:
@@ -101,14 +114,14 @@ def _issue(
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     intermediates = b"".join(one.pem for one in above if one.subject != one.issuer)
-    return Pair(_sign(builder, ca_key) + intermediates, pem)
+    return _sign(builder, ca_key) + intermediates
 
 
-def _builder(subject: x509.Name, key: Key, now: float, end: float, *, is_ca: bool) -> x509.CertificateBuilder:
+def _builder(subject: x509.Name, key: PublicKey, now: float, end: float, *, is_ca: bool) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
-        key_encipherment=isinstance(key, rsa.RSAPrivateKey),
+        key_encipherment=isinstance(key, rsa.RSAPublicKey),
         data_encipherment=False,
         key_agreement=False,
         key_cert_sign=is_ca,
@@ -119,13 +132,13 @@ def _builder(subject: x509.Name, key: Key, now: float, end: float, *, is_ca: boo
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .public_key(key.public_key())
+        .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(_time(now - BACKDATED_SECONDS))
         .not_valid_after(_time(end))
         .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
         .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 

@@ -79,12 +79,12 @@ def _renew(given: argparse.Namespace) -> None:
         chain, key = _read(path), _key_path(path)
         with _about(path):
             old = reading.certificates(chain)[0]
-            if old.is_ca:
+            if old.is_ca and old.subject == old.issuer:
                 raise CertificateError("it is a CA; a CA is replaced by a rotation")
             is_same_ca = issuing.signers(ca)[0].signed(old)
             if not is_same_ca and not given.new_ca:
                 raise CertificateError(
-                    f"another CA has signed it ({printable(old.issuer)}). To change its CA, make all members and clients "
+                    f"another CA has signed it ({_shown(old.issuer)}). To change its CA, make all members and clients "
                     "trust the new one, and then add --new-ca"
                 )
             if given.if_due and is_same_ca and not reading.renewal_due(chain, now):
@@ -126,11 +126,11 @@ def _show(given: argparse.Namespace) -> None:
             usages = ["CA"] if one.is_ca else ["server"] * one.serves + ["client"] * one.connects
             left = f"{(one.ends - now) / issuing.DAY:.0f} days left"
             state = "expired" if one.ends < now else "not valid yet" if one.starts > now else left
-            print(f"{path}: {printable(one.subject)}")
-            print(f"  issuer   {printable(one.issuer)}")
+            print(f"{path}: {_shown(one.subject)}")
+            print(f"  issuer   {_shown(one.issuer)}")
             print(f"  use      {', '.join(usages) or 'not for TLS'}")
             if one.hosts:
-                print(f"  hosts    {printable(', '.join(one.hosts))}")
+                print(f"  hosts    {_shown(', '.join(one.hosts))}")
             print(f"  valid    {_date(one.starts)} to {_date(one.ends)} ({state})")
             print(f"  SHA-256  {one.fingerprint}")
 
@@ -138,7 +138,7 @@ def _show(given: argparse.Namespace) -> None:
 def _trust(given: argparse.Namespace) -> None:
     path, added = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
     if leaf := next((one for one in added if not one.is_ca), None):
-        raise CertificateError(f"{given.ca}: {printable(leaf.subject)} is not a CA")
+        raise CertificateError(f"{given.ca}: {_shown(leaf.subject)} is not a CA")
     _write_bundle(path, [*_certificates(path), *added])
 
 
@@ -159,7 +159,7 @@ def _chains_beside(bundle: str) -> Iterator[tuple[str, list[Certificate]]]:
     for path in sorted(path for end in _EXTENSIONS for path in glob.glob(os.path.join(directory, f"*{end}"))):
         with contextlib.suppress(CertificateError):  # a key, for example
             chain = _certificates(path)
-            if not chain[0].is_ca:
+            if not chain[0].is_ca or chain[0].hosts:
                 yield path, chain
 
 
@@ -167,7 +167,7 @@ def _write_bundle(path: str, trusted: list[Certificate]) -> None:
     trusted = list(dict.fromkeys(trusted))
     if trusted != _certificates(path):
         files.write(path, b"".join(one.pem for one in trusted) + _without_certificates(_read(path)), 0o644)
-    print(f"{path} trusts {'; '.join(printable(one.subject) for one in trusted)}")
+    print(f"{path} trusts {'; '.join(_shown(one.subject) for one in trusted)}")
 
 
 def _ca(given: argparse.Namespace) -> Pair:
@@ -226,8 +226,8 @@ def _about(path: str) -> Iterator[None]:
         raise CertificateError(f"{path}: {error}") from error
 
 
-def printable(text: str) -> str:
-    return printable(text)
+def _shown(text: str) -> str:
+    return printable(text.encode())
 
 
 def _date(seconds: float) -> str:

@@ -7,6 +7,7 @@
     kvorum snapshot restore FILE|ARCHIVE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
     kvorum snapshot verify ARCHIVE
     kvorum keygen FILE
+    kvorum cert create-ca|issue|renew|show|trust|distrust ...
     kvorum version
 
 The flags of `kvorum node` are the settings in cluster/config/settings.py. argparse only collects them; their values
@@ -23,6 +24,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from cluster import version
+from cluster.cli import cert_flags
 from cluster.config import etcd_settings
 from cluster.config.flags import for_argparse
 from cluster.config.settings import SETTINGS, ConfigError
@@ -89,6 +91,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     node.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
     node.add_argument("--config-file", metavar="FILE", help="configuration file: kvorum's TOML or etcd's YAML")
+    node.add_argument(
+        "--check",
+        action="store_true",
+        help="check the settings and the files that they name, and exit with 0 or 64; it changes nothing, and can run "
+        "beside the node",
+    )
     _add_settings(node, [setting.name for setting in SETTINGS])
     for flag in etcd_settings.flags():
         node.add_argument(f"--{flag}", dest=f"set:{flag}", nargs="?", const="true", help=argparse.SUPPRESS)
@@ -236,6 +244,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     keygen.set_defaults(run=_keygen)
 
+    cert_flags.add(commands)
     commands.add_parser("version", help="print the version").set_defaults(run=_version)
     return parser
 
@@ -324,6 +333,10 @@ def _node(arguments: dict[str, object]) -> int:
         die_with_parent(signal.SIGTERM)  # `kvorum local` was killed before it could stop this node
     notes: list[str] = []
     config = configuration.configuration(find_members(_gathered(arguments, notes.append)))
+    if arguments["check"]:
+        from cluster.cli import check
+
+        return check.main(config, str(arguments["config_file"] or ""), notes)
     return supervisor.run(config, os.environ, notes)
 
 

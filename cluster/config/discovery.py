@@ -25,7 +25,7 @@ def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dic
     """The settings `values`, with the members from DNS if --discovery-srv is set. Raises ConfigError."""
     domain, suffix = values.get("discovery-srv", ""), values.get("discovery-srv-name", "")
     directory = values.get("data-dir") or f"{values.get('name', 'default')}.kvorum"
-    has_data = os.path.exists(os.path.join(directory, "member.json"))
+    has_data = any(os.path.exists(os.path.join(directory, file)) for file in ("member.json", "member/snap/db"))
     if not has_data and (values.get("discovery-endpoints") or values.get("discovery-token")):
         raise ConfigError(f"--discovery-endpoints and --discovery-token are not supported: {NO_DISCOVERY}")
     if not domain:

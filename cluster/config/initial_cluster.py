@@ -95,7 +95,9 @@ def resolve(name: str, advertised: Sequence[str], data_dir: str, values: Mapping
     Raises ConfigError, but only if `data_dir` has no member yet.
     """
     token = values.get("initial-cluster-token", DEFAULT_TOKEN)
-    has_member = any(os.path.exists(os.path.join(data_dir, file)) for file in (MEMBER, MEMBER_MIGRATING))
+    has_member = any(
+        os.path.exists(os.path.join(data_dir, file)) for file in (MEMBER, MEMBER_MIGRATING, "member/snap/db")
+    )
     alone = {name: list(dict.fromkeys(advertised))}
     text = given_list(name, values.get("initial-cluster", ""))
     try:

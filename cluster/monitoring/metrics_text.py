@@ -114,6 +114,16 @@ class NodeMetrics:
         yield GaugeMetricFamily(
             "process_resident_memory_bytes", "Resident memory of all processes of the node, in bytes.", total_memory
         )
+        yield GaugeMetricFamily(
+            "process_virtual_memory_bytes",
+            "Virtual memory of all processes of the node, in bytes.",
+            sum(each["virtual"] for each in usage.values()),
+        )
+        yield GaugeMetricFamily(
+            "process_virtual_memory_max_bytes",
+            "Limit on the virtual memory of each process of the node, in bytes.",
+            usage["supervisor"]["virtual_max"],
+        )
         total_cpu = sum(each["cpu"] + each["ended_cpu"] for each in usage.values())
         yield CounterMetricFamily(
             "process_cpu_seconds",

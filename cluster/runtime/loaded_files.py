@@ -6,10 +6,12 @@ process writes RUN-DIR/loaded.NAME whenever its state changes.
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import json
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from typing import NamedTuple
 
 from cluster.runtime import log
@@ -48,8 +50,8 @@ def read(run_dir: str) -> list[Loaded]:
     """What all processes have published."""
     found: list[Loaded] = []
     for name in glob.glob("loaded.*", root_dir=run_dir):
-        with open(os.path.join(run_dir, name), encoding="ascii") as file:
-            found += (Loaded(*one) for one in json.load(file))
+        with contextlib.suppress(FileNotFoundError):  # the run directory is being removed
+            found += (Loaded(*one) for one in json.loads(Path(run_dir, name).read_bytes()))
     return merged(found)
 
 

@@ -38,7 +38,6 @@ class TlsWatch:
         self._peer_files = peer_files
         self._errors: set[str] = set()
         self._due = 0.0
-        self.check()
 
     @classmethod
     def for_raft(cls, node: NodeConfig) -> TlsWatch:

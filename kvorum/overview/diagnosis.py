@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum._manual import RUNBOOK
+from kvorum.overview import setup
 from kvorum.overview.survey import Seen, Survey
 
 LAG_MAX = 5000
@@ -46,7 +47,10 @@ def problems(survey: Survey) -> list[Problem]:
         *_quota(survey),
         *_disks(survey),
         *_certificates(survey),
+        *_reloads(survey),
         *_clocks(survey),
+        *_settings(survey),
+        *_learners(survey),
         *_voters(survey),
     ]
 
@@ -219,15 +223,37 @@ def _disks(survey: Survey) -> Iterator[Problem]:
 def _certificates(survey: Survey) -> Iterator[Problem]:
     for one in survey.members:
         now = one.metrics.get("kvorum_time_seconds", 0.0)
-        for name, ends in one.metrics.items():
-            if not name.startswith("kvorum_certificate_ends_seconds{"):
-                continue
-            begins = one.metrics[name.replace("_ends_", "_begins_")]
-            file, days = name.partition('file="')[2].removesuffix('"}'), (ends - now) / 86400
+        for name, labels, ends in setup.labelled(one, "kvorum_certificate_ends_seconds"):
+            begins = one.metrics[name.replace("_ends_", "_begins_", 1)]
+            file, days = labels.get("file", ""), (ends - now) / 86400
             if days < min(CERTIFICATE_DAYS, CERTIFICATE_SHARE * (ends - begins) / 86400):
                 what = f"expires in {days:.0f} days" if days >= 1 else "expires today" if days > 0 else "has expired"
-                remedy = "Replace the file. The member reads it again without a restart."
+                remedy = (
+                    "Replace the file; the member reads it again without a restart. If it holds several certificates, "
+                    "`kvorum cert show` tells which one ends. Remove a CA that no client uses any more."
+                )
                 yield Problem(one.name, f"The certificate {file} {what}.", remedy)
+
+
+def _reloads(survey: Survey) -> Iterator[Problem]:
+    for one in survey.members:
+        for _, labels, _ in setup.labelled(one, "kvorum_reload_failed"):
+            remedy = "Correct the file before the member restarts: it may not start. `kvorum node --check` tests it."
+            yield Problem(one.name, f"It failed to reload {labels.get('file')}: {labels.get('reason')}.", remedy)
+
+
+def _settings(survey: Survey) -> Iterator[Problem]:
+    for name, how in setup.differences(survey.members):
+        remedy = "Give all members the same value, and restart those that change, one at a time."
+        yield Problem("", f"The setting {name} differs between the members: {how}.", remedy)
+
+
+def _learners(survey: Survey) -> Iterator[Problem]:
+    """A learner that is behind or silent is reported as such."""
+    for one, status in survey.answering:
+        if one.is_learner and status.leader and lag(status, survey) <= LAG_MAX:
+            remedy = f"Run `kvorumctl member promote {one.id:x}`, or `kvorumctl member remove {one.id:x}`."
+            yield Problem(one.name, "It has caught up, but is still a learner, so it does not vote.", remedy)
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:

@@ -187,6 +187,14 @@ groups:
           summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $labels.file }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/monitoring.md#kvorumcertificateexpires
 
+      - alert: KvorumReloadFailed
+        expr: kvorum_reload_failed{job=~".*kvorum.*"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} cannot load {{ $labels.file }}"
+          runbook_url: docs/monitoring.md#kvorumreloadfailed
+
       - alert: KvorumSlowDisk
         expr: |
           instance:etcd_disk_wal_fsync_duration_seconds:p99_rate5m > 0.5

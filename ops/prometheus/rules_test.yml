@@ -49,6 +49,7 @@ tests:
       - {series: 'process_open_fds{job="kvorum-etcd", instance="a"}', values: "400x60"}
       - {series: 'process_max_fds{job="kvorum-etcd", instance="a"}', values: "1024x60"}
       - {series: 'kvorum_certificate_ends_seconds{job="kvorum-etcd", instance="a", file="ca.pem"}', values: "1e6x60"}
+      - {series: 'kvorum_reload_failed{job="kvorum-etcd", instance="a", file="peer.key"}', values: "0x57 1x2"}
       # a real etcd beside it, which is down: that is not for these alerts
       - {series: 'up{job="etcd", instance="x"}', values: "0x60"}
       - {series: 'etcd_server_has_leader{job="etcd", instance="x"}', values: "0x60"}
@@ -68,6 +69,7 @@ tests:
       - {eval_time: 60m, alertname: KvorumQuotaNearlyUsed}
       - {eval_time: 60m, alertname: KvorumDiskNearlyFull}
       - {eval_time: 60m, alertname: KvorumCertificateExpires}
+      - {eval_time: 60m, alertname: KvorumReloadFailed}  # a renewal is in progress
       - {eval_time: 60m, alertname: KvorumSlowDisk}
       - {eval_time: 60m, alertname: KvorumSlowNetwork}
       - {eval_time: 60m, alertname: KvorumCallsFail}
@@ -251,6 +253,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'kvorum_certificate_ends_seconds{job="kvorum-etcd", instance="a", file="ca.pem"}', values: "87300x20"}
+      - {series: 'kvorum_reload_failed{job="kvorum-etcd", instance="a", file="peer.key"}', values: "1x20"}
       - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="kvorum-etcd", instance="a"}', values: "1.8e9x20"}
       - {series: 'etcd_server_quota_backend_bytes{job="kvorum-etcd", instance="a"}', values: "2e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "1073741824x20"}
@@ -279,6 +282,13 @@ tests:
             exp_annotations:
               summary: "a of cluster kvorum-etcd: ca.pem expires in 1d 0h 0m 0s"
               runbook_url: docs/monitoring.md#kvorumcertificateexpires
+      - eval_time: 15m
+        alertname: KvorumReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a, file: peer.key}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd cannot load peer.key"
+              runbook_url: docs/monitoring.md#kvorumreloadfailed
       - eval_time: 15m
         alertname: KvorumFewFileDescriptors
         exp_alerts:
