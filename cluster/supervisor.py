@@ -1,6 +1,7 @@
 """The supervisor: it starts and watches the processes of a node (`kvorum node`).
 
-    lock the data directory ─▶ check that it is this member's ─▶ claim the ports ─▶ run directory
+    import what etcdutl has restored
+      ─▶ lock the data directory ─▶ check that it is this member's ─▶ claim the ports ─▶ run directory
       ─▶ migrate data of an older release
       ─▶ start the processes ─▶ ready
              ▲ with a new epoch    │
@@ -114,6 +115,8 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
     for warning in exposure.warnings(config):
         log.warn(warning)
     try:
+        if (ended := migration.import_restored(config, environment)) is not None:
+            return ended
         data = DataDir.open(config)
     except UnusableDataDir as unusable:
         log.error(str(unusable))

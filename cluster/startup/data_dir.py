@@ -9,6 +9,7 @@
       peers.json         the id of each peer's log (cluster/replica/peer_logs.py)
       log.json           the id of this member's log (cluster/startup/own_log.py)
       refused.json       a log that the peers have refused, if there is one
+      etcdutl.json       the restore by etcdutl that the member knows of (cluster/startup/etcd_data.py)
       pids.json          the running processes, for operators and tests; nothing depends on it
       wal/  store/       the log and the keyspace, which have checks of their own
       store.*            a received snapshot that is about to replace store/ (storage/snapshot/replacement.py)
@@ -42,6 +43,7 @@ from typing import Any
 from cluster.config import bystanders
 from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
+from cluster.config.settings import ConfigError
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.startup import etcd_data, ownership
@@ -138,7 +140,9 @@ class DataDir:
             raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: expected a number, found {text[:40]!r}")
         return int(text)
 
-    def _claim(self) -> None:
+    def _inspect(self) -> tuple[dict[str, Any] | None, bool]:
+        """Check the directory and adopt its identity, without a write. Returns member.json, and whether a migration has
+        renamed it."""
         path = os.path.join(self.path, "member.json")
         migrating = _read_member(os.path.join(self.path, detection.MEMBER_MIGRATING))
         found = migrating or _read_member(path)
@@ -147,23 +151,31 @@ class DataDir:
                 self._check_empty(self.config)
             except OSError as error:
                 raise UnusableDataDir(Exit.USAGE, f"cannot use {error.filename}: {error.strerror}") from error
-            if self.config.initial_cluster_state == "existing":
-                from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
+            return None, False
+        if found["format"] != FORMAT:
+            raise UnusableDataDir(
+                Exit.USAGE, f"{path} has format {found['format']}; this version reads format {FORMAT}"
+            )
+        _check_no_second_restore(self.config)
+        self._adopt(found)
+        if "members" not in found and not migrating:
+            self._check_first_wal()
+        return found, bool(migrating)
 
-                try:
-                    self.config = join(self.config)
-                except CannotJoin as refused:
-                    raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
-                except NoResponse as timeout:
-                    raise UnusableDataDir(Exit.NO_RESPONSE, str(timeout)) from timeout
-        else:
-            if found["format"] != FORMAT:
-                raise UnusableDataDir(
-                    Exit.USAGE, f"{path} has format {found['format']}; this version reads format {FORMAT}"
-                )
-            self._adopt(found)
-            if "members" not in found and not migrating:
-                self._check_first_wal()
+    def _claim(self) -> None:
+        path = os.path.join(self.path, "member.json")
+        found, migrating = self._inspect()
+        if found is None and self.config.initial_cluster_state == "existing":
+            from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
+
+            try:
+                self.config = join(self.config)
+            except CannotJoin as refused:
+                raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
+            except NoResponse as timeout:
+                raise UnusableDataDir(Exit.NO_RESPONSE, str(timeout)) from timeout
+        with contextlib.suppress(OSError):  # renews it after a copy; a full disk must not prevent the start
+            etcd_data.write_receipt(self.config)
         ours = _member(self.config)
         is_recorded = found is not None and ours.items() <= found.items()
         if not is_recorded and not migrating:  # with a member.json, an older release would start on half-replaced data
@@ -220,24 +232,24 @@ class DataDir:
                 "this one and add it again with an empty directory, or restore a snapshot",
             )
 
-    def _check_empty(self, config: NodeConfig) -> None:
+    def _check_empty(self, config: NodeConfig, *, imports: bool = False) -> None:
         """A directory without member.json must be empty, except for bystanders. Otherwise it is a damaged data
-        directory, or something else."""
-        if os.path.exists(os.path.join(self.path, MEMBER_RESTORING)):
-            raise UnusableDataDir(
-                Exit.DAMAGED, f"a restore into {self.path} was interrupted: repeat `kvorum snapshot restore`"
-            )
-        if config.initial_cluster_error:  # member.json has vanished since the settings were read
+        directory, or something else. `imports`: it may have etcd's files."""
+        check_not_interrupted(self.path)
+        if config.initial_cluster_error and not imports:  # it seemed to have a member when the settings were read
             raise UnusableDataDir(Exit.USAGE, config.initial_cluster_error)
         wal_dir = Path(config.wal_dir)
-        unexpected, wal = sorted(content(config)), entries(wal_dir) - etcd_data.entries(wal_dir)
+        unexpected, wal = (
+            sorted(content(config) - etcd_data.entries(Path(self.path))),
+            entries(wal_dir) - etcd_data.entries(wal_dir),
+        )
         if "epoch" in unexpected and self._last_epoch() == 0:  # a crash between the two writes of _claim
             unexpected.remove("epoch")
         if {"epoch", "store", "wal", "peers.json"} & set(unexpected) or detection.segments(wal_dir):
             raise UnusableDataDir(
                 Exit.DAMAGED, f"{self.path} holds a member's data, but its member.json is missing: its owner is unknown"
             )
-        if reason := etcd_data.refusal(config):
+        if not imports and (reason := etcd_data.refusal(config)):
             raise UnusableDataDir(Exit.USAGE, reason)
         if wal:
             raise UnusableDataDir(
@@ -249,6 +261,54 @@ class DataDir:
                 f"{self.path} is not empty and is not a data directory: it contains {unexpected[0]!r}. Move that away "
                 "for the first start, or give another --data-dir",
             )
+
+
+def inspect(config: NodeConfig) -> NodeConfig:
+    """The settings with the identity that the directory records. Raises UnusableDataDir where a start would, but takes
+    no lock, contacts no peer and writes nothing."""
+    if due := due_import(config):
+        return due[1]
+    data = DataDir(config, -1)
+    data._inspect()
+    return data.config
+
+
+def due_import(config: NodeConfig) -> tuple[Path, NodeConfig] | None:
+    """If a start must first import what etcdutl has restored: the database, and the settings with the identity that
+    etcdutl wrote. Raises UnusableDataDir."""
+    path = config.data_dir
+    if any(os.path.exists(os.path.join(path, name)) for name in (detection.MEMBER, detection.MEMBER_MIGRATING)):
+        return None
+    try:
+        found = etcd_data.restored(path, config.wal_dir)
+        if found is None:
+            return None
+        if not os.path.exists(os.path.join(path, MEMBER_RESTORING)):
+            DataDir(config, -1)._check_empty(config, imports=True)
+        owner = etcd_data.owner(found, config)
+    except OSError as error:
+        raise UnusableDataDir(Exit.USAGE, f"cannot use {error.filename}: {error.strerror}") from error
+    except ConfigError as error:
+        raise UnusableDataDir(Exit.USAGE, f"cannot import the cluster that etcdutl restored: {error}") from error
+    if reason := ownership.mismatch_reason(owner, config):
+        raise UnusableDataDir(Exit.DAMAGED, f"{path} {reason}")
+    return found.database, ownership.with_recorded_identity(owner, config)._replace(name=owner.name)
+
+
+def check_not_interrupted(path: str, but: int | None = None) -> None:
+    """Raises UnusableDataDir if `path` has an incomplete restore, unless that is of the snapshot with the id `but`."""
+    found = _read_member(os.path.join(path, MEMBER_RESTORING))
+    if found is not None and int(str(found.get("snapshot_id", 0)), 16) != but:
+        raise UnusableDataDir(Exit.DAMAGED, f"a restore into {path} was interrupted: repeat `kvorum snapshot restore`")
+
+
+def _check_no_second_restore(config: NodeConfig) -> None:
+    try:
+        found = etcd_data.restored(config.data_dir, config.wal_dir)
+        if found and etcd_data.is_newer_than_member(found, config.data_dir):
+            raise UnusableDataDir(Exit.USAGE, etcd_data.second_restore_refusal(found, config))
+    except OSError as error:  # etcd's files may belong to another user
+        log.warn(f"etcd's files in {config.data_dir} are ignored: cannot read {error.filename}: {error.strerror}")
 
 
 def entries(directory: Path) -> set[str]:
@@ -290,6 +350,7 @@ def begin_restored(config: NodeConfig, snapshot_id: int) -> None:
     member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal)}
     replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
     replace_file(config.data_dir, "epoch", "0\n")
+    etcd_data.write_receipt(config)
 
 
 def restoring_wal_dir(path: str) -> Path | None:

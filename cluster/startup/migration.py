@@ -1,16 +1,19 @@
-"""The supervisor's side of a migration of the data directory: runs migration_main.py, with no timeout."""
+"""The supervisor's side of a migration or an import of the data directory: runs its process, with no timeout."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 
+from cluster.config.node import NodeConfig
 from cluster.runtime import log, systemd
 from cluster.runtime.exits import Exit, describe
 from cluster.runtime.process_manager import spawn
-from cluster.startup.data_dir import DataDir
+from cluster.runtime.run_dir import RunDir
+from cluster.startup.data_dir import DataDir, due_import
 from storage.migrations import detection
 
 NOTIFY_SECONDS = 1.0
@@ -32,10 +35,34 @@ def run(data: DataDir, node_json: str, environment: dict[str, str]) -> int | Non
     except OSError as error:
         log.error(f"cannot start the process that checks the format of {config.data_dir}: {error}")
         return 1  # retryable: the lock or the resource may become free
+    return _outcome(process, f"the migration of {config.data_dir}")
+
+
+def import_restored(config: NodeConfig, environment: Mapping[str, str]) -> int | None:
+    """Import what etcdutl has restored, if the directory has no member yet. It must not be locked. Returns like `run`.
+    Raises UnusableDataDir."""
+    if due_import(config) is None:
+        return None
+    logging = log.settings(config.log_level, config.log_format, config.log_outputs)
+    try:
+        run_dir = RunDir.create(environment, config.data_dir)
+        try:
+            node_json = os.path.join(run_dir.path, "node.json")
+            config.save(node_json)
+            process = spawn(["cluster.cli.restore_etcdutl", node_json], environment={**environment, **logging})
+            return _outcome(process, f"the import into {config.data_dir}")
+        finally:
+            run_dir.remove()
+    except OSError as error:
+        log.error(f"cannot start the import into {config.data_dir}: {error}")
+        return 1
+
+
+def _outcome(process: subprocess.Popen[bytes], what: str) -> int | None:
     if _wait(process):
         return 0
     if process.returncode and process.returncode not in list(Exit):
-        log.error(f"the migration of {config.data_dir} {describe(process.returncode)}. The next start tries again")
+        log.error(f"{what} {describe(process.returncode)}. The next start tries again")
         return 1
     return process.returncode or None
 
