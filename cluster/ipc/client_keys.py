@@ -26,6 +26,7 @@ from cluster.config import curve
 from cluster.config.curve import Curve
 from cluster.ipc import sockets
 from cluster.runtime import log
+from cluster.runtime.loaded_files import Loaded, Publisher
 from cluster.runtime.metrics import WatchMetrics
 from native.poller import Poller
 
@@ -34,19 +35,23 @@ _Stamp = tuple[int, ...]
 
 
 class ClientKeys:
-    """The keys in the directory of allowed keys.
+    """The cluster's own keys, and those in the directory of allowed keys.
 
+    Args:
+      publisher: reports to monitoring whether the files can be reloaded.
     Raises:
       OSError: the cluster's own keys or the directory can't be read.
     """
 
-    def __init__(self, config: Curve) -> None:
+    def __init__(self, config: Curve, publisher: Publisher | None = None) -> None:
+        self._secret_key, self._publisher = config.secret_key, publisher
         self.own = curve.ClusterKeys(config.secret_key)
         self._directory, self.is_node_key = config.allowed_keys, config.is_node_key
         self._known: dict[str, tuple[_Stamp, curve.KeyFile]] = {}  # by path
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
-        self._failures: list[str] = []
+        self.failures: dict[str, str] = {}
+        """For the cluster's key file and the directory: why the previous keys are in use, or ""."""
         self._allowed = self._read(self._scan())
         self.users = self._users()
         """The allowed keys, each with its user, or "". The cluster's own keys are included: the status pages of other
@@ -63,22 +68,19 @@ class ClientKeys:
         if self.own.pairs != pairs:
             accepted = " and ".join([z85.encode(pair.public).decode() for pair in self.own.pairs])
             log.info(f"the cluster's CURVE key has changed; clients can now use {accepted}")
-        failures = [self.own.failure] if self.own.failure else []
+        failures = {self._secret_key: self.own.failure, self._directory: ""}
         try:
             self._allowed = self._read(self._scan())
         except OSError as error:
-            failures.append(str(error))
-        for failure in failures:
-            if failure not in self._failures:
+            failures[self._directory] = str(error)
+        for path, failure in failures.items():
+            if failure and failure != self.failures.get(path):
                 log.warn(f"{failure}; until that is fixed, the previous keys stay in use")
-        self._failures = failures
+        self.failures = failures
+        if self._publisher:
+            self._publisher.publish([Loaded(path, error=failure) for path, failure in failures.items() if path])
         self.users = self._users()
         return self.users != users or self.own.pairs != pairs
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether previous keys are in use, because the cluster's key files or the directory are unusable."""
-        return bool(self._failures)
 
     def _users(self) -> dict[bytes, str]:
         return self._allowed | {pair.public: "" for pair in self.own.pairs}

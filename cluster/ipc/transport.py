@@ -25,6 +25,7 @@ from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.ipc.visible_revision import VisibleRevision
 from cluster.runtime import native_calls
+from cluster.runtime.loaded_files import Publisher
 from cluster.runtime.metrics import ApplyMetrics, WatchMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -268,7 +269,7 @@ class ApplyLink:
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
         batch_bytes_max = Limits(node.max_txn_ops, node.max_request_bytes).batch_bytes_max
-        keys = ClientKeys(node.curve) if node.curve else None
+        keys = ClientKeys(node.curve, Publisher(node.run_dir, "curve")) if node.curve else None
         curve = keys.own.current if keys else None
         self._clients = own.add(sockets.client_listener(urls, sockets.RESPONSES_MAX, batch_bytes_max, curve))
         self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None

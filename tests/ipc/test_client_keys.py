@@ -141,8 +141,9 @@ def test_the_clusters_keys_follow_its_files_and_survive_unusable_ones(directory:
         assert keys.refresh() == ((current, *upcoming) != before)
         assert keys.own.pairs == (current, *upcoming)
         assert keys.users == {pair.public: "" for pair in keys.own.pairs}
-        assert keys.is_stale == (content[0] is None or "damaged" in content)
-        seen.add((len(upcoming), keys.is_stale))
+        is_stale = any(keys.failures.values())
+        assert is_stale == (content[0] is None or "damaged" in content)
+        seen.add((len(upcoming), is_stale))
     assert len(seen) == 4
 
 
