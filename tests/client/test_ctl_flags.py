@@ -14,6 +14,7 @@ import click
 import pytest
 
 from kvorum.ctl import archives, kv, main, watch
+from kvorum.ctl.environment import unused
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
 from kvorum.undo import plan
@@ -235,3 +236,10 @@ def test_a_range_is_deleted_after_a_pause_at_a_terminal(
     monkeypatch.setattr(Stream, "isatty", lambda self: True)
     monkeypatch.setattr(kv, "time", SimpleNamespace(sleep=slept.append))
     assert (run(f"del a b {flags}")[1], slept) == ("2\n", pauses)
+
+
+def test_one_environment_serves_both_tools() -> None:
+    variables = dict.fromkeys(("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY", "KVORUMCTL_KEY", "ETCDCTL_TYPO"), "x")
+    assert len(list(unused(variables, ["endpoints"]))) == 5
+    warnings = unused(variables | {"KVORUMCTL_ENDPOINTS": "a:2381"}, ["endpoints"])
+    assert [warning.split()[0] for warning in warnings] == ["ETCDCTL_TYPO", "KVORUMCTL_KEY"]

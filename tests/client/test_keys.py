@@ -8,6 +8,7 @@ import pytest
 from zmq.auth import create_certificates, load_certificate
 
 import kvorum
+from kvorum.ctl.options import Settings
 from kvorum.keys import Curve, Keyring
 
 
@@ -44,3 +45,19 @@ def test_files_are_read_again_and_an_unusable_one_keeps_its_key(
             assert first.reread() == before
         path.write_text(text)
         assert first.reread() == second.current() == Curve.of(server, client) != before
+
+
+def test_kvorumctl_creates_clients_while_a_file_is_replaced(tmp_path: Path) -> None:
+    """As the backup agent does."""
+    old, new = (create_certificates(tmp_path, name) for name in ("old", "new"))
+    settings = Settings(["127.0.0.1:1"], 1.0, 1.0, "simple", False, "", "", *old, False)
+
+    def keys() -> Curve | None:
+        with settings.client(settings.endpoints[0]) as client:  # it connects at the first call
+            return client._keys.given
+
+    first = keys()
+    Path(old[0]).write_text("")
+    assert keys() == first == Curve.of(old[1], old[1])
+    Path(new[0]).rename(old[0])
+    assert keys() == Curve.of(new[1], old[1])
