@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 import urllib.error
 import urllib.request
@@ -17,6 +18,7 @@ from tests.bindings.driver import Connect, Handle
 from tests.bindings.programs import LANGUAGES
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.security.test_curve import CurveCluster
+from tests.system.security.test_curve_rotation import Rotating
 
 TOKEN_SECONDS = 2
 ADA = {"user": "ada", "password": "pässword"}
@@ -140,3 +142,27 @@ def test_one_file_can_hold_both_keys(connect: Connect, encrypted: CurveCluster, 
     """As the node key does."""
     keys = dict.fromkeys(("curve_server_key", "curve_client_key"), f"{encrypted.server}_secret")
     assert connect(language, encrypted.endpoints, **keys)("put", key=b"k", value=b"")["revision"] > 1
+
+
+@pytest.mark.soak
+def test_changed_key_files_are_read_again(connect: Connect, language: str, tmp_path: Path) -> None:
+    """Each restart of the node makes the client connect again. Its watch and its lease go on."""
+    with Rotating(tmp_path, 1) as cluster:
+        own = cluster.keys / "app.key_secret"
+        client = connect(language, cluster.endpoints, curve_server_key=str(cluster.server), curve_client_key=str(own))
+        watch, lease = client.create("watch", key=b"k"), client.create("lease", ttl=60)
+
+        def restart_and_put(count: int) -> None:
+            cluster.stop(0)
+            cluster.start(0)
+            client("put", key=b"k", value=b"", lease=lease["lease"])
+            assert [event["pair"]["version"] for event in watch.events(count)] == list(range(1, count + 1))
+
+        cluster.server.unlink()
+        own.write_text((cluster.keys / "new-app.key_secret").read_text()[:-20])
+        restart_and_put(1)
+        shutil.copy(cluster.keys / "new.key", cluster.server)
+        shutil.copy(cluster.keys / "new-app.key_secret", own)
+        shutil.copy(cluster.keys / "new.key_secret", cluster.file(0))
+        (cluster.allowed / "app.key").unlink()
+        restart_and_put(2)

@@ -1,6 +1,9 @@
 import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { curveKeyPair } from "zeromq";
 import { checkOptions, text } from "../arguments";
+
+const Z85_KEY = "[-0-9a-zA-Z.:+=^!/*?&<>()[\\]{}@%$#]{40}";
 
 /** Each key is the path of a certificate file. */
 export interface CurveOptions {
@@ -11,22 +14,56 @@ export interface CurveOptions {
 }
 
 /** Keys in Z85. */
-export interface CurveKeys {
+interface CurveKeys {
   serverKey: string;
   publicKey: string;
   secretKey: string;
 }
 
-export function loadCurveKeys(options: CurveOptions): CurveKeys {
+/** Returns the keys for a new connection. */
+export type CurveKeySource = () => CurveKeys;
+
+/** Throws if a file is unusable now. The files are read again for each connection, so keys can be rotated. */
+export function loadCurveKeys(options: CurveOptions): CurveKeySource {
   checkOptions(options, ["serverKey", "clientKey"]);
-  const serverKey = readKey(text("curve.serverKey", options.serverKey), "public");
-  if (options.clientKey === undefined) return { serverKey, ...curveKeyPair() };
-  const path = text("curve.clientKey", options.clientKey);
-  return { serverKey, publicKey: readKey(path, "public"), secretKey: readKey(path, "secret") };
+  const server = follow(text("curve.serverKey", options.serverKey), (key) => key("public"));
+  const pair =
+    options.clientKey === undefined
+      ? generatedPair()
+      : follow(text("curve.clientKey", options.clientKey), (key) => ({
+          publicKey: key("public"),
+          secretKey: key("secret"),
+        }));
+  return () => ({ serverKey: server(), ...pair() });
 }
 
-function readKey(path: string, kind: "public" | "secret"): string {
-  const key = new RegExp(`^\\s*${kind}-key\\s*=\\s*["']([^"'\\s]{40})["']`, "m").exec(readFileSync(path, "utf8"));
+function generatedPair(): () => Omit<CurveKeys, "serverKey"> {
+  const pair = curveKeyPair();
+  return () => pair;
+}
+
+type Kind = "public" | "secret";
+
+/** Returns a function that gives what `select` took from the file when that was last usable. */
+function follow<T>(path: string, select: (key: (kind: Kind) => string) => T): () => T {
+  const absolute = resolve(path); // the program may change its directory
+  const read = () => {
+    const content = readFileSync(absolute, "utf8");
+    return select((kind) => findKey(path, content, kind));
+  };
+  let last = read();
+  return () => {
+    try {
+      last = read();
+    } catch {
+      // The file is missing or half written while it is replaced. The next connection reads it again.
+    }
+    return last;
+  };
+}
+
+function findKey(path: string, content: string, kind: Kind): string {
+  const key = new RegExp(`^\\s*${kind}-key\\s*=\\s*["'](${Z85_KEY})["']`, "m").exec(content);
   if (!key) throw new TypeError(`${path} is not a CURVE certificate with a ${kind} key`);
   return key[1];
 }

@@ -5,7 +5,7 @@ import { Dealer } from "zeromq";
 import { Deadline } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import { formatAddress, type Target } from "./addresses";
-import type { CurveKeys } from "./curve";
+import type { CurveKeySource } from "./curve";
 import { PlainDealer } from "./plain-dealer";
 
 /** ZeroMQ cannot drop the calls that it has taken, so a slow link must not let it collect many. */
@@ -21,7 +21,7 @@ export interface Socket {
 export class Dialer {
   readonly #monitors = new Set<Promise<void>>();
 
-  constructor(private readonly curve: CurveKeys | undefined) {}
+  constructor(private readonly curve: CurveKeySource | undefined) {}
 
   /** Resolves once the ZMTP handshake has succeeded. The socket never reconnects. */
   async dial(target: Target, deadline: Deadline): Promise<Socket> {
@@ -60,7 +60,7 @@ export class Dialer {
   }
 
   #dealer({ ip }: Target): Dealer {
-    const { curve } = this;
+    const curve = this.curve?.();
     return new Dealer({
       reconnectInterval: -1,
       immediate: true,

@@ -3,7 +3,7 @@ import { ClosedError, hasText, Text } from "../errors";
 import type { Address } from "./addresses";
 import { Channel, type ChannelOptions } from "./channel";
 import { Cluster } from "./cluster";
-import type { CurveKeys } from "./curve";
+import type { CurveKeySource } from "./curve";
 import { Failover } from "./failover";
 import { Dialer } from "./socket";
 import { type WatchLink, WatchPorts } from "./watch-ports";
@@ -12,7 +12,7 @@ export interface TransportOptions extends ChannelOptions {
   seeds: Address[];
   discover: boolean;
   spread: boolean;
-  curve: CurveKeys | undefined;
+  curve: CurveKeySource | undefined;
 }
 
 export class Transport {

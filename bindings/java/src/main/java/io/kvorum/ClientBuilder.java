@@ -73,7 +73,7 @@ public final class ClientBuilder {
 
     /** Encrypts with CURVE, given the cluster's {@code NAME.key} and the client's {@code NAME.key_secret}. */
     public ClientBuilder curve(Path serverKey, Path clientKey) {
-        curve = CurveKeys.load(Objects.requireNonNull(serverKey, "serverKey"),
+        curve = new CurveKeys(Objects.requireNonNull(serverKey, "serverKey"),
                 Objects.requireNonNull(clientKey, "clientKey"));
         return this;
     }

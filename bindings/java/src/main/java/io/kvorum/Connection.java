@@ -91,8 +91,9 @@ final class Connection {
             socket.setIPv6(host instanceof Inet6Address);
             if (curve != null) {
                 socket.setCurveServerKey(curve.server());
-                socket.setCurvePublicKey(curve.publicKey());
-                socket.setCurveSecretKey(curve.secretKey());
+                CurveKeys.Pair own = curve.client();
+                socket.setCurvePublicKey(own.publicKey());
+                socket.setCurveSecretKey(own.secretKey());
             }
             socket.base().setEventHook(event -> loop.execute(() -> monitor(event.event)), ZMQ.EVENT_ALL);
             key = socket.getFD().register(loop.selector, SelectionKey.OP_READ);

@@ -5,27 +5,70 @@ import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.zeromq.ZMQ;
 
-/** The cluster's public key and the client's key pair. */
-record CurveKeys(byte[] server, byte[] publicKey, byte[] secretKey) {
+/**
+ * The cluster's public key and the client's key pair, from the files that {@code kvorum keygen} writes. The files are
+ * read again for each connection, so keys can be rotated. One that is missing or half written keeps its last key.
+ */
+final class CurveKeys {
     private static final String Z85_KEY = "[0-9a-zA-Z.\\-:+=^!/*?&<>()\\[\\]{}@%$#]{40}";
 
-    /** Reads the files that {@code kvorum keygen} writes. */
-    static CurveKeys load(Path serverKey, Path clientKey) {
-        return new CurveKeys(read(serverKey, "public-key"), read(clientKey, "public-key"),
-                read(clientKey, "secret-key"));
+    record Pair(byte[] publicKey, byte[] secretKey) { }
+
+    private final Path serverFile;
+    private final Path clientFile;
+    private byte[] server;
+    private Pair client;
+
+    /** Throws if a file is unusable now. */
+    CurveKeys(Path serverFile, Path clientFile) {
+        this.serverFile = serverFile;
+        this.clientFile = clientFile;
+        server = readPublic(serverFile);
+        client = readPair(clientFile);
     }
 
-    private static byte[] read(Path file, String field) {
-        String text;
+    synchronized byte[] server() {
+        server = reread(serverFile, CurveKeys::readPublic, server);
+        return server;
+    }
+
+    synchronized Pair client() {
+        client = reread(clientFile, CurveKeys::readPair, client);
+        return client;
+    }
+
+    private static <T> T reread(Path file, Function<Path, T> read, T last) {
         try {
-            text = Files.readString(file, StandardCharsets.ISO_8859_1);
+            return read.apply(file);
+        } catch (UncheckedIOException | IllegalArgumentException e) {
+            Loop.LOG.log(System.Logger.Level.DEBUG, "the previous CURVE key stays in use", e);
+            return last;
+        }
+    }
+
+    private static byte[] readPublic(Path file) {
+        return find(file, read(file), "public-key");
+    }
+
+    private static Pair readPair(Path file) {
+        String text = read(file);
+        return new Pair(find(file, text, "public-key"), find(file, text, "secret-key"));
+    }
+
+    private static String read(Path file) {
+        try {
+            return Files.readString(file, StandardCharsets.ISO_8859_1);
         } catch (IOException e) {
             throw new UncheckedIOException("cannot read the CURVE key " + file, e);
         }
+    }
+
+    private static byte[] find(Path file, String text, String field) {
         Matcher line = Pattern.compile("(?m)^\\s*" + field + "\\s*=\\s*[\"']?(" + Z85_KEY + ")[\"']?\\s*$")
                 .matcher(text);
         if (!line.find()) {
