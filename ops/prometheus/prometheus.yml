@@ -13,8 +13,14 @@ rule_files:
 scrape_configs:
   - job_name: kvorum-etcd
     static_configs:
-      # The metrics port of each member. Its client port (2379) has the same page, as with etcd.
-      - targets: ["10.0.0.1:2384", "10.0.0.2:2384", "10.0.0.3:2384"]
+      # The client port of each member, as with etcd. The metrics port (2384), if it is open, has the same page.
+      - targets: ["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]
+    # For members with TLS. The user prometheus must be able to read the key.
+    # scheme: https
+    # tls_config:
+    #   ca_file: /etc/prometheus/clients-ca.pem
+    #   cert_file: /etc/prometheus/prometheus.pem
+    #   key_file: /etc/prometheus/prometheus.key
 
   # The agents of continuous backup. This job's name must not contain "kvorum", or they would be taken for members.
   - job_name: continuous-backup

@@ -1,7 +1,7 @@
 # Recording rules and alerts for kvorum. docs/monitoring.md has a section for each alert: what it means, and what to do.
 #
 # Severity "critical": requests fail or return wrong data, so page someone. "warning": handle it during working hours.
-# `without (instance)` aggregates over the members of a cluster.
+# `without (instance, member)` aggregates over the members of a cluster. A target may have its member's name in `member`.
 #
 # runbook_url is a path in kvorum's repository. To make it a working link, prefix it with the URL of your copy:
 #
@@ -47,14 +47,14 @@ groups:
       # or if it has never run, it counts as 0 for as long as it is a target.
       - record: job:kvorum_backup_restorable:age_seconds
         expr: |
-          time() - max without (instance) (
+          time() - max without (instance, member) (
             last_over_time(kvorum_backup_restorable_timestamp_seconds[1d]) or 0 * up{cluster_job=~".*kvorum.*"}
           )
 
   - name: kvorum
     rules:
       - alert: KvorumMajorityDown
-        expr: sum without (instance) (up{job=~".*kvorum.*"}) < (count without (instance) (up{job=~".*kvorum.*"}) + 1) / 2
+        expr: sum without (instance, member) (up{job=~".*kvorum.*"}) < (count without (instance, member) (up{job=~".*kvorum.*"}) + 1) / 2
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -62,7 +62,7 @@ groups:
           runbook_url: docs/monitoring.md#kvorummajoritydown
 
       - alert: KvorumNoLeader
-        expr: max without (instance) (etcd_server_has_leader{job=~".*kvorum.*"}) == 0
+        expr: max without (instance, member) (etcd_server_has_leader{job=~".*kvorum.*"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -70,14 +70,14 @@ groups:
           runbook_url: docs/monitoring.md#kvorumnoleader
 
       - alert: KvorumCorrupt
-        expr: max without (instance) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="CORRUPT"}) == 1
+        expr: max without (instance, member) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="CORRUPT"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "Cluster {{ $labels.job }}: the data of member {{ $labels.server_id }} differs from the majority's"
           runbook_url: docs/monitoring.md#kvorumcorrupt
 
       - alert: KvorumNoSpace
-        expr: max without (instance) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="NOSPACE"}) == 1
+        expr: max without (instance, member) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "Cluster {{ $labels.job }}: member {{ $labels.server_id }} is out of space, so writes are refused"
@@ -136,8 +136,8 @@ groups:
 
       - alert: KvorumMemberBehind
         expr: |
-          (max without (instance) (etcd_server_proposals_committed_total{job=~".*kvorum.*"}))
-            - ignoring (instance) group_right () etcd_server_proposals_applied_total{job=~".*kvorum.*"} > 5000
+          (max without (instance, member) (etcd_server_proposals_committed_total{job=~".*kvorum.*"}))
+            - ignoring (instance, member) group_right () etcd_server_proposals_applied_total{job=~".*kvorum.*"} > 5000
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -152,7 +152,7 @@ groups:
           runbook_url: docs/monitoring.md#kvorumprocessrestarts
 
       - alert: KvorumManyElections
-        expr: max without (instance) (increase(etcd_server_leader_changes_seen_total{job=~".*kvorum.*"}[15m])) >= 4
+        expr: max without (instance, member) (increase(etcd_server_leader_changes_seen_total{job=~".*kvorum.*"}[15m])) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -263,7 +263,7 @@ groups:
           runbook_url: docs/monitoring.md#kvorumbackupfailing
 
       - alert: KvorumBackupConflict
-        expr: max without (instance) (kvorum_backup_conflicting_histories) > 0
+        expr: max without (instance, member) (kvorum_backup_conflicting_histories) > 0
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ or $labels.cluster_job $labels.job }}: another cluster has written to its archive, so a restore needs a choice"

@@ -1,0 +1,191 @@
+"""The files of a monitoring host: Debian's Prometheus, and the provisioning of a Grafana. Pure.
+
+prometheus.yml belongs to the operator. It gains one line for the rules and one for each job, and keeps everything else,
+with its comments. What changes later, the targets and the certificates, is in files of its own that those lines name.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import yaml
+
+PACKAGES = ("prometheus",)
+READS = "/etc/prometheus/prometheus.yml"
+CHECK = ("promtool", "check", "config", READS)
+PROMETHEUS, GRAFANA = "prometheus", "grafana-server"
+"""The services."""
+DIRECTORY = "/etc/prometheus/kvorum"
+DASHBOARDS = "/var/lib/grafana/dashboards/kvorum"
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+
+
+class MonitoringError(ValueError):
+    """The host cannot be set up; the text says why."""
+
+
+@dataclass(frozen=True)
+class Monitored:
+    """A cluster. `members` and `backup_agents` map names to the HOST:PORT of their metrics. Without `ca`, the members
+    are scraped without TLS. `certificate` must name no hosts."""
+
+    name: str
+    members: Mapping[str, str]
+    backup_agents: Mapping[str, str]
+    ca: bytes
+    certificate: bytes
+    key: bytes = field(repr=False)
+    rules: str = field(repr=False)
+    dashboards: Mapping[str, str] = field(repr=False)
+
+
+@dataclass(frozen=True)
+class MonitoringHost:
+    """The text of READS, or None if it is missing, and whether the service GRAFANA is installed."""
+
+    prometheus_yml: str | None
+    grafana: bool
+
+
+@dataclass(frozen=True)
+class File:
+    """Its directories need mode 0755. `service` must be reloaded or restarted if it changes; "" for none."""
+
+    path: str
+    content: bytes = field(repr=False)
+    mode: int = 0o644
+    owner: str = "root"
+    group: str = "root"
+    service: str = PROMETHEUS
+    secret: bool = False
+
+
+@dataclass(frozen=True)
+class Setup:
+    """The files in the order of writing: none names a later one, so an interruption leaves a valid configuration."""
+
+    files: tuple[File, ...]
+
+
+def files(cluster: Monitored, host: MonitoringHost) -> Setup:
+    """Raises MonitoringError."""
+    if not _NAME.fullmatch(cluster.name):
+        raise MonitoringError(f"the cluster's name {cluster.name!r} may have only letters, digits, '.', '_' and '-'")
+    return Setup((*_prometheus(cluster, host.prometheus_yml or ""), *_grafana(cluster, GRAFANA * host.grafana)))
+
+
+def _prometheus(cluster: Monitored, settings: str) -> list[File]:
+    # The rules and dashboards take every job with "kvorum" in its name for members, and etcd's every one with "etcd".
+    job = f"kvorum-etcd-{cluster.name}"
+    backup_job = "continuous-backup-" + cluster.name.replace("kvorum", "Kvorum").replace("etcd", "Etcd")
+    own, rules = f"{DIRECTORY}/clusters/{cluster.name}", f"{DIRECTORY}/rules.yml"
+    members = [{"targets": [address], "labels": {"member": name}} for name, address in sorted(cluster.members.items())]
+    agents = [{"targets": [one], "labels": {"cluster_job": job}} for one in sorted(cluster.backup_agents.values())]
+    found = [File(rules, cluster.rules.encode()), _json(f"{own}/members.json", members)]
+    found.append(_json(f"{own}/backup-agents.json", agents))
+
+    plain = _job(job, f"{own}/members.json")
+    tls = {"ca_file": f"{own}/ca.pem", "cert_file": f"{own}/client.pem", "key_file": f"{own}/client.key"}
+    with_ca = plain | {"scheme": "https", "tls_config": {"ca_file": tls["ca_file"]}}
+    wanted, mutual = plain, with_ca | {"tls_config": tls}
+    if cluster.ca:
+        wanted = with_ca
+        found.append(File(tls["ca_file"], cluster.ca))
+    if cluster.ca and cluster.certificate:
+        wanted = mutual
+        found.append(File(tls["key_file"], cluster.key, 0o640, group="prometheus", secret=True))
+        found.append(File(tls["cert_file"], cluster.certificate))
+
+    for earlier in (plain, with_ca, mutual):
+        settings = settings.replace(json.dumps(earlier), json.dumps(wanted))
+    settings = _with_item(settings, "rule_files", rules)
+    settings = _with_item(settings, "scrape_configs", _job(backup_job, f"{own}/backup-agents.json"))
+    settings = _with_item(settings, "scrape_configs", wanted)
+    # An operator's file may hold passwords, so other users get no access to it.
+    return [*found, File(READS, settings.encode(), 0o640, group="prometheus", secret=True)]
+
+
+def _job(name: str, targets: str) -> dict[str, object]:
+    """The rules need several samples in two minutes, whatever the global interval is."""
+    return {"job_name": name, "scrape_interval": "15s", "file_sd_configs": [{"files": [targets]}]}
+
+
+def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
+    """The YAML `text` with `item` first in the list `key`, unless that has it, or a job of its name."""
+    before = _parsed(text)
+    items = before.get(key) or []
+    if not isinstance(items, list):
+        raise MonitoringError(f"{READS}: {key} is not a list")
+    names = [one.get("job_name") if isinstance(one, dict) else one for one in items]
+    if (item["job_name"] if isinstance(item, dict) else item) in names:
+        return text
+    changed = _inserted(text, key, json.dumps(item))
+    try:
+        is_right = _parsed(changed) == before | {key: [item, *items]}
+    except MonitoringError:
+        is_right = False
+    if not is_right:
+        raise MonitoringError(f"{READS} has a form that cannot be edited safely: add {json.dumps(item)} to its {key}")
+    return changed
+
+
+def _inserted(text: str, key: str, item: str) -> str:
+    root, newline = yaml.compose(text, yaml.SafeLoader), "\r\n" if "\r\n" in text else "\n"
+    entries = root.value if isinstance(root, yaml.MappingNode) else []
+    name, value = next((entry for entry in entries if entry[0].value == key), (None, None))
+    if value is None and isinstance(root, yaml.MappingNode) and root.flow_style:
+        at = text.index("{", root.start_mark.index) + 1
+        return f'{text[:at]}"{key}": [{item}]{", " * bool(entries)}{text[at:]}'
+    if name is None or value is None:
+        indent = " " * (entries[0][0].start_mark.column if entries else 0)
+        gap = newline if text and not text.endswith("\n") else ""
+        return f"{text}{gap}{indent}{key}:{newline}{indent}  - {item}{newline}"
+    at = value.start_mark.index
+    if isinstance(value, yaml.SequenceNode) and not value.flow_style:
+        return f"{text[:at]}- {item}{newline}{' ' * value.start_mark.column}{text[at:]}"
+    if isinstance(value, yaml.SequenceNode):
+        return f"{text[: at + 1]}{item}{', ' * bool(value.value)}{text[at + 1 :]}"
+    if value.value:  # an explicit null
+        return f"{text[:at]}[{item}]{text[value.end_mark.index :]}"
+    indent = " " * (name.start_mark.column + 2)  # as in Debian's file, whose commented examples then fit below it
+    return f"{text[:at]}{newline}{indent}- {item}{text[at:]}"
+
+
+def _parsed(text: str) -> dict[str, Any]:
+    try:
+        found = yaml.safe_load(text)
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)  # the error's own text quotes the file
+        raise MonitoringError(f"{READS} is not valid YAML{f' in line {mark.line + 1}' if mark else ''}") from None
+    if not isinstance(found, dict | None):
+        raise MonitoringError(f"{READS} is not a configuration of Prometheus")
+    return found or {}
+
+
+def _grafana(cluster: Monitored, service: str) -> list[File]:
+    """They are also written for a Grafana that is installed later. The data source is not the default, because Grafana
+    refuses to start with two."""
+    source = {"name": "kvorum", "type": "prometheus", "access": "proxy", "url": "http://127.0.0.1:9090"}
+    sources = {"apiVersion": 1, "datasources": [source | {"jsonData": {"timeInterval": "15s"}}]}
+    provider = {"name": "kvorum", "folder": "kvorum", "type": "file", "options": {"path": DASHBOARDS}}
+    provisioned = {
+        "datasources/kvorum-prometheus": sources,
+        "dashboards/kvorum": {"apiVersion": 1, "providers": [provider]},
+    }
+    dashboards = sorted(cluster.dashboards.items())
+    return [
+        *(File(f"{DASHBOARDS}/{name}", text.encode(), service="") for name, text in dashboards),  # Grafana polls them
+        *(
+            File(f"/etc/grafana/provisioning/{name}.yaml", yaml.safe_dump(content).encode(), service=service)
+            for name, content in provisioned.items()
+        ),
+    ]
+
+
+def _json(path: str, content: object) -> File:
+    return File(path, f"{json.dumps(content, indent=1)}\n".encode())
