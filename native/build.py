@@ -25,7 +25,7 @@ TLS_SOURCES = ("tls_files.c", "tls_periods.c", "tls_trust.c")
 ZMTP_SOURCES = (
     *TLS_SOURCES,
     *("zmtp.c", "zmtp_chunks.c", "zmtp_curve.c", "zmtp_dial.c", "zmtp_handshake.c", "zmtp_heartbeat.c"),
-    *("zmtp_origin.c", "zmtp_passing.c", "zmtp_queue.c", "zmtp_read.c", "zmtp_tls.c", "zmtp_write.c"),
+    *("zmtp_http.c", "zmtp_origin.c", "zmtp_passing.c", "zmtp_queue.c", "zmtp_read.c", "zmtp_tls.c", "zmtp_write.c"),
 )
 EDGE_SOURCES = (*sorted(path.name for path in HERE.glob("src/edge/edge*.c")), *TLS_SOURCES)
 FLAGS = ["-std=gnu11", "-O2", "-g", "-fwrapv", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-pthread"]

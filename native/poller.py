@@ -170,6 +170,11 @@ class Poller:
         """End all connections of the client with this public key."""
         lib.poller_disconnect_key(self._poller, source, key)
 
+    def serve_version(self, source: int, json: bytes) -> None:
+        """Make a Router respond to HTTP's GET /version with this body."""
+        if lib.poller_serve_version(self._poller, source, json):
+            raise MemoryError
+
     def advise(self, source: int, text: bytes, *, counted: bool) -> None:
         """Make a Router with CURVE fail the first request of a client without CURVE with this text. The client's
         messages are still never reported. `counted`: such a client counts in `refusals`."""

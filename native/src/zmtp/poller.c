@@ -158,6 +158,10 @@ void poller_disconnect_key(struct poller *p, int source, const unsigned char *ke
     zmtp_disconnect_key(p->sources[source].zmtp, key);
 }
 
+int poller_serve_version(struct poller *p, int source, const char *json) {
+    return zmtp_serve_version(p->sources[source].zmtp, json);
+}
+
 int poller_advise(struct poller *p, int source, const char *text, int counted) {
     return zmtp_advise(p->sources[source].zmtp, text, counted);
 }

@@ -57,6 +57,7 @@ int poller_curve(struct poller *p, int source, const unsigned char *secret);
 int poller_allow(struct poller *p, int source, const unsigned char *keys, uint32_t count);
 int poller_rekey(struct poller *p, int source, const unsigned char *secrets, uint32_t count);
 void poller_disconnect_key(struct poller *p, int source, const unsigned char *key);
+int poller_serve_version(struct poller *p, int source, const char *json);
 int poller_advise(struct poller *p, int source, const char *text, int counted);
 const void *poller_client_key(struct poller *p, int source, const char *name, size_t name_size);
 uint32_t poller_connections(struct poller *p, int source);

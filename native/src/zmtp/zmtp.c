@@ -393,6 +393,7 @@ void zmtp_free(struct zmtp *z) {
     close(z->epoll);
     queue_clear(&z->waiting);
     free(z->advice);
+    free(z->version);
     free(z->slots);
     free(z->spare);
     free(z);

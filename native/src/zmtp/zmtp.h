@@ -92,6 +92,9 @@ void zmtp_disconnect_key(struct zmtp *z, const unsigned char *key);
  * none of its messages, and it ends like any unfinished handshake. `counted`: it also counts as a refusal. The text is
  * copied. Returns 0, or -1 with errno. */
 int zmtp_advise(struct zmtp *z, const char *text, bool counted);
+/* Let a ROUTER respond to HTTP's GET /version with this short text, as etcd's peer port does, behind the same TLS. Its
+ * greeting then waits for the caller's first byte. The text is copied. Returns 0, or -1 with errno. */
+int zmtp_serve_version(struct zmtp *z, const char *json);
 /* The public key of the connection `name`. NULL: it is gone, or has none. */
 const void *zmtp_client_key(const struct zmtp *z, const void *name, size_t name_size);
 /* How many connections a ROUTER has, with those whose handshake is unfinished. Open local ones don't count. */

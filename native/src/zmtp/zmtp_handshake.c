@@ -26,6 +26,11 @@ static void send_greeting(struct zmtp *z, struct connection *c) {
     zmtp_push(z, c, &all, 1, false);
 }
 
+static void begin_greeting(struct zmtp *z, struct connection *c) {
+    c->owes_greeting = z->version != NULL;
+    if (!c->owes_greeting) send_greeting(z, c);
+}
+
 static void send_mechanism(struct zmtp *z, struct connection *c) {
     struct iovec rest = {(void *)((c->curve ? curve_greeting : greeting) + MECHANISM_AT), GREETING_BYTES - MECHANISM_AT};
     zmtp_push(z, c, &rest, 1, false);
@@ -39,7 +44,7 @@ void zmtp_refuse_tls(struct zmtp *z, const struct connection *c) {
 
 static void accept_peer(struct zmtp *z, struct connection *c) {
     c->secure = true;
-    send_greeting(z, c);
+    begin_greeting(z, c);
 }
 
 static void refuse_origin(struct zmtp *z, struct connection *c, bool is_known) {
@@ -96,13 +101,18 @@ void zmtp_begin_handshake(struct zmtp *z, struct connection *c) {
     else if (z->tls && !c->plain)
         begin_tls(z, c);
     else
-        send_greeting(z, c);
+        begin_greeting(z, c);
 }
 
 /* The second half of a greeting does not matter. */
 bool zmtp_greet(struct zmtp *z, struct connection *c) {
     const unsigned char *g = c->in + c->from;
     size_t have = c->to - c->from;
+    if (have > 0 && c->owes_greeting) {
+        if (g[0] >= 'A' && g[0] <= 'Z') return zmtp_read_http(z, c);
+        c->owes_greeting = false;
+        send_greeting(z, c);
+    }
     if (have > 0 && g[0] == TLS_HANDSHAKE) zmtp_refuse(z, c, "it uses TLS, but this side does not");
     if ((have > 0 && g[0] != 0xff) || (have > 9 && !(g[9] & 1)) || (have > 10 && g[10] < 3)) return false;
     if (have < GREETING_BYTES) return true;

@@ -2,6 +2,7 @@
  *
  *   zmtp.c            the socket: accepting, connecting, when to do what
  *   zmtp_handshake.c  from a new connection to an open one: TLS, greeting, CURVE, READY
+ *   zmtp_http.c       responds to a caller that speaks HTTP instead
  *   zmtp_read.c       finds messages in what arrives, and gives them to the owner
  *   zmtp_write.c      sends messages, and queues what the kernel does not take
  *   zmtp_chunks.c     sends large messages in chunks
@@ -47,6 +48,7 @@ struct connection {
     int fd;
     uint32_t slot, serial; /* its name */
     bool greeted, open, writable_wanted;
+    bool owes_greeting; /* it may speak HTTP */
     bool is_attached;  /* see zmtp_attach; another process may still have a descriptor of it */
     bool room_wanted;  /* its full queue has refused a message */
     bool write_failed; /* nothing more is sent */
@@ -118,6 +120,7 @@ struct zmtp {
     struct curve_keys *curve; /* NULL: clients need none */
     char *advice;             /* for clients without CURVE; NULL: their handshake fails */
     bool advice_is_counted;
+    char *version; /* see zmtp_serve_version; NULL: no HTTP */
     uint64_t refusals;
     bool refused;         /* there is a new `refusal` */
     char refusal[ZMTP_REASON_BYTES + INET6_ADDRSTRLEN + 2];
@@ -151,6 +154,10 @@ void zmtp_send_advice(struct zmtp *z, struct connection *c, const unsigned char 
 void zmtp_refuse_key(struct zmtp *z, const struct connection *c, const unsigned char *key);
 /* Keep why TLS has just failed. */
 void zmtp_refuse_tls(struct zmtp *z, const struct connection *c);
+
+/* zmtp_http.c */
+/* Respond to the request, if its head is complete. False: the connection must end. */
+bool zmtp_read_http(struct zmtp *z, struct connection *c);
 
 /* zmtp_read.c */
 void zmtp_read(struct zmtp *z, struct connection *c);
