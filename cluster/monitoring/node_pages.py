@@ -68,6 +68,8 @@ class NodePages:
                 return crash_loops.read(self._config.run_dir)
             case pages.LeaderQuery():
                 return self._has_leader()
+            case pages.UnpublishedQuery():
+                return self._checks.is_unpublished()
             case pages.ReadQuery(serializable):
                 return self._call_node().read(serializable, deadline)
             case pages.VersionQuery():
