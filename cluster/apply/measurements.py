@@ -17,8 +17,8 @@ import time
 from collections.abc import Iterator
 from functools import cached_property
 
+from cluster.apply.setup_facts import SetupFacts
 from cluster.config.node import NodeConfig
-from cluster.config.validity import certificate_dates
 from cluster.runtime import log, native_calls
 from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
@@ -39,6 +39,7 @@ _FAILURES = (
 class Measurements:
     def __init__(self, config: NodeConfig, keyspace: Keyspace) -> None:
         self._config, self._keyspace = config, keyspace
+        self._setup = SetupFacts(config)
 
     def read(self) -> list[pb.Metric]:
         return [pb.Metric(name=name, value=value) for name, value in self._all()]
@@ -51,7 +52,7 @@ class Measurements:
         yield from self._from_processes()
         for directory, path in (("data", self._config.data_dir), ("wal", self._config.wal_dir)):
             yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(free_bytes(path))
-        yield from self._from_certificates()
+        yield from self._setup.read()
 
     @cached_property
     def _metric_sets(self) -> list[tuple[str, MetricSet, list[SeriesSpec]]]:
@@ -94,8 +95,3 @@ class Measurements:
         found = [usage_of(pid) for pid in pids]
         yield "process_resident_memory_bytes", sum(each["memory"] for each in found)
         yield "process_cpu_seconds_total", sum(each["cpu"] + each["ended_cpu"] for each in found)
-
-    def _from_certificates(self) -> Iterator[tuple[str, float]]:
-        for path, begins, ends in certificate_dates(self._config):
-            yield f'kvorum_certificate_begins_seconds{{file="{path}"}}', begins
-            yield f'kvorum_certificate_ends_seconds{{file="{path}"}}', ends

@@ -37,6 +37,7 @@ from cluster.replica.peer_versions import PeerVersions
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_own_ticket, is_snapshot_call
 from cluster.runtime import log
 from cluster.runtime.metrics import RaftMetrics
+from cluster.startup.tls_watch import TlsWatch
 from storage.log.configuration import decode
 
 PING_SECONDS = 5.0
@@ -120,6 +121,7 @@ class RaftLink:
         self._ping_at = 0.0
         self._clock, self._shared_clock = ClusterClock(node.member_id), SharedClock(node.run_dir)
         self._own_offset = 0  # of this machine's wall clock at the last round of pings
+        self._tls_watch = TlsWatch.for_raft(node)
         self._raft_type = RAFT  # the type with which the core's messages are sent
         self.connect({member.id: ",".join(member.peer_urls) for member in node.peers}, {})
 
@@ -205,6 +207,7 @@ class RaftLink:
         if self._ticker.due():
             self._log_connection_failures()
             self._switch_addresses()
+            self._tls_watch.check()
             self._ping()
             self._publish_clock()
             self._report_bytes()

@@ -50,6 +50,11 @@ class JwtTokens:
             raise ValueError(f"{options.public} is not the public key of {options.private}")
 
     @property
+    def verification_key(self) -> Any:
+        """The key that verifies tokens; None without tokens."""
+        return self._public
+
+    @property
     def signs(self) -> bool:
         return self._private is not None
 
