@@ -171,7 +171,7 @@ def test_the_next_start_repeats_an_interrupted_import(data, tmp_path, points):
     resolve({"data-dir": str(data)}).save(str(tmp_path / "node.json"))
     for point in points:
         command = [sys.executable, "-m", "cluster.cli.restore_etcdutl", tmp_path / "node.json"]
-        env = environment(KVORUM_FAILPOINT=f"{point}:kill")
+        env = environment(KVORUM_FAILPOINT=f"{point}:panic")
         assert subprocess.run(command, env=env, cwd=ROOT, timeout=60, check=False).returncode == -signal.SIGKILL
     with Cluster(tmp_path / "cluster", 1, {"data-dir": str(data)}) as cluster:
         assert cluster.request(0, Method.RANGE, pb.RangeRequest(key=b"\0", range_end=b"\0")).count == 20
