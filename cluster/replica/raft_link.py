@@ -35,6 +35,7 @@ from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_own_ticket, is_snapshot_call
+from cluster.replica.version_page import VersionPage
 from cluster.runtime import log
 from cluster.runtime.metrics import RaftMetrics
 from cluster.startup.tls_watch import TlsWatch
@@ -104,6 +105,7 @@ class RaftLink:
             if node.listen_peers
             else sockets.local_listener(node.ipc("no-peers"))  # a placeholder that nothing connects to
         )
+        self._version_page = VersionPage(own.poller, self._listener, node.run_dir)
         self._apply = own.add(sockets.local_listener(node.ipc("raft")))
         self._peers: dict[int, _Peer] = {}
         self._removed: dict[int, str] = {}  # addresses of removed members
@@ -208,6 +210,7 @@ class RaftLink:
             self._log_connection_failures()
             self._switch_addresses()
             self._tls_watch.check()
+            self._version_page.tick()
             self._ping()
             self._publish_clock()
             self._report_bytes()

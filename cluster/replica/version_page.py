@@ -1,0 +1,32 @@
+"""Keeps the response to GET /version at the peer port current. Runbooks for etcd test the peer network with it."""
+
+from __future__ import annotations
+
+import os
+import time
+
+from cluster import version
+from cluster.runtime.metrics import ApplyMetrics, metrics_directory
+from native.poller import Poller
+
+REFRESH_SECONDS = 1.0
+
+
+class VersionPage:
+    """`listener` is the peer port's socket in `poller`. Only apply knows the cluster version, and publishes it in its
+    metrics."""
+
+    def __init__(self, poller: Poller, listener: int, run_dir: str) -> None:
+        self._poller, self._listener = poller, listener
+        self._metrics, self._path = ApplyMetrics(), os.path.join(metrics_directory(run_dir), "apply")
+        self._known, self._due = "", 0.0
+        poller.serve_version(listener, version.page(""))
+
+    def tick(self) -> None:
+        now = time.monotonic()
+        if self._known and now < self._due:
+            return
+        self._due, found = now + REFRESH_SECONDS, self._metrics.cluster_version(self._path)
+        if found not in ("", self._known):
+            self._known = found
+            self._poller.serve_version(self._listener, version.page(found))
