@@ -140,7 +140,7 @@ class _Check:
             if hosts and not any(_covers(chain, host) for host in hosts):
                 self.errors.append(f"{peers.certificate} is not valid for {' or '.join(hosts)}, this member's address")
         outgoing = peers._replace(certificate=peers.client_certificate, key=peers.client_key)
-        if outgoing.certificate not in ("", peers.certificate):
+        if outgoing.certificate and outgoing != peers:
             self._loads(outgoing)
 
     def _loads(self, tls: Tls | PeerTls) -> bool:

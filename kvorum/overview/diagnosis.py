@@ -249,9 +249,10 @@ def _settings(survey: Survey) -> Iterator[Problem]:
 
 
 def _learners(survey: Survey) -> Iterator[Problem]:
-    """A learner that is behind or silent is reported as such."""
+    """A learner that is behind or silent is reported as such, and one that is still starting is not due."""
     for one, status in survey.answering:
-        if one.is_learner and status.leader and lag(status, survey) <= LAG_MAX:
+        is_ready = status.leader and one.metrics.get("kvorum_member_published")
+        if one.is_learner and is_ready and lag(status, survey) <= LAG_MAX:
             remedy = f"Run `kvorumctl member promote {one.id:x}`, or `kvorumctl member remove {one.id:x}`."
             yield Problem(one.name, "It has caught up, but is still a learner, so it does not vote.", remedy)
 

@@ -8,9 +8,10 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
-import trustme
-
 from cluster.apply.measurements import Measurements
+from cluster.config import node
+from cluster.runtime import loaded_files
+from cluster.runtime.loaded_files import Loaded
 from cluster.runtime.metrics import ApplyMetrics, GatewayMetrics, RaftMetrics, metric_sets
 
 
@@ -29,16 +30,9 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     raft.wal_fsync_seconds.observe(0.004)
     gateway.calls.add(3)
     (tmp_path / "pids.json").write_text(json.dumps({"apply": os.getpid(), "watch": 0, "run_dir": str(tmp_path)}))
-    certificate = tmp_path / "server.pem"
-    trustme.CA().issue_cert("kvorum.example").cert_chain_pems[0].write_to_path(certificate)
-    config = SimpleNamespace(
-        run_dir=str(tmp_path),
-        data_dir=str(tmp_path),
-        wal_dir=str(tmp_path),
-        gateways=("gateway",),
-        tls=SimpleNamespace(certificate=str(certificate), ca=str(tmp_path / "missing.pem")),
-        peer_tls=SimpleNamespace(certificate="", client_certificate="", ca=""),
-    )
+    loaded_files.Publisher(str(tmp_path), "gateway").publish([Loaded("server.pem", 1, 2), Loaded("server.key")])
+    config = node.resolve({"data-dir": str(tmp_path)}, str(tmp_path))
+    os.mkdir(config.wal_dir)
     keyspace = SimpleNamespace(leases=SimpleNamespace(granted={1: None, 2: None}))
     found = {one.name: one.value for one in Measurements(config, keyspace).read()}  # type: ignore[arg-type]
     assert found["etcd_mvcc_put_total"] == 5
@@ -49,5 +43,5 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     assert found["process_resident_memory_bytes"] > 1 << 20
     assert found['kvorum_disk_free_bytes{directory="data"}'] > 0
     assert abs(found["kvorum_time_seconds"] - time.time()) < 60
-    assert found[f'kvorum_certificate_ends_seconds{{file="{certificate}"}}'] > time.time()
-    assert not [name for name in found if "missing.pem" in name or "peer_sent" in name or "bucket" in name]
+    assert found['kvorum_certificate_ends_seconds{file="server.pem"}'] == 2
+    assert not [name for name in found if "server.key" in name or "peer_sent" in name or "bucket" in name]

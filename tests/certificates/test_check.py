@@ -1,0 +1,120 @@
+"""`kvorum node --check`."""
+
+import os
+import socket
+import tempfile
+import time
+from pathlib import Path
+
+import pytest
+
+from cluster.certificates import issuing
+from cluster.cli import check
+from cluster.cli.main import main
+from cluster.config import curve, node
+from cluster.startup.data_dir import DataDir
+
+NOW = time.time()
+CA = issuing.make_ca("ca", NOW - 100 * issuing.DAY)
+PAIRS = {
+    "good": issuing.issue(CA, "n1", ["127.0.0.1"], now=NOW),
+    "expired": issuing.issue(CA, "n1", ["127.0.0.1"], now=NOW - 50 * issuing.DAY, days=10),
+    "elsewhere": issuing.issue(CA, "n2", ["10.0.0.2"], now=NOW),
+    "foreign": issuing.issue(issuing.make_ca("other", NOW), "n1", ["127.0.0.1"], now=NOW),
+    "ca": CA,
+}
+SETTINGS = {
+    "name": "n1",
+    "data-dir": "data",
+    "listen-peer-urls": "https://127.0.0.1:2380",
+    "listen-client-urls": "https://127.0.0.1:2379",
+    "advertise-client-urls": "https://127.0.0.1:2379",
+    "cert-file": "good.pem",
+    "key-file": "good.key",
+    "trusted-ca-file": "ca.pem",
+    "peer-cert-file": "good.pem",
+    "peer-key-file": "good.key",
+    "peer-trusted-ca-file": "ca.pem",
+    "native-curve-secret-key": "cluster.key_secret",
+    "native-curve-allowed-keys": "clients",
+}
+
+
+@pytest.fixture(autouse=True)
+def _files(monkeypatch):
+    with tempfile.TemporaryDirectory() as directory:  # other users cannot enter tmp_path
+        os.chmod(directory, 0o755)
+        monkeypatch.chdir(directory)
+        for name, pair in PAIRS.items():
+            Path(f"{name}.pem").write_bytes(pair.certificate)
+            Path(f"{name}.key").write_bytes(pair.key)
+        Path("cluster.key_secret").write_text(curve.generate()[1])
+        os.mkdir("clients")
+        yield
+
+
+def checked(changes):
+    before = {path: path.stat().st_ctime_ns for path in Path().rglob("*")}
+    code = check.main(node.resolve(SETTINGS | changes), "", [])
+    assert {path: path.stat().st_ctime_ns for path in Path().rglob("*")} == before
+    return code
+
+
+def peer(name):
+    return {"peer-cert-file": f"{name}.pem", "peer-key-file": f"{name}.key"}
+
+
+def test_the_command_starts_no_node(monkeypatch, capsys):
+    monkeypatch.setattr("cluster.runtime.process_manager.reset_signals", lambda: None)
+    Path("kvorum.toml").write_text('name = "n1"\nlisten-client-urls = "https://127.0.0.1:2379"\nauto-tls = true\n')
+    assert main(["node", "--check", "--config-file", "kvorum.toml"]) == 0
+    assert capsys.readouterr().out == "the configuration of n1 is valid\n"
+    assert not os.path.exists("n1.kvorum")
+    assert main(["node", "--check", "--election-timeout=1"]) == 64
+
+
+def test_a_locked_directory_and_a_port_in_use_are_no_errors(capsys):
+    data = DataDir.open(node.resolve(SETTINGS))
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert checked({"listen-metrics-urls": f"http://127.0.0.1:{listener.getsockname()[1]}"}) == 0
+    data.close()
+    assert "(--listen-metrics-urls)" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"key-file": "expired.key"}, "expired.key: key values mismatch"),
+        ({"cert-file": "expired.pem", "key-file": "expired.key"}, "expired on"),
+        ({"trusted-ca-file": "missing.pem"}, "missing.pem"),
+        ({"client-crl-file": "good.key"}, "CRL"),
+        (peer("expired"), "expired on"),
+        (peer("elsewhere"), "not valid for 127.0.0.1"),
+        (peer("foreign"), "not signed by a CA in"),
+        ({"peer-client-cert-file": "good.pem", "peer-client-key-file": "ca.key"}, "ca.key: key values mismatch"),
+        ({"native-curve-secret-key": "good.key"}, "no valid key"),
+        ({"native-curve-allowed-keys": "missing"}, "missing"),
+        ({"auth-token": "jwt,sign-method=RS256,priv-key=good.key"}, "--auth-token"),
+        ({"data-dir": "."}, "is not empty"),
+        ({"wal-dir": "good.pem/wal"}, "not a directory"),
+        ({"audit-log": "missing/audit.log"}, "--audit-log"),
+        ({"log-outputs": "clients"}, "--log-outputs"),
+        ({"listen-native-url": "tcp://192.0.2.1:2381"}, "Cannot assign requested address"),
+        ({"listen-metrics-urls": "unix:///missing/socket"}, "directory does not exist"),
+    ],
+)
+def test_a_fault_is_named(changes, reason, capsys):
+    assert checked(changes) == 64
+    assert reason in capsys.readouterr().err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("secret", ["good.key", "cluster.key_secret", "clients"])
+def test_root_checks_with_the_rights_of_the_nodes_user(secret, capsys):
+    os.mkdir("data")
+    os.chown("data", 65534, -1)
+    assert checked({}) == 0
+    os.chmod(secret, 0o700)
+    assert checked({}) == 64
+    assert "Permission denied (for the node's user, nobody)" in capsys.readouterr().err
+    assert os.geteuid() == 0
