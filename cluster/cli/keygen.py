@@ -5,12 +5,10 @@ from __future__ import annotations
 import os
 import pwd
 import sys
-from pathlib import Path
 
 from cluster.config import curve
 from cluster.runtime.exits import Exit
-
-SERVICE_ACCOUNT, SERVICE_DIRECTORY = "kvorum", "/etc/kvorum"
+from cluster.startup import service
 
 
 def main(name: str, user: str, owner: str = "") -> int:
@@ -20,7 +18,7 @@ def main(name: str, user: str, owner: str = "") -> int:
         print(f"kvorum: --user {user!r}: expected printable characters without quotes", file=sys.stderr)
         return Exit.USAGE
     try:
-        account = pwd.getpwnam(owner) if owner else _default_owner(name)
+        account = pwd.getpwnam(owner) if owner else service.reader_of(name)
     except KeyError:
         print(f"kvorum: --owner {owner!r}: this machine has no such account", file=sys.stderr)
         return Exit.USAGE
@@ -42,16 +40,3 @@ def main(name: str, user: str, owner: str = "") -> int:
     belongs = f", and belongs to {account.pw_name}" if account else ""
     print(f"{name}{curve.PUBLIC} is public; {name}{curve.SECRET} is secret{belongs}")
     return 0
-
-
-def _default_owner(name: str) -> pwd.struct_passwd | None:
-    """The service's account, if root makes a key in one of the service's directories."""
-    directory = os.path.realpath(os.path.dirname(name))
-    if os.geteuid() != 0 or not os.path.isdir(directory):
-        return None
-    try:
-        account = pwd.getpwnam(SERVICE_ACCOUNT)
-    except KeyError:
-        return None
-    is_configuration = Path(directory).is_relative_to(os.path.realpath(SERVICE_DIRECTORY))
-    return account if is_configuration or os.stat(directory).st_uid == account.pw_uid else None

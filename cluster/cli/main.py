@@ -239,8 +239,8 @@ def _parser() -> argparse.ArgumentParser:
         "--owner",
         default="",
         metavar="ACCOUNT",
-        help="give the secret key file to this account (default: kvorum, if root creates it in /etc/kvorum or in a "
-        "directory of kvorum)",
+        help="give the secret key file to this account (default: kvorum, if root creates it in /etc/kvorum or "
+        "/var/lib/kvorum)",
     )
     keygen.set_defaults(run=_keygen)
 

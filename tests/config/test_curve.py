@@ -36,14 +36,13 @@ def test_keygen_makes_files_that_pyzmq_reads(tmp_path: Path) -> None:
 def test_keygen_gives_the_secret_key_to_its_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if os.geteuid():
         pytest.skip("only root can give a file away")
-    monkeypatch.setattr(keygen, "SERVICE_ACCOUNT", "nobody")
-    monkeypatch.setattr(keygen, "SERVICE_DIRECTORY", str(tmp_path / "etc"))
+    monkeypatch.setattr(keygen.service, "USER", "nobody")
+    monkeypatch.setattr(keygen.service, "SETTINGS", str(tmp_path / "etc"))
     monkeypatch.chdir(tmp_path)
     service = pwd.getpwnam("nobody").pw_uid
-    for name in ("etc", "etcetera", "data"):
+    for name in ("etc", "etcetera"):
         os.mkdir(name)
-    os.chown("data", service, -1)
-    cases = [("etc/a", "", service), ("data/a", "", service), ("etcetera/a", "", 0), ("a", "", 0)]
+    cases = [("etc/a", "", service), ("etcetera/a", "", 0), ("a", "", 0)]
     before = os.umask(0o077)
     try:
         for name, owner, expected in [*cases, ("b", "nobody", service), ("etc/b", "root", 0)]:
