@@ -76,7 +76,7 @@ class SetupFacts:
 
 def _verifier(options: tokens.Jwt) -> bytes:
     """The key that verifies tokens, whichever file and format it comes from."""
-    key = JwtTokens(options)._public
+    key = JwtTokens(options).verification_key
     if isinstance(key, bytes):
         return key
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
