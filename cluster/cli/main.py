@@ -8,6 +8,7 @@
     kvorum snapshot verify ARCHIVE
     kvorum keygen FILE
     kvorum cert create-ca|issue|renew|show|trust|distrust ...
+    kvorum can-stop [--config-file FILE] [-- COMMAND ...]
     kvorum version
 
 The flags of `kvorum node` are the settings in cluster/config/settings.py. argparse only collects them; their values
@@ -245,6 +246,26 @@ def _parser() -> argparse.ArgumentParser:
     keygen.set_defaults(run=_keygen)
 
     cert_flags.add(commands)
+    can_stop = commands.add_parser(
+        "can-stop",
+        help="check whether the member on this machine can stop without costing the quorum",
+        description="Check whether the member on this machine can stop now without costing the quorum. Run it as root "
+        "or as the node's user; it needs no other credentials. Exits with 0 if the member can stop, with 10 if the "
+        "quorum needs it, and with 11 if it is the only voter. Any other code means that the answer is unknown, or "
+        "that COMMAND has failed.",
+        allow_abbrev=False,
+    )
+    can_stop.add_argument(
+        "--config-file", default="", metavar="FILE", help="the node's configuration file (default: the systemd unit's)"
+    )
+    can_stop.add_argument(
+        "command",
+        nargs="*",
+        metavar="COMMAND",
+        help="after --: run this command if the member can stop, on one member of the cluster at a time",
+    )
+    can_stop.set_defaults(run=_can_stop)
+
     commands.add_parser("version", help="print the version").set_defaults(run=_version)
     return parser
 
@@ -403,6 +424,12 @@ def _keygen(arguments: dict[str, object]) -> int:
     from cluster.cli.keygen import main as make_keys
 
     return make_keys(str(arguments["file"]), str(arguments["user"]), str(arguments["owner"]))
+
+
+def _can_stop(arguments: dict[str, Any]) -> int:
+    from cluster.cli.can_stop import main as can_stop
+
+    return can_stop(arguments["config_file"], arguments["command"])
 
 
 def _version(arguments: dict[str, object]) -> int:

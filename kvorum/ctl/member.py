@@ -1,4 +1,4 @@
-"""Membership commands: list, add, remove, update, promote, and replace."""
+"""Membership commands: list, add, remove, update, promote, replace, and can-stop."""
 
 from __future__ import annotations
 
@@ -13,9 +13,13 @@ import click
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._cli import progress
+from kvorum.ctl import go_format
+from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import Printer
+from kvorum.overview import quorum
+from kvorum.overview.survey import Surveyor
 from kvorum.results import Member
 from kvorum.sync.client import Client
 
@@ -158,6 +162,30 @@ def promote(settings: Settings, words: tuple[str, ...]) -> None:
     with settings.connected() as client:
         answer = client.promote_member(id)
         printer.changed_members(answer, f"Member {id:16x} promoted in cluster {answer.header.cluster_id:16x}")
+
+
+@member.command("can-stop", cls=Command, short_help="Checks whether a member can stop without costing the quorum")
+@click.argument("words", nargs=-1, metavar="NAME|MEMBERID")
+@with_settings
+def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
+    """Checks whether a member can stop now: the other voters that are healthy and caught up must be a quorum.
+
+    Exits with 0 if the member can stop, with 10 if the quorum needs it, and with 11 if it is the only voter. Any other
+    code means that the answer is unknown.
+    """
+    if len(words) != 1:
+        raise Failure(Exit.BAD_ARGS, "too many arguments" if words else "member name or ID not provided")
+    settings.printer().refuse("fields", "protobuf", "table")
+    with Connections(settings, settings.command_timeout) as connections:
+        survey = Surveyor(connections.ask, settings.endpoints).survey()
+    (word,) = words
+    found = [one for one in survey.members if word == one.name or word.lower().lstrip("0") == f"{one.id:x}"]
+    if len(found) != 1:
+        known = ", ".join(f"{one.name} ({one.id:x})" for one in survey.members)
+        raise Failure(Exit.ERROR, f"{word!r} names {len(found)} of the members {known}")
+    answer, text = quorum.can_stop(survey, found[0].id)
+    print(go_format.dumps({"answer": answer.name.lower(), "text": text}) if settings.write_out == "json" else text)
+    raise click.exceptions.Exit(answer)
 
 
 @member.command("replace", cls=Command, short_help="Replaces a member with a new one")

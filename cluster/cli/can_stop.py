@@ -1,0 +1,214 @@
+"""`kvorum can-stop`: whether the member on this machine can stop now (kvorum/overview/quorum.py).
+
+    DATA-DIR/pids.json ──▶ the run directory ──▶ the node's own credentials ──▶ a survey of all members
+
+The running node may be of an earlier release, and may have started with other settings than the file has now. So only
+the data directory is taken from the settings, and only fields that every release has from the run directory.
+
+Members that ask at the same moment could all get a yes. A caller that passes a command therefore takes the *turn*: a
+lease with a fixed ID, which only one caller can be granted. It asks again when it has the turn, and keeps it until the
+command ends. If the caller dies, the lease expires. By then its member has stopped, or never will, so the surveys of
+the others are right without it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import glob
+import json
+import os
+import re
+import socket
+import subprocess
+import time
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from cluster.config import node
+from cluster.config.curve import Curve
+from cluster.config.sources import gather
+from cluster.monitoring.node_caller import NodeCaller
+from cluster.runtime.metrics import metrics_socket_path
+from cluster.runtime.secret_file import SecretFile
+from cluster.startup.data_dir import has_member
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.keys import is_loopback
+from kvorum.overview.quorum import Answer, Verdict, can_stop
+from kvorum.overview.survey import Seen, Survey, Surveyor
+from kvorum.wire import Method
+
+UNIT_CONFIG, UNIT_DIRECTORY, UNIT_NODES = "/etc/kvorum/kvorum.toml", "/var/lib/kvorum", "/run/kvorum/kvorum-*/node.json"
+"""The settings, the working directory and the run directory of ops/systemd/kvorum.service."""
+CALL_SECONDS, METRICS_SECONDS = 2.0, 10.0
+CONTACT_SECONDS = 6.0
+"""Every running member sends a message to every other within this time (cluster/replica/raft_link.py)."""
+TURN_LEASE = int.from_bytes(b"kv-stop!")
+TURN_SECONDS = 60
+"""Longer than a survey and the stop of a node."""
+SETTLE_SECONDS = 5.0
+"""How long a caller with a command waits for a yes, for example during an election."""
+QUEUE_SECONDS_MAX = 300.0
+"""How long it waits while others have the turn."""
+_RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
+
+
+def main(config_file: str, command: Sequence[str]) -> int:
+    """Print the answer, and after a yes run `command`, if there is one. Returns the exit code. Raises ConfigError."""
+    try:
+        data_dir = _data_dir(config_file)
+        if not _runs(data_dir):
+            return _conclude(Verdict(Answer.YES, f"The member in {data_dir} can stop: it is down already."), command)
+        member = _Member(data_dir)
+        return _in_turn(member, command) if command else _conclude(member.verdict(), ())
+    except (OSError, ValueError, KeyError, errors.KvorumError) as error:
+        advice = " Run this as root or as the node's user." if isinstance(error, PermissionError) else ""
+        return _conclude(Verdict(Answer.UNKNOWN, f"It is unknown whether the member can stop: {error}.{advice}"), ())
+
+
+def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
+    print(verdict.text, flush=True)
+    if verdict.answer is not Answer.YES or not command:
+        return verdict.answer
+    try:
+        code = subprocess.run(command, check=False).returncode
+    except OSError as error:
+        print(f"Cannot run {command[0]}: {error.strerror}.")
+        return 1
+    if code:
+        print(f"{command[0]} ended with code {code}.")
+    return int(code != 0)
+
+
+def _in_turn(member: _Member, command: Sequence[str]) -> int:
+    began = busy_at = time.monotonic()
+    while True:
+        verdict = member.verdict()
+        if verdict.answer is Answer.ONLY_VOTER or (verdict.answer is Answer.YES and member.is_learner):
+            return _conclude(verdict, command)
+        if member.is_turn_taken():
+            verdict, busy_at = Verdict(Answer.NO, "The member cannot stop: another is restarting."), time.monotonic()
+        elif verdict.answer is Answer.YES:
+            expiry = time.monotonic() + TURN_SECONDS
+            if failure := member.take_turn():
+                verdict = Verdict(Answer.UNKNOWN, f"It is unknown whether another member is restarting: {failure}.")
+            else:
+                try:
+                    verdict = member.verdict()
+                    if verdict.answer is Answer.YES:
+                        return _conclude(verdict, command)
+                finally:
+                    if time.monotonic() + CALL_SECONDS < expiry:  # later, the lease may be another caller's
+                        _end_turn(member.data_dir)
+        if time.monotonic() > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
+            return _conclude(verdict, ())
+        time.sleep(0.5)
+
+
+def _end_turn(data_dir: str) -> None:
+    """A restarted node has new credentials. If it is down, the lease expires instead."""
+    with contextlib.suppress(OSError, ValueError, errors.KvorumError):
+        if _runs(data_dir):
+            _Member(data_dir).ask("", Method.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=TURN_LEASE).SerializeToString())
+
+
+def _data_dir(config_file: str) -> str:
+    """The data directory that the settings name. By default, that of the node that systemd runs."""
+    if not config_file and (running := glob.glob(UNIT_NODES)):
+        with open(running[0], encoding="utf-8") as file:
+            return str(json.load(file)["data_dir"])
+    values = gather({"config-file": config_file or UNIT_CONFIG}, os.environ, lambda _: None)
+    path = values.get("data-dir") or f"{values.get('name') or 'default'}.kvorum"
+    return os.path.abspath(path) if has_member(path) else os.path.join(UNIT_DIRECTORY, path)
+
+
+def _runs(data_dir: str) -> bool:
+    """Whether the member's raft process runs. A node that starts meanwhile waits for this lock."""
+    try:
+        with open(os.path.join(data_dir, "LOCK.raft"), "rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    except FileNotFoundError:
+        if not has_member(data_dir):
+            raise ValueError(f"{data_dir} is not the data directory of a member") from None
+    return False
+
+
+class _Member:
+    """The member that runs in `data_dir`."""
+
+    def __init__(self, data_dir: str) -> None:
+        self.data_dir, self.is_learner = data_dir, False
+        with open(os.path.join(data_dir, "pids.json"), encoding="utf-8") as file:
+            run_dir = json.load(file)["run_dir"]
+        with open(os.path.join(run_dir, "node.json"), encoding="utf-8") as file:
+            saved = json.load(file)
+        self._id, self._url = saved["member_id"], saved["listen_native"]
+        self._metrics_socket = metrics_socket_path(run_dir)
+        self._curve = Curve(*saved["curve"]) if saved["curve"] else None
+        config = node.resolve({}, run_dir)._replace(
+            listen_native=self._url, node_token=saved["node_token"], curve=self._curve
+        )
+        self._caller = NodeCaller(config, SecretFile(run_dir).read)
+
+    def ask(self, endpoint: str, method: Method, request: bytes) -> bytes:
+        failure, body = self._caller.call(method, request, time.monotonic() + CALL_SECONDS, endpoint)
+        if failure:
+            raise errors.Unavailable(failure)
+        return body
+
+    def verdict(self) -> Verdict:
+        """Raises KvorumError if the member does not respond."""
+        survey = Surveyor(self.ask, [self._url]).survey()
+        self.is_learner = any(one.id == self._id and one.is_learner for one in survey.members)
+        verdict = can_stop(survey, self._id)
+        if verdict.answer in (Answer.YES, Answer.ONLY_VOTER):
+            return verdict
+        return can_stop(survey, self._id, self._in_contact(survey))
+
+    def _in_contact(self, survey: Survey) -> set[int]:
+        """The members whose native port is closed to this one by their settings, and that send it peer messages."""
+        closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
+        if not closed:
+            return set()
+        before, deadline = self._received(), time.monotonic() + CONTACT_SECONDS
+        while True:
+            time.sleep(0.5)
+            heard = {id for id, count in self._received().items() if id in closed and count > before.get(id, 0)}
+            if heard == closed or time.monotonic() > deadline:
+                return heard
+
+    def _received(self) -> dict[int, float]:
+        """The bytes that each peer has sent so far."""
+        with socket.socket(socket.AF_UNIX) as port, port.makefile(encoding="utf-8") as file:
+            port.settimeout(METRICS_SECONDS)
+            port.connect(self._metrics_socket)
+            port.sendall(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            return {int(id, 16): float(count) for id, count in _RECEIVED.findall(file.read())}
+
+    def _is_closed(self, other: Seen) -> bool:
+        """Whether it listens on its own loopback, or only one of the two uses CURVE, as while that is introduced."""
+        return is_loopback(other.endpoint) or _mechanism(other.endpoint) == (b"NULL" if self._curve else b"CURVE")
+
+    def is_turn_taken(self) -> bool:
+        request = pb.LeaseTimeToLiveRequest(ID=TURN_LEASE).SerializeToString()
+        failure, body = self._caller.call(Method.LEASE_TIME_TO_LIVE, request, time.monotonic() + CALL_SECONDS)
+        return not failure and pb.LeaseTimeToLiveResponse.FromString(body).TTL >= 0
+
+    def take_turn(self) -> str:
+        """Returns the error text, or "" on success."""
+        request = pb.LeaseGrantRequest(ID=TURN_LEASE, TTL=TURN_SECONDS).SerializeToString()
+        return self._caller.call(Method.LEASE_GRANT, request, time.monotonic() + CALL_SECONDS)[0]
+
+
+def _mechanism(endpoint: str) -> bytes:
+    """The security mechanism in the ZMTP greeting of a port (rfc.zeromq.org/spec/37); b"" if it sends none."""
+    url = urlsplit(endpoint)
+    try:
+        with socket.create_connection((url.hostname, url.port or 0), CALL_SECONDS) as port, port.makefile("rb") as file:
+            port.sendall(b"\xff" + bytes(8) + b"\x7f\x03")  # the signature and the major version
+            return file.read(32)[12:].rstrip(b"\0")
+    except (OSError, ValueError):
+        return b""

@@ -1,0 +1,82 @@
+"""Decides whether a member can stop now without costing the quorum.
+
+A voter can stop if the other *healthy* voters are a majority of all voters. A voter is healthy if it has just served a
+linearizable read, which shows that it follows the leader and has caught up, and if it could lead. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import IntEnum
+from typing import NamedTuple
+
+from kvorum.overview.survey import Seen, Survey
+
+
+class Answer(IntEnum):
+    """The values are exit codes. NO and ONLY_VOTER differ from those of all errors."""
+
+    YES = 0
+    UNKNOWN = 1
+    NO = 10
+    ONLY_VOTER = 11
+    """No, and waiting cannot change that."""
+
+
+class Verdict(NamedTuple):
+    answer: Answer
+    text: str
+
+
+def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -> Verdict:
+    """Whether this member can stop.
+
+    `in_contact`: voters that cannot be surveyed from here, but are known to take part in Raft. They count as healthy
+    while the cluster serves.
+    """
+    member = next((one for one in survey.members if one.id == member_id), None)
+    if member is None:
+        return Verdict(Answer.UNKNOWN, f"Cluster {survey.cluster_id:x} has no member {member_id:x}.")
+    if doubts := [*survey.outsiders, *(f"{one.name} {one.disagreement}" for one in survey.members if one.disagreement)]:
+        return _unknown(member, doubts)
+    if member.is_learner:
+        return Verdict(Answer.YES, f"{member.name} can stop: it is a learner.")
+    voters = [one for one in survey.members if not one.is_learner]
+    if len(voters) == 1 and member.status is not None:
+        return Verdict(Answer.ONLY_VOTER, f"{member.name} is the only voter: the cluster stops with it.")
+
+    serves = any(one.status is not None and one.status.leader and not one.read_error for one in voters)
+    others, needed = [one for one in voters if one is not member], len(voters) // 2 + 1
+    unfit = [one for one in others if _ailment(one) and not (serves and one.status is None and one.id in in_contact)]
+    remaining, reasons = len(others) - len(unfit), [f"{one.name} {_ailment(one)}" for one in unfit]
+    count = f"the quorum is {needed} of {len(voters)} voters, and {remaining} would remain"
+    if remaining >= needed:
+        return Verdict(Answer.YES, f"{member.name} can stop: {count}.")
+    if member.status is None:
+        if serves or member.misdirected:  # a member that was not reached may be part of the quorum
+            return _unknown(member, [f"it {_ailment(member)}", *reasons])
+        return Verdict(Answer.YES, f"{member.name} can stop: it is down already.")
+    if serves and remaining + sum(one.misdirected for one in unfit) >= needed:
+        return _unknown(member, reasons)
+    return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([count, *reasons])}.")
+
+
+def _unknown(member: Seen, reasons: list[str]) -> Verdict:
+    return Verdict(Answer.UNKNOWN, f"It is unknown whether {member.name} can stop: {'; '.join(reasons)}.")
+
+
+def _ailment(voter: Seen) -> str:
+    """Why the quorum cannot rely on this voter; "" if it can."""
+    if not voter.has_started:
+        return "has never started"
+    if voter.status is None:
+        return f"was not reached ({voter.error})"
+    if not voter.status.leader:
+        return "has no leader"
+    if voter.status.isLearner:
+        return "has not learned of its promotion yet"
+    if voter.read_error:
+        return f"serves no reads ({voter.read_error})"
+    if not voter.metrics.get("kvorum_raft_can_lead", 1):
+        return "cannot lead (its log has the reason)"
+    return ""
