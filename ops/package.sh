@@ -42,8 +42,7 @@ make_deb() {
     openssl=$(readelf -d native/_edge.abi3.so | sed -n 's/.*\[libssl\.so\.\(.*\)\]/libssl\1/p')
     size=$(find $root -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
     mkdir $root/DEBIAN
-    install -m 755 ops/debian/postinst ops/debian/prerm ops/debian/postrm $root/DEBIAN
-    echo /etc/kvorum/kvorum.toml > $root/DEBIAN/conffiles
+    install -m 755 ops/debian/* $root/DEBIAN
     cat > $root/DEBIAN/control << END
 Package: kvorum
 Version: $version

@@ -131,7 +131,7 @@ def test_the_installer_only_says_what_it_would_do(tmp_path: Path) -> None:
     for name in ("kvorum_server-1.0-cp311-cp311-linux_x86_64", "pip-1.0-py3-none-any"):
         (wheels / f"{name}.whl").touch()
     said = subprocess.run([tmp_path / "ops/install", "--dry-run"], capture_output=True, text=True, check=True).stdout
-    assert f"install -D -m 644 {tmp_path}/ops/kvorum.toml /etc/kvorum/kvorum.toml" in said
+    assert f"install -D -m 644 {tmp_path}/ops/kvorum.toml /usr/share/kvorum/kvorum.toml" in said
     assert f"sh {tmp_path}/ops/debian/postinst configure" in said
     assert not os.path.exists("/opt/kvorum.new")
 

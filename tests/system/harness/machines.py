@@ -20,6 +20,7 @@ from pathlib import Path
 
 from tests import skips
 from tests.conftest import slowness
+from tests.releases.trees import NEWEST
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.network import Network
 from tests.system.realclients.installs import kept
@@ -73,6 +74,21 @@ def built_package() -> Path:
         return Path(prebuilt).resolve(strict=True)
     subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
     (found,) = (ROOT / "build/packages").glob("*.deb")
+    return found
+
+
+def released_package() -> Path:
+    """The Debian package of the newest release, which is built once. $KVORUM_TEST_OLD_DEB names one instead."""
+    if prebuilt := os.environ.get("KVORUM_TEST_OLD_DEB"):
+        return Path(prebuilt).resolve(strict=True)
+
+    def build(home: Path) -> None:
+        shutil.rmtree(home / "tree", ignore_errors=True)
+        subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
+        subprocess.run(["git", "checkout", "--quiet", NEWEST], cwd=home / "tree", check=True)
+        subprocess.run(["make", "deb"], cwd=home / "tree", env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
+
+    (found,) = kept("released-package", NEWEST, build).glob("tree/build/packages/*.deb")
     return found
 
 

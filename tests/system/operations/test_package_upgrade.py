@@ -1,0 +1,95 @@
+"""Unattended upgrades of the Debian package, and `can-stop`, on booted machines."""
+
+from __future__ import annotations
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.system.harness.cluster import eventually
+from tests.system.harness.machines import booted, built_package, released_package
+
+pytestmark = [pytest.mark.soak, pytest.mark.alone]
+
+CONFIG, UPGRADE = "/etc/kvorum/kvorum.toml", "dpkg -i /var/tmp/kvorum.deb"
+SEEN_VERSION = "grep ^__version__ /proc/$(systemctl show -P MainPID kvorum)/root/opt/kvorum/lib/*/*/kvorum/__init__.py"
+
+
+def set_up(machines):
+    """Members of 0.2.0, whose native ports are on loopback, as by default."""
+    members = ",".join(f"{one.name}=http://{one.address}:2380" for one in machines)
+    for one in machines:
+        one.copy(released_package(), "/var/tmp/old.deb")
+        one.run("dpkg -i /var/tmp/old.deb; rm /var/tmp/old.deb")
+        own = f'name = "{one.name}"\nlisten-peer-urls = "http://{one.address}:2380"\n'
+        one.write(CONFIG, f'{own}initial-cluster = "{members}"\n')
+        one.run("systemctl enable --now --no-block kvorum")
+    package = built_package()
+    for one in machines:
+        one.copy(package, "/var/tmp/kvorum.deb")
+        eventually(lambda one=one: one.state("kvorum") == "active", what="the member serves")
+
+
+def refused(machine, command, reason):
+    done = machine.attempt(command)
+    assert done.returncode, done.stdout
+    assert reason in done.stdout, done.stdout
+    return done.returncode
+
+
+def test_a_cluster_keeps_its_quorum():
+    with booted(3) as machines:
+        set_up(machines)
+        first, second, third = machines
+        first.run("kvorumctl put k v; kvorumctl user add root:secret; kvorumctl auth enable")
+        settings, node = first.run(f"cat {CONFIG}"), first.pid("kvorum")
+
+        third.run("systemctl stop kvorum")
+        refused(first, UPGRADE, "the member was not restarted")
+        assert first.pid("kvorum") == node
+        assert "0.2.0" in first.run(SEEN_VERSION), "it keeps its own files"
+        first.run("test -e /run/kvorum/restart-needed; kvorumctl --user root:secret put k w")
+        third.run(UPGRADE)
+        assert third.state("kvorum") == "inactive", "a member that was stopped stays so"
+        assert "down already" in third.run("kvorum can-stop")
+        third.run("systemctl start kvorum")
+        first.run("dpkg --configure -a; test ! -e /run/kvorum/restart-needed; test ! -e /opt/kvorum.previous")
+        assert "0.2.0" not in first.run(SEEN_VERSION)
+        assert first.run(f"cat {CONFIG}") == settings
+        assert "can stop" in second.run(UPGRADE)
+
+        slow = "kvorum can-stop -- sh -c 'echo at $(date +%s.%N); systemctl restart kvorum; echo at $(date +%s.%N)'"
+        with ThreadPoolExecutor() as pool:
+            printed = list(pool.map(lambda one: one.run(slow), machines))
+        turns = sorted([float(at) for at in re.findall(r"^at (\S+)", text, re.M)] for text in printed)
+        assert turns[0][1] < turns[1][0] < turns[1][1] < turns[2][0], "one after the other"
+        assert "found 0 leases" in first.run("kvorumctl --user root:secret lease list")
+        assert refused(first, "runuser -u nobody -- kvorum can-stop", "unknown") == 1
+
+
+def test_a_single_member_and_its_failures():
+    with booted(1) as (machine,):
+        set_up([machine])
+        machine.run("kvorumctl put k v")
+        settings, node = machine.run(f"cat {CONFIG}"), machine.pid("kvorum")
+
+        machine.run(f"KVORUM_RESTART=no {UPGRADE}")
+        assert refused(machine, "kvorum can-stop", "only voter") == 11
+        assert refused(machine, "kvorumctl member can-stop host1", "only voter") == 11
+        machine.write(CONFIG, f"{settings}heartbeat-interval = 0\n")
+        refused(machine, UPGRADE, "refuses its settings")
+        refused(machine, "KVORUM_RESTART=never dpkg --configure -a", "must be no or force")
+        assert machine.pid("kvorum") == node
+        assert "0.2.0" in machine.run(SEEN_VERSION), "also after a second upgrade"
+
+        machine.write(CONFIG, settings)
+        machine.write("/etc/systemd/system/kvorum.service.d/a.conf", "[Service]\nEnvironment=KVORUM_NONSENSE=1\n")
+        for _ in range(2):
+            refused(machine, "dpkg --configure -a", "does not serve after its restart")
+        machine.run("rm -r /etc/systemd/system/kvorum.service.d; dpkg --configure -a")
+        assert machine.run("kvorumctl get k") == "k\nv\n"
+
+        machine.run(f"dpkg -r kvorum; test ! -e /opt/kvorum; test ! -e /opt/kvorum.previous; {UPGRADE}")
+        assert machine.run(f"cat {CONFIG}") == settings
+        machine.run(f"dpkg -P kvorum; test ! -e {CONFIG}; {UPGRADE}; cmp {CONFIG} /usr/share/kvorum/kvorum.toml")
