@@ -96,6 +96,7 @@ def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path:
             text += f'{name.lower().replace("_", "-")} = "{printed[name]}"\n'
         spare.write("/etc/kvorum/kvorum.toml", text)
         spare.run(begin)
+        spare.run("systemctl is-enabled kvorum")
         assert spare.run(f"kvorumctl --endpoints={spare.address}:2381 get greeting") == "greeting\nearly\n"
         assert machines[0].run(here(check, machines)).count("is healthy") == 3
 
@@ -127,6 +128,12 @@ def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
         assert "python3.11 -m venv" not in machine.run("/var/tmp/kvorum/ops/install --dry-run")
         machine.run("/var/tmp/kvorum/ops/install")
         assert machine.pid("kvorum") == node, "nothing was new, so the node was not restarted"
+        machine.run("echo '# changed' >> /var/tmp/kvorum/ops/systemd/kvorum.service")
+        machine.run("KVORUM_RESTART=no /var/tmp/kvorum/ops/install")
+        assert machine.pid("kvorum") == node
+        machine.run(f"test /proc/{node}/root/opt/kvorum -ef /opt/kvorum.previous")  # it keeps its files
+        machine.run("echo '# changed again' >> /var/tmp/kvorum/ops/systemd/kvorum.service; /var/tmp/kvorum/ops/install")
+        assert machine.pid("kvorum") != node
 
         machine.write("/etc/systemd/system/kvorum.service.d/watchdog.conf", "[Service]\nWatchdogSec=3\n")
         machine.run("systemctl daemon-reload; systemctl restart kvorum")
