@@ -10,8 +10,8 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb clean
-.PHONY: quick-build available-bindings collect test-tools
+.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb deploy clean
+.PHONY: quick-build available-bindings collect test-tools lint-python lint-ansible
 
 help:
 	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
@@ -24,7 +24,8 @@ help:
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (75 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
-	@echo "make lint    only ruff and mypy"
+	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; ARGS=--check shows the plan"
+	@echo "make lint    only ruff, mypy and ansible-lint"
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
@@ -70,7 +71,12 @@ available-bindings:
 collect: test-tools
 	@$(PYTHON) -m pytest --collect-only -q > build/collect.log || { cat build/collect.log; exit 1; }
 
-lint: test-tools
+lint: lint-python lint-ansible
+
+lint-ansible: test-tools
+	ops/deploy.sh --lint
+
+lint-python: test-tools
 	$(PYTHON) -m ruff check $(SOURCES)
 	$(PYTHON) -m ruff format --check $(SOURCES)
 	$(PYTHON) -m mypy
@@ -100,6 +106,11 @@ bench: binding-tools
 
 wheel deb:
 	@ops/package.sh $@
+
+# make exports the variables of its command line, such as REMOVE and ROTATE, and ops/deploy.sh reads them.
+deploy:
+	@ops/develop.sh deploy
+	@ops/deploy.sh "$$INVENTORY" $(ARGS)
 
 lock:
 	@ops/lock.sh $(UPGRADE)

@@ -50,6 +50,7 @@ CLIENT_NEEDS = [
 NODE_NEEDS = [
     "bcrypt>=4.1.1",
     "cffi>=1.16",
+    "cryptography>=42",
     "dnspython>=2.4",
     "h11>=0.14",
     "opentelemetry-exporter-otlp-proto-grpc>=1.36",

@@ -5,9 +5,10 @@
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus and matplotlib
+#   ops/develop.sh deploy                  also Ansible and ssh
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
-#   ops/develop.sh soak                    only a browser, age, clang, debootstrap and Atheris
+#   ops/develop.sh soak                    only a browser, age, ssh, clang, debootstrap and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -112,6 +113,7 @@ install_packages() {
         has ip || optional iproute2
         [ -x /usr/bin/etcdctl ] || optional etcd-client
     fi
+    [ "$what" != deploy ] || has ssh || apt openssh-client || fail "install ssh, and try again"
     case $what in test | dashboards) get_prometheus ;; esac
 
     say "installing kvorum and its dependencies into .venv/"
@@ -143,12 +145,13 @@ bindings)
 soak)
     has chromium-headless-shell || optional chromium-headless-shell
     has age || optional age
+    has ssh || optional openssh-client
     has debootstrap || optional debootstrap
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"
     ;;
-run | compile | dashboards | test)
+run | compile | dashboards | deploy | test)
     unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
     mkdir -p build
     stamp=.venv/.kvorum-$what

@@ -55,7 +55,7 @@ LAYERS = (
     *("cluster.apply.session", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
     *("cluster.apply.leases", "cluster.apply.auth", "cluster.apply.snapshots", "cluster.apply"),
     *("cluster.raftd", "cluster.applyd", "cluster.watchd", "cluster.gatewayd"),
-    *("cluster.entry", "cluster.supervisor", "cluster.cli"),
+    *("cluster.entry", "cluster.supervisor", "cluster.deploy", "cluster.cli"),
 )
 """The folders and top-level modules, lowest first. Each may import only those before it."""
 

@@ -9,6 +9,7 @@
     kvorum keygen FILE
     kvorum cert create-ca|issue|renew|show|trust|distrust ...
     kvorum can-stop [--config-file FILE] [-- COMMAND ...]
+    kvorum deploy
     kvorum version
 
 The flags of `kvorum node` are the settings in cluster/config/settings.py. argparse only collects them; their values
@@ -266,6 +267,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     can_stop.set_defaults(run=_can_stop)
 
+    commands.add_parser(
+        "deploy",
+        help="plan the next steps of `make deploy`",
+        description="Plan the next steps of the playbook that `make deploy` runs. It reads the inventory and the facts "
+        "of the hosts as JSON from standard input, and prints the steps as JSON. Their form is private.",
+    ).set_defaults(run=_deploy)
     commands.add_parser("version", help="print the version").set_defaults(run=_version)
     return parser
 
@@ -430,6 +437,10 @@ def _can_stop(arguments: dict[str, Any]) -> int:
     from cluster.cli.can_stop import main as can_stop
 
     return can_stop(arguments["config_file"], arguments["command"])
+def _deploy(arguments: dict[str, object]) -> int:
+    from cluster.cli.deploy import main as plan
+
+    return plan()
 
 
 def _version(arguments: dict[str, object]) -> int:

@@ -1,0 +1,9 @@
+"""The decisions of the playbook in ops/ansible/ (docs/deploy.md).
+
+    inventory ─────────┐
+    facts of the hosts ┼──▶ planner.plan ──▶ the next steps ──▶ the hosts ──▶ new facts ──▶ ... until no step is left
+    secrets directory ─┘
+
+Nothing records how far a run has come. Each round derives its steps from what the hosts have, and every subset of a
+round's steps leaves the cluster safe, so the next run finishes an interrupted one. Only `rounds` touches files.
+"""

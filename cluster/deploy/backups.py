@@ -1,0 +1,65 @@
+"""The daily snapshots and the backup agent. Units that the operator has set up by hand stay as they are. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from cluster.deploy import curve_keys, settings
+from cluster.deploy.clients import voters
+from cluster.deploy.facts import AGENT_UNIT, BACKUP_TIMER, ETC
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Disable, File, Serve, Step
+
+DAILY, AGENT = f"{ETC}/backup.env", f"{ETC}/continuous-backup.env"
+_FIRST_SNAPSHOT = ("systemctl", "start", "kvorum-backup.service")
+_ARCHIVE_ACCESS = f"/etc/systemd/system/{AGENT_UNIT}.d/deploy.conf"
+
+
+def backups(site: Site) -> Iterator[Step]:
+    for one in (one for one in voters(site) if one.serves):
+        access = _access(site, one)
+        daily = {"KVORUMCTL_ENDPOINTS": one.endpoint} | access if one.host.daily_backups else None
+        if one.facts.files.get(DAILY, settings.HEADER).startswith(settings.HEADER):
+            yield from _unit(one, BACKUP_TIMER, DAILY, daily, "daily snapshots", _FIRST_SNAPSHOT)
+        agent = one.host.backup_agent
+        if agent is not None:  # it learns the other members from its own
+            agent = {"KVORUMCTL_ENDPOINTS": one.endpoint, "BACKUP_METRICS": agent_metrics(one)} | access | agent
+        yield from _unit(one, AGENT_UNIT, AGENT, agent, "the backup agent", ())
+
+
+def agent_metrics(machine: Machine) -> str:
+    urls = settings.listed(machine.settings, "listen-peer-urls") or machine.peer_urls
+    host = settings.host_of(urls[0])
+    default = f"{settings.in_url(machine.facts.system.addresses[0] if settings.is_wildcard(host) else host)}:2390"
+    return (machine.host.backup_agent or {}).get("BACKUP_METRICS", default)
+
+
+def _access(site: Site, machine: Machine) -> dict[str, str]:
+    if machine.path(curve_keys.SECRET_KEY):
+        server_key = curve_keys.public_path(machine)
+        return {"KVORUMCTL_CURVE_SERVER_KEY": server_key, "KVORUMCTL_CURVE_CLIENT_KEY": curve_keys.MEMBER_KEY}
+    return {"KVORUMCTL_USER": f"root:{site.keyring.password('root')}"} if site.view and site.view.auth else {}
+
+
+def _unit(
+    machine: Machine, name: str, path: str, values: Mapping[str, str] | None, what: str, check: tuple[str, ...]
+) -> Iterator[Step]:
+    present, unit = machine.facts.files.get(path, ""), machine.facts.unit(name)
+    if values is None:
+        if present.startswith(settings.HEADER) and (unit.enabled or unit.running):
+            yield Disable(machine.alias, f"turn off {what}", name)
+        return
+    text = settings.HEADER + "".join(f"{key}={_quoted(value)}\n" for key, value in values.items())
+    archive = values.get("BACKUP_ARCHIVE", "")
+    files = [File(path, text, 0o600)]
+    if archive.startswith("/"):
+        files.append(File(_ARCHIVE_ACCESS, f"[Service]\nReadWritePaths={_quoted(archive.replace('%', '%%'))}\n"))
+        check = ("install", "-d", "-m", "700", "-o", "kvorum", "-g", "kvorum", archive)
+    if text != present or unit.stale or not unit.enabled or not unit.running:
+        yield Serve(machine.alias, f"set up {what}", name, tuple(files), check)
+
+
+def _quoted(value: str) -> str:
+    """For systemd."""
+    return '"' + re.sub(r'(["\\$`])', r"\\\1", value) + '"'

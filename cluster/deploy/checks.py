@@ -1,0 +1,145 @@
+"""The reasons to stop before anything is changed: unsuitable hosts, invalid settings, the wrong cluster. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from cluster.config import node
+from cluster.config.settings import BY_NAME, ConfigError
+from cluster.deploy import settings
+from cluster.deploy.facts import CONFIG, MARK, Facts
+from cluster.deploy.inventory import Inventory
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Refusal
+
+GIB = 1 << 30
+FREE_BYTES_MIN = GIB
+FSYNC_SECONDS_GOOD, FSYNC_SECONDS_MAX = 0.01, 0.5
+CLOCK_SECONDS_MAX = 1.0
+"""Between members, as in `kvorumctl check health`."""
+CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
+"""The controller's clock dates the certificates."""
+_PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
+"""The settings that mean the same on the controller. `kvorum node --check` checks the others on the host."""
+
+
+def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
+    problems = []
+    for host in inventory.hosts:
+        found, package = facts[host.alias], inventory.package
+        if found.unreachable:
+            continue
+        if found.system.lacks:
+            problems.append(f"{host.alias} lacks {' and '.join(found.system.lacks)}: the playbook is made for Debian")
+        elif package.architecture != found.system.architecture:
+            problems.append(f"{host.alias} is {found.system.architecture}, but the package is {package.architecture}")
+        elif found.data and _numbers(found.version) > _numbers(package.version):
+            problems.append(f"{host.alias} has kvorum {found.version}: a downgrade to {package.version} is unsupported")
+        if found.foreign_start:
+            problems.append(f"{host.alias}: kvorum.service {found.foreign_start}; move these settings into {CONFIG}")
+        if found.denied:
+            password = f"{inventory.secrets}/clients/root/password"
+            problems.append(f"{host.alias} requires authentication: write root's present password to {password}")
+    _refuse(problems)
+
+
+def check_site(site: Site) -> None:
+    _check_identity(site)
+    problems = [problem for one in site.machines for problem in _setting_problems(one)]
+    problems += [problem for one in site.machines if not one.facts.data for problem in _host_problems(site, one)]
+    _refuse(problems)
+
+
+def _refuse(problems: list[str]) -> None:
+    if problems:
+        raise Refusal("\n".join(problems))
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"[0-9]+", version)[:3]]
+
+
+def _check_identity(site: Site) -> None:
+    """The hosts have one cluster, and the secrets directory is that cluster's."""
+    record, directory = site.keyring.record, site.keyring.directory
+    usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
+    clusters = {one.alias: one.facts.data.cluster for one in usable if one.facts.data and one.facts.data.cluster}
+    if len(set(clusters.values())) > 1:
+        have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
+        raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
+    marks = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
+    if marks and not record.id and not site.inventory.take_over:
+        raise Refusal(
+            f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Restore "
+            "it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes (docs/deploy.md)"
+        )
+    is_recorded = record.cluster in clusters.values()
+    if record.id and clusters and not is_recorded and record.id not in marks:
+        raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")
+    if marks - {record.id} and not site.inventory.take_over and record.id not in marks:
+        raise Refusal(f"another secrets directory than {directory} manages this cluster: set kvorum_secrets")
+
+
+def _setting_problems(machine: Machine) -> Iterator[str]:
+    host, wanted, alias = machine.host, machine.settings, machine.alias
+    plain = {name for name in wanted if name in BY_NAME and BY_NAME[name].metavar in _PLAIN_VALUES}
+    if machine.is_changed:
+        try:
+            node.resolve({name: settings.text_of(wanted[name]) for name in plain})
+        except ConfigError as error:
+            yield f"{alias}: {error}"
+    data = machine.facts.data
+    if not data or not data.member:
+        return
+    if settings.data_dir(wanted) != data.path or machine.path("wal-dir") != settings.path(machine.installed, "wal-dir"):
+        yield f"{alias} has its data in {data.path}: data-dir and wal-dir cannot change; replace the member instead"
+    if host.name not in ("", machine.name):
+        yield f"{alias} is the member {machine.name}: kvorum_name cannot rename it"
+    peers = ("listen-peer-urls", "initial-advertise-peer-urls")
+    is_moved = any(settings.listed(wanted, name) != settings.listed(machine.installed, name) for name in peers)
+    known = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
+    is_elsewhere = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
+    if host.address not in known or (is_moved and is_elsewhere):
+        yield f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change; replace the member instead"
+    if settings.text_of(wanted.get("force-new-cluster")).lower() in ("true", "1"):
+        yield f"{alias}: remove force-new-cluster from {CONFIG}; at its next start it would drop the other members"
+
+
+def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
+    system, alias = machine.facts.system, machine.alias
+    urls = (
+        url
+        for name in machine.settings
+        if name.startswith("listen-")
+        for url in settings.listed(machine.settings, name)
+    )
+    ports = {int(port) for url in urls if (port := url.rpartition(":")[2]).isdigit()}
+    if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:
+        yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"
+
+    quota = settings.text_of(machine.settings.get("quota-backend-bytes"))
+    advised = 4 * (int(quota) if quota.isdigit() and int(quota) else 2 * GIB) + 3 * GIB
+    free = f"{alias} has {system.free_bytes / GIB:.1f} GiB free for {settings.data_dir(machine.settings)}"
+    if system.free_bytes < FREE_BYTES_MIN:
+        yield f"{free}: it needs at least {FREE_BYTES_MIN // GIB} GiB, and {advised / GIB:.0f} GiB for its whole quota"
+    elif system.free_bytes < advised:
+        site.note(f"{free}; its whole quota needs {advised / GIB:.0f} GiB")
+
+    slow = f"{alias}: an fsync takes up to {system.fsync_seconds * 1000:.0f} ms"
+    if system.fsync_seconds > FSYNC_SECONDS_MAX:
+        yield f"{slow}, so the member would miss heartbeats: put data-dir on a faster disk"
+    elif system.fsync_seconds > FSYNC_SECONDS_GOOD:
+        site.note(f"{slow}; every write waits for one, so below {FSYNC_SECONDS_GOOD * 1000:.0f} ms is advisable")
+
+    apart = {other.alias: _apart(system.clock, other.facts.system.clock) for other in site.machines}
+    wrong = {other: seconds for other, seconds in apart.items() if seconds > CLOCK_SECONDS_MAX}
+    if 2 * len(wrong) >= len(apart):
+        yield f"the clock of {alias} is {min(wrong.values()):.0f} s or more from that of {', '.join(wrong)}: run NTP"
+    elif (seconds := _apart(system.clock, (0.0, 0.0))) > CONTROLLER_CLOCK_SECONDS_MAX:
+        yield f"the clock of {alias} is {seconds:.0f} s from this machine's, which dates the certificates: run NTP"
+
+
+def _apart(one: tuple[float, ...], other: tuple[float, ...]) -> float:
+    """The least distance between two clocks, each known as an interval."""
+    return max(one[0] - other[1], other[0] - one[1], 0.0)

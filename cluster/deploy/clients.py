@@ -1,0 +1,118 @@
+"""The users of the cluster, and their credentials in the secrets directory. Pure, but for the randomness of new keys.
+
+clients/NAME/env                             the variables of kvorumctl and etcdctl
+             ca.pem, client.pem, client.key  TLS
+             cluster.key, client.key_secret  CURVE
+             password
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from cluster.config import curve
+from cluster.deploy import settings
+from cluster.deploy.curve_keys import CurveKeys, public_key
+from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, PROMETHEUS
+from cluster.deploy.origins import random_text
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Keep, SetUser, Step
+from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
+
+
+def credentials(site: Site) -> Iterator[Keep]:
+    inventory, keyring = site.inventory, site.keyring
+    tls, keys = Domain(site, CLIENTS_CA), CurveKeys(site)
+    wanted = {"root", *inventory.users, *[PROMETHEUS] * bool(inventory.monitoring)}
+    for name in sorted(keyring.clients - wanted - {PROMETHEUS}):
+        site.note(f"{name} is not in kvorum_users, but keeps its access; docs/deploy.md says how to remove a user")
+    for name in sorted(wanted | keyring.clients):
+        directory = f"clients/{name}"
+        files = dict(_tls(site, tls, name)) if tls.machines else {}
+        if name != PROMETHEUS:
+            if keys.machines:
+                files["cluster.key"] = keys.for_clients
+                if not public_key(keyring.get(f"{directory}/client.key_secret")):
+                    files["client.key_secret"] = curve.generate(name)[1]
+            is_new = name not in site.view.users if site.view else not site.holders
+            is_managed = name in inventory.users or (name == "root" and not keyring.record.cluster)
+            if is_new and is_managed and not keyring.password(name):
+                files["password"] = random_text() + "\n"
+            if site.view and keyring.record.cluster:
+                files["env"] = _environment(site, name)
+        changed = {file: text for file, text in files.items() if text != keyring.get(f"{directory}/{file}")}
+        if changed:
+            paths = {f"{directory}/{file}": text for file, text in changed.items()}
+            yield Keep("", f"write {', '.join(changed)} in {keyring.path(directory)}", paths)
+
+
+def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
+    keyring = site.keyring
+    supplied = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
+    known = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
+    chains = [chain for chain in (*tls.served, *supplied) if parsed(chain)]
+    servers = [anchor(chain, known) or parsed(chain)[-1] for chain in chains]
+    present = parsed(keyring.get(f"clients/{name}/ca.pem"))
+    if not site.is_complete:  # for the members that are not seen
+        servers += parsed(keyring.get(f"clients/{name}/ca.pem") or keyring.get("clients/root/ca.pem"))
+    trusted = (*parsed(tls.wanted), *servers)
+    if set(trusted) != set(present):
+        yield "ca.pem", joined(trusted)
+
+    chain, key = keyring.get(f"clients/{name}/client.pem"), keyring.get(f"clients/{name}/client.key")
+    is_usable = is_pair(chain, key)
+    if not any(one.path("trusted-ca-file") for one in tls.machines):
+        return
+    if tls.supplied or not any(one.key for one in tls.active):
+        if not is_usable or is_due(site, chain):
+            site.note(
+                f"etcd's clients need a {'new ' * is_usable}certificate of your CA, with the common name {name}: put "
+                f"it into {keyring.path(f'clients/{name}')} as client.pem and client.key"
+            )
+        return
+    issuer = next((one for one in reversed(tls.active) if one.key and tls.is_accepted(one.chain)), None)
+    if issuer and not (
+        is_usable and issuer.has_signed(chain) and not (is_due(site, chain) and issuer.can_extend(chain))
+    ):
+        chain, key = issuer.issue(site, name, (), chain, key)
+        yield from (("client.key", key), ("client.pem", chain))
+
+
+def voters(site: Site) -> list[Machine]:
+    return [one for one in site.holders if one.member and not one.member.is_learner]
+
+
+def _environment(site: Site, name: str) -> str:
+    keyring, members = site.keyring, voters(site)
+    values = {"KVORUMCTL_ENDPOINTS": ",".join(one.endpoint for one in members)}
+    values["ETCDCTL_ENDPOINTS"] = ",".join(one.client_url for one in members)
+    files = {
+        "KVORUMCTL_CURVE_SERVER_KEY": "cluster.key",
+        "KVORUMCTL_CURVE_CLIENT_KEY": "client.key_secret",
+        "ETCDCTL_CACERT": "ca.pem",
+        "ETCDCTL_CERT": "client.pem",
+        "ETCDCTL_KEY": "client.key",
+    }
+    paths = {variable: f"clients/{name}/{file}" for variable, file in files.items()}
+    values |= {variable: keyring.path(path) for variable, path in paths.items() if keyring.get(path)}
+    if site.view and site.view.auth and (password := keyring.password(name)):
+        if "KVORUMCTL_CURVE_CLIENT_KEY" not in values:
+            values["KVORUMCTL_USER"] = f"{name}:{password}"
+        if not all(settings.text_of(one.settings.get("client-cert-auth")).lower() in ("true", "1") for one in members):
+            values["ETCDCTL_USER"] = f"{name}:{password}"
+    lines = [f"export {variable}={shlex.quote(value)}\n" for variable, value in sorted(values.items())]
+    if site.absent and keyring.get(f"clients/{name}/env"):  # it names members that are not seen now
+        return keyring.get(f"clients/{name}/env")
+    return f"# Source this file to use kvorumctl and etcdctl as {name}.\n" + "".join(lines)
+
+
+def users(site: Site) -> Iterator[Step]:
+    if not site.view or not site.caller:
+        return
+    for name, permissions in sorted(site.inventory.users.items()):
+        if name not in site.view.users.get(name, ()) or set(site.view.roles.get(name, ())) != set(permissions):
+            says = f"set up the user {name}: {', '.join(permissions) or 'no permissions'}"
+            yield SetUser(site.caller.alias, says, name, site.keyring.password(name), permissions)
+    if site.inventory.users and not site.view.auth:
+        site.note("authentication is off, so the users' permissions have no effect: `kvorumctl auth enable`")

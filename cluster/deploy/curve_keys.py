@@ -1,0 +1,123 @@
+"""The members' CURVE files, and the rotation of the cluster's key.
+
+    members accept the new key too (FILE.next) ──▶ clients get it ──(the operator retires the old)──▶ it replaces FILE
+
+Each member also has a client key of the user root, for its backups and for the playbook's own calls.
+Pure, but for the randomness of new keys.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from cluster.config import curve
+from cluster.deploy.facts import ETC
+from cluster.deploy.keyring import CURVE, stem
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import File, private
+
+SECRET_KEY, ALLOWED_KEYS = "native-curve-secret-key", "native-curve-allowed-keys"
+NEXT = ".next"
+MEMBER_KEY = f"{ETC}/member.key_secret"
+_OF_CLIENT, _OF_MEMBER = "deploy-client-", "deploy-member-"
+"""The names of the allowed keys that the playbook manages begin with these."""
+
+
+def public_key(text: str) -> str:
+    found = re.search(r"""^\s*public-key\s*=\s*["']?([^"'\s]{40})""", text, re.MULTILINE)
+    return found[1] if found else ""
+
+
+def public_file(secret: str) -> str:
+    """The public key file for a secret one."""
+    user = re.search(r"^\s*user\s*=.*\n", secret, re.MULTILINE)
+    return f'metadata\n{user[0] if user else ""}curve\n    public-key = "{public_key(secret)}"\n'
+
+
+def public_path(machine: Machine) -> str:
+    """Where the cluster's public key is on a member: beside the secret one, unless that is another file's name."""
+    beside = machine.path(SECRET_KEY).removesuffix("_secret")
+    is_taken = beside in map(machine.path, (SECRET_KEY, "key-file", "peer-key-file"))
+    return f"{ETC}/cluster.key" if is_taken else beside
+
+
+def held(machine: Machine) -> list[str]:
+    """Its secret key files: the present one, and the next if there is one."""
+    texts = (machine.facts.files.get(machine.path(SECRET_KEY) + suffix, "") for suffix in ("", NEXT))
+    return [text for text in texts if public_key(text)]
+
+
+class CurveKeys:
+    def __init__(self, site: Site) -> None:
+        self.site, keyring = site, site.keyring
+        self.machines = [one for one in site.machines if one.path(SECRET_KEY)]
+        self.holders = [one for one in site.holders if one in self.machines and held(one)]
+        self.active = [keyring.get(f"{stem(CURVE, number)}.key_secret") for number in keyring.active(CURVE)]
+        self._of_clients = [keyring.get(f"clients/{name}/cluster.key") for name in sorted(keyring.clients)]
+
+    @property
+    def is_rotating(self) -> bool:
+        newest = public_key(self.active[-1])
+        return len(self.active) > 1 or any(public_key(held(one)[0]) != newest for one in self.holders)
+
+    @property
+    def for_clients(self) -> str:
+        """The public key file that clients should have: the newest, once all members accept it."""
+        site, newest = self.site, public_key(self.active[-1])
+        accepted = [  # an earlier release does not read the next key
+            [public_key(text) for text in held(one)[: 2 if site.is_current(one) else 1]] for one in self.holders
+        ]
+        is_given = newest in map(public_key, self._of_clients)
+        if not accepted or is_given or (site.is_complete and all(newest in keys for keys in accepted)):
+            return public_file(self.active[-1])
+        return public_file(held(self.holders[0])[0])
+
+    def _secret_keys(self, machine: Machine) -> tuple[str, str | None]:
+        newest = self.active[-1]
+        present = next((held(one)[0] for one in (machine, *self.holders) if one in self.holders), self.active[0])
+        copies = [*self._of_clients, *(one.facts.files.get(public_path(one), "") for one in self.holders)]
+        is_unused = {public_key(text) for text in copies} - {""} == {public_key(newest)}
+        if public_key(present) not in map(public_key, self.active) and is_unused:
+            present = newest
+        return present, None if public_key(present) == public_key(newest) else newest
+
+    def files(self, machine: Machine) -> Iterator[File]:
+        """The files that it should have. Those that are missing here stay as they are."""
+        if machine not in self.machines:
+            return
+        site, files, directory = self.site, machine.facts.files, machine.path(ALLOWED_KEYS)
+        present, following = self._secret_keys(machine)
+        yield private(machine.path(SECRET_KEY), present)
+        yield private(machine.path(SECRET_KEY) + NEXT, following)
+        if public_key(files.get(public_path(machine), "")) != public_key(self.for_clients):
+            yield File(public_path(machine), self.for_clients)
+
+        secrets = {f"{_OF_MEMBER}{_file_name(one)}": one.facts.files.get(MEMBER_KEY, "") for one in self.machines}
+        if not public_key(files.get(MEMBER_KEY, "")):
+            secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = made = curve.generate("root")[1]
+            yield private(MEMBER_KEY, made)
+        for name in sorted(site.keyring.clients):
+            secrets[f"{_OF_CLIENT}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
+        allowed = {f"{name}.key": public_file(text) for name, text in secrets.items() if public_key(text)}
+        if machine not in self.holders:
+            for other in self.holders[:1]:
+                allowed = _allowed(other) | allowed
+        unwanted = (_OF_CLIENT, _OF_MEMBER) if site.is_complete else (_OF_CLIENT,)
+        for name in sorted({*allowed, *_allowed(machine)}):
+            if name.startswith(unwanted) and name.removesuffix(".key") not in secrets:
+                yield File(f"{directory}/{name}", None)
+            elif name in allowed:
+                yield File(f"{directory}/{name}", allowed[name])
+
+
+def _file_name(machine: Machine) -> str:
+    return re.sub(r"[^\w.:@-]", "_", machine.name)[:200]
+
+
+def _allowed(machine: Machine) -> dict[str, str]:
+    prefix = machine.path(ALLOWED_KEYS) + "/"
+    files = machine.facts.files.items()
+    return {
+        path.removeprefix(prefix): text for path, text in files if path.startswith(prefix) and path.endswith(".key")
+    }

@@ -1,0 +1,95 @@
+"""What the playbook observes on a host (ops/ansible/plugins/module_utils/facts.py). IDs are hexadecimal. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+ETC, HOME = "/etc/kvorum", "/var/lib/kvorum"
+CONFIG = f"{ETC}/kvorum.toml"
+MARK = f"{ETC}/deployment"
+"""Holds the ID of the secrets directory that manages this host."""
+MEMBER_UNIT, BACKUP_TIMER, AGENT_UNIT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
+
+
+@dataclass(frozen=True)
+class System:
+    """`addresses` are the host's own, without loopback, and that of the default route first. `resolved` has the
+    addresses of the names that the inventory gives it. Its clock is between `clock[0]` and `clock[1]` seconds ahead of
+    the controller's. `fsync_seconds` is the 99th percentile, measured only before the installation."""
+
+    lacks: tuple[str, ...] = ()
+    architecture: str = ""
+    addresses: tuple[str, ...] = ()
+    resolved: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    clock: tuple[float, ...] = (0.0, 0.0)
+    busy_ports: tuple[int, ...] = ()
+    free_bytes: int = 0
+    fsync_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class Unit:
+    """A systemd unit. `stale`: its files have changed since it started."""
+
+    running: bool = False
+    enabled: bool = False
+    stale: bool = False
+    exit_code: int = 0
+
+
+@dataclass(frozen=True)
+class Data:
+    """A data directory that is not empty. Without IDs, it is not a member's. `refused`: by the other members."""
+
+    path: str
+    cluster: str = ""
+    member: str = ""
+    name: str = ""
+    refused: bool = False
+
+
+@dataclass(frozen=True)
+class Member:
+    """A member that has never started has no name. `listening` is only observed when a removal is asked for."""
+
+    id: str
+    name: str
+    peer_urls: tuple[str, ...]
+    is_learner: bool = False
+    listening: bool = False
+
+
+@dataclass(frozen=True)
+class View:
+    """The cluster, as a member that serves reports it. A learner reports only the leader.
+
+    `users` has the roles of root and of the inventory's users, and `roles` the permissions of their own roles as
+    "KIND PREFIX".
+    """
+
+    leader: str
+    members: tuple[Member, ...] = ()
+    auth: bool = False
+    users: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    roles: dict[str, tuple[str, ...]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Facts:
+    """`package` is the checksum of the installed package, if the playbook has installed it completely. `files` has
+    those of /etc/kvorum, those that the settings name, and those of the monitoring. `denied`: the member serves, but
+    refuses the playbook's credentials. `foreign_start`: how the unit's settings bypass the configuration file."""
+
+    unreachable: str = ""
+    system: System = System()
+    version: str = ""
+    package: str = ""
+    files: dict[str, str] = field(default_factory=dict, repr=False)
+    units: dict[str, Unit] = field(default_factory=dict)
+    data: Data | None = None
+    view: View | None = None
+    denied: bool = False
+    foreign_start: str = ""
+
+    def unit(self, name: str = MEMBER_UNIT) -> Unit:
+        return self.units.get(name, Unit())

@@ -1,0 +1,311 @@
+"""What the operator asks for: validates the groups and variables of an inventory (docs/deploy.md). Pure."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from cluster.certificates import reading
+from cluster.config import etcd_settings
+from cluster.config.settings import BY_NAME, ConfigError
+from cluster.deploy import settings
+from cluster.deploy.codec import as_bytes
+from cluster.deploy.settings import Value
+from cluster.deploy.steps import Refusal
+
+MEMBERS, MONITORING = "kvorum", "kvorum_monitoring"
+"""The groups."""
+PEER_CA, CLIENTS_CA = "peer-ca", "clients-ca"
+PROMETHEUS = "prometheus"
+"""The name of the monitoring host's client certificate."""
+MEMBERS_MAX = 40
+
+_CERTIFICATES = {
+    PEER_CA: ("kvorum_peer_ca", "kvorum_peer_cert", "kvorum_peer_key"),
+    CLIENTS_CA: ("kvorum_clients_ca", "kvorum_server_cert", "kvorum_server_key"),
+}
+OF_CLUSTER = (
+    *("kvorum_package", "kvorum_secrets", "kvorum_users", "kvorum_wait_seconds", "kvorum_certificate_days"),
+    *("kvorum_remove", "kvorum_rotate", "kvorum_retire", "kvorum_take_over"),
+)
+OF_HOST = (
+    *("kvorum_name", "kvorum_address", "kvorum_certificate_names", "kvorum_settings", "kvorum_host_settings"),
+    *("kvorum_daily_backups", "kvorum_backup_agent", *_CERTIFICATES[PEER_CA], *_CERTIFICATES[CLIENTS_CA]),
+)
+_MANAGED = (
+    *("name", *settings.FIRST_START, "force-new-cluster", "cert-file", "key-file", "trusted-ca-file"),
+    *("peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file"),
+    *("native-curve-secret-key", "native-curve-allowed-keys"),
+)
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,252}")
+_TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+
+
+@dataclass(frozen=True)
+class Package:
+    path: str
+    checksum: str
+    version: str
+    architecture: str
+
+
+@dataclass(frozen=True)
+class Supplied:
+    """The operator's own CA bundle, and a certificate with its key."""
+
+    ca: str
+    certificate: str
+    key: str = field(repr=False)
+
+
+@dataclass(frozen=True)
+class Host:
+    """`alias` is its name in the inventory, and `target` what ssh connects to. `name` and `address` are "" unless the
+    inventory sets them. `supplied` is by CA. `backup_agent` has the variables of that unit."""
+
+    alias: str
+    target: str = ""
+    name: str = ""
+    address: str = ""
+    certificate_names: tuple[str, ...] = ()
+    settings: dict[str, Value] = field(default_factory=dict)
+    supplied: dict[str, Supplied] = field(default_factory=dict)
+    daily_backups: bool = True
+    backup_agent: dict[str, str] | None = field(default=None, repr=False)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """What may lead to its address, best first."""
+        return (self.address,) if self.address else tuple(dict.fromkeys(filter(None, (self.target, self.alias))))
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """`hosts` are the members, sorted. `users` has the permissions of each, as "KIND PREFIX"."""
+
+    hosts: tuple[Host, ...]
+    package: Package
+    secrets: str
+    monitoring: tuple[str, ...] = ()
+    users: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    certificate_days: int = 365
+    wait_seconds: int = 120
+    remove: tuple[str, ...] = ()
+    rotate: tuple[str, ...] = ()
+    retire: bool = False
+    take_over: bool = False
+
+
+@dataclass(frozen=True)
+class Given:
+    """An inventory as Ansible has read it: its absolute path, the hosts of each group and of the play, and the
+    variables of the hosts. `package` is the default of kvorum_package."""
+
+    source: str
+    groups: dict[str, tuple[str, ...]]
+    playing: tuple[str, ...]
+    variables: dict[str, dict[str, Any]] = field(repr=False)
+    package: str = ""
+
+
+def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
+    """`read` returns the text of a file, and `inspect` describes a package. Raises Refusal."""
+    members, monitoring = _roles(given)
+    variables = {alias: _Variables(alias, given.variables[alias], given.source) for alias in (*members, *monitoring)}
+    cluster = _Variables("the inventory", _common(variables.values()), given.source)
+    hosts = tuple(_host(variables[alias], read) for alias in members)
+    for ca, names in _CERTIFICATES.items():
+        if len({host.supplied[ca].ca if ca in host.supplied else "" for host in hosts}) > 1:
+            raise Refusal(f"{names[0]} must be the same on all members")
+    rotate = tuple(word.lower() for word in cluster.words("kvorum_rotate"))
+    if wrong := set(rotate) - {"ca", "curve"}:
+        raise Refusal(f"kvorum_rotate (ROTATE) is {min(wrong)!r}: expected ca, curve or both")
+    if not (package := cluster.path("kvorum_package") or given.package):
+        raise Refusal("there is no package: run `make deploy`, or set kvorum_package to the file that `make deb` made")
+    return Inventory(
+        hosts=hosts,
+        package=inspect(package),
+        secrets=cluster.path("kvorum_secrets") or re.sub(r"\.(ya?ml|ini|json|toml)$", "", given.source) + ".secrets",
+        monitoring=monitoring,
+        users={str(name): _permissions(str(name), of) for name, of in cluster.mapping("kvorum_users").items()},
+        certificate_days=cluster.number("kvorum_certificate_days", 365, 1, 3650),
+        wait_seconds=cluster.number("kvorum_wait_seconds", 120, 1, 86400),
+        remove=cluster.words("kvorum_remove"),
+        rotate=rotate,
+        retire=cluster.truth("kvorum_retire", False),
+        take_over=cluster.truth("kvorum_take_over", False),
+    )
+
+
+def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    groups = {name: hosts for name, hosts in given.groups.items() if name not in ("all", "ungrouped")}
+    for name in groups.keys() - {MEMBERS, MONITORING}:
+        if name == "monitoring" and MONITORING not in groups and groups.keys() <= {MEMBERS, name}:
+            raise Refusal(f"the inventory has the group {name}: the playbook's is called {MONITORING}")
+        if difflib.get_close_matches(name, [MONITORING], cutoff=0.85):
+            raise Refusal(f"the inventory has the group {name}; did you mean {MONITORING}?")
+    if groups and MEMBERS not in groups:
+        raise Refusal(f"the inventory has groups ({', '.join(sorted(groups))}), so put the members into `{MEMBERS}`")
+    members = tuple(sorted(groups[MEMBERS] if groups else given.groups.get("all", ())))
+    monitoring = tuple(sorted(groups.get(MONITORING, ())))
+    if not 1 <= len(members) <= MEMBERS_MAX:
+        raise Refusal(f"{given.source} names {len(members)} members: expected 1 to {MEMBERS_MAX}")
+    if omitted := {*members, *monitoring} - set(given.playing):
+        raise Refusal(
+            f"--limit leaves out {', '.join(sorted(omitted))}. Every decision depends on all hosts, so run without it; "
+            "hosts that need no change are not touched"
+        )
+    return members, monitoring
+
+
+def _common(hosts: Iterable[_Variables]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for host in hosts:
+        for name in host.values.keys() & OF_CLUSTER:
+            if found.setdefault(name, host.values[name]) != host.values[name]:
+                raise Refusal(f"{name} applies to the whole cluster, but {host.alias} has another value")
+    return found
+
+
+def _host(variables: _Variables, read: Callable[[str], str]) -> Host:
+    alias, name = variables.alias, variables.text("kvorum_name")
+    if not _NAME.fullmatch(name or alias):
+        raise Refusal(f"{alias}: a member's name has letters, digits and _.:@- only; set kvorum_name")
+    address, names = variables.text("kvorum_address"), variables.words("kvorum_certificate_names")
+    try:
+        address, names = address and reading.normal_host(address), tuple(map(reading.normal_host, names))
+    except reading.CertificateError as error:
+        raise Refusal(f"{alias}: {error}") from error
+    agent = None
+    if variables.values.get("kvorum_backup_agent") is not None:
+        agent = {str(key): str(value) for key, value in variables.mapping("kvorum_backup_agent").items()}
+        for key, value in agent.items():
+            if not re.fullmatch(r"BACKUP_(ARCHIVE|OPTIONS|METRICS)|AWS_[A-Z0-9_]+", key) or not value.isprintable():
+                raise Refusal(f"{alias}: kvorum_backup_agent has {key!r}: expected one line for BACKUP_... or AWS_...")
+    return Host(
+        alias=alias,
+        target=variables.text("ansible_host").lower(),
+        name=name,
+        address=address,
+        certificate_names=names,
+        settings=_settings(variables, "kvorum_settings") | _settings(variables, "kvorum_host_settings"),
+        supplied={ca: found for ca in _CERTIFICATES if (found := _supplied(variables, ca, read))},
+        daily_backups=variables.truth("kvorum_daily_backups", True),
+        backup_agent=agent,
+    )
+
+
+def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
+    found: dict[str, Value] = {}
+    for key, value in variables.mapping(variable).items():
+        name = str(key).strip().lower().replace("_", "-")
+        where = f"{variables.alias}: {key} in {variable}"
+        if not etcd_settings.is_known(name):
+            raise Refusal(f"{where}: no such setting{etcd_settings.suggestion(name)}")
+        if name in _MANAGED:
+            raise Refusal(f"{where}: the playbook manages this setting; docs/deploy.md lists the variables")
+        is_list = isinstance(value, list) and all(isinstance(item, str) for item in value)
+        if not is_list and not isinstance(value, str | int):
+            raise Refusal(f"{where}: expected a string, an integer, true or false, or a list of strings")
+        if isinstance(value, bool) and name in BY_NAME and not BY_NAME[name].boolean:
+            raise Refusal(f"{where}: expected {BY_NAME[name].metavar}; YAML reads yes, no, on and off as true or false")
+        try:
+            etcd_settings.translate(name, settings.text_of(value), where, lambda warning: None, strict=True)
+        except ConfigError as error:
+            raise Refusal(str(error)) from error
+        found[name] = value
+    return found
+
+
+def _supplied(variables: _Variables, ca: str, read: Callable[[str], str]) -> Supplied | None:
+    names = _CERTIFICATES[ca]
+    paths = [variables.path(name) for name in names]
+    if not any(paths):
+        return None
+    if not all(paths):
+        raise Refusal(f"{variables.alias}: {', '.join(names)} go together, but {names[paths.index('')]} is missing")
+    bundle, chain, key = texts = [read(path) for path in paths]
+    for path, text, check in zip(paths, texts, (reading.certificates,) * 2 + (reading.private_key,), strict=True):
+        try:
+            check(as_bytes(text))
+        except reading.CertificateError as error:
+            raise Refusal(f"{path}: {error}") from error
+    if not reading.key_matches(as_bytes(chain), as_bytes(key)):
+        raise Refusal(f"{paths[2]} is not the key of {paths[1]}")
+    first = reading.certificates(as_bytes(chain))[0]
+    if not first.serves or (ca == PEER_CA and not first.connects):
+        raise Refusal(f"{paths[1]} must be valid for server{' and client' * (ca == PEER_CA)} use")
+    if ca == PEER_CA and not reading.anchor(as_bytes(chain), as_bytes(bundle)):
+        raise Refusal(f"no CA in {paths[0]} has signed {paths[1]}; put intermediate CAs after the certificate")
+    return Supplied(bundle, chain, key)
+
+
+def _permissions(user: str, given: object) -> tuple[str, ...]:
+    if not _NAME.fullmatch(user) or len(user) > 64 or user in ("root", PROMETHEUS):
+        raise Refusal(f"kvorum_users: {user!r} is reserved, or not up to 64 letters, digits and _.:@-")
+    if not isinstance(given, dict) or given.keys() - {"read", "write", "readwrite"}:
+        raise Refusal(f"kvorum_users: {user} must map read, write or readwrite to key prefixes")
+    kinds: dict[str, str] = {}
+    for kind, prefixes in given.items():
+        for prefix in prefixes if isinstance(prefixes, list) else [prefixes]:
+            if not isinstance(prefix, str):
+                raise Refusal(f"kvorum_users: {user} has the prefix {prefix!r}; put it into quotes")
+            kinds[prefix] = kind if kinds.get(prefix, kind) == kind else "readwrite"
+    return tuple(sorted(f"{kind} {prefix}" for prefix, kind in kinds.items()))
+
+
+class _Variables:
+    """In an INI file and on the command line every value may be a string."""
+
+    def __init__(self, alias: str, values: Mapping[str, Any], source: str) -> None:
+        self.alias, self.values, self._directory = alias, values, source.rpartition("/")[0]
+        for name in sorted(values.keys() - {*OF_CLUSTER, *OF_HOST, "ansible_host"}):
+            close = difflib.get_close_matches(name.lower(), (*OF_CLUSTER, *OF_HOST), 1, 0.75)
+            advice = f"; did you mean {close[0]}?" if close else ""
+            if etcd_settings.is_known(name.removeprefix("kvorum_").replace("_", "-")) and name != "kvorum_name":
+                advice = "; a member's settings go into kvorum_settings"
+            raise Refusal(f"{alias}: there is no variable {name}{advice}")
+
+    def _wrong(self, name: str, expected: str) -> Refusal:
+        return Refusal(f"{self.alias}: {name} must be {expected}")
+
+    def text(self, name: str) -> str:
+        value = self.values.get(name)
+        if isinstance(value, list | dict):
+            raise self._wrong(name, "a single value")
+        return "" if value is None else str(value).strip()
+
+    def path(self, name: str) -> str:
+        text = self.text(name)
+        return text if not text or text.startswith(("/", "~")) else f"{self._directory}/{text}"
+
+    def words(self, name: str) -> tuple[str, ...]:
+        value = self.values.get(name)
+        text = " ".join(map(str, value)) if isinstance(value, list) else self.text(name)
+        return tuple(text.replace(",", " ").split())
+
+    def truth(self, name: str, default: bool) -> bool:
+        text = self.text(name).lower()
+        if text and text not in _TRUTH:
+            raise self._wrong(name, "true or false")
+        return _TRUTH.get(text, default)
+
+    def number(self, name: str, default: int, least: int, most: int) -> int:
+        text = self.text(name) or str(default)
+        if not re.fullmatch(r"[0-9]{1,9}", text) or not least <= int(text) <= most:
+            raise self._wrong(name, f"a number from {least} to {most}")
+        return int(text)
+
+    def mapping(self, name: str) -> dict[Any, Any]:
+        value = self.values.get(name)
+        try:
+            value = json.loads(value) if isinstance(value, str) else value
+        except ValueError:
+            raise self._wrong(name, "a mapping; in an INI file, write it as JSON") from None
+        if value is not None and not isinstance(value, dict):
+            raise self._wrong(name, "a mapping")
+        return value or {}

@@ -1,0 +1,72 @@
+"""The secrets directory on the controller, as a mapping from relative paths to texts. Pure.
+
+    cluster.json                          this directory's ID, the cluster's once it serves, and what is retired
+    peer-ca.pem, .key; peer-ca.2.pem ...  the generations of a CA. One that was taken over may lack its key
+    clients-ca.pem, .key ...
+    cluster.key_secret; cluster.2.key_secret ...   the generations of the cluster's CURVE key
+    clients/NAME/                         the credentials of a client (clients.py)
+
+It says what should be, never how far the hosts have come. A generation is never overwritten or removed.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from cluster.deploy import codec
+from cluster.deploy.steps import Refusal
+
+RECORD = "cluster.json"
+CURVE = "cluster"
+
+
+@dataclass(frozen=True)
+class Record:
+    """`retired` has the highest generation of each secret that is no longer wanted."""
+
+    id: str = ""
+    cluster: str = ""
+    retired: dict[str, int] = field(default_factory=dict)
+
+
+class Keyring:
+    def __init__(self, directory: str, files: Mapping[str, str]) -> None:
+        """Raises Refusal."""
+        self.directory, self.files = directory, files
+        try:
+            self.record = codec.decode(Record, json.loads(files.get(RECORD, "{}")))
+        except ValueError as error:
+            raise Refusal(f"{self.path(RECORD)} is damaged ({error}): restore it from your copy") from error
+
+    def path(self, name: str) -> str:
+        return f"{self.directory}/{name}"
+
+    def get(self, name: str) -> str:
+        return self.files.get(name, "")
+
+    def recorded(self, record: Record) -> dict[str, str]:
+        return {RECORD: json.dumps(dataclasses.asdict(record), indent=2) + "\n"}
+
+    def generations(self, secret: str) -> list[int]:
+        """In ascending order."""
+        form = re.compile(rf"{secret}(?:\.([0-9]+))?\.{'key_secret' if secret == CURVE else 'pem'}")
+        return sorted(int(found[1] or 1) for found in map(form.fullmatch, self.files) if found)
+
+    def active(self, secret: str) -> list[int]:
+        return [number for number in self.generations(secret) if number > self.record.retired.get(secret, 0)]
+
+    def password(self, user: str) -> str:
+        return self.get(f"clients/{user}/password").removeprefix("\ufeff").rstrip("\r\n")
+
+    @property
+    def clients(self) -> set[str]:
+        return {name.split("/")[1] for name in self.files if name.startswith("clients/") and name.count("/") == 2}
+
+
+def stem(secret: str, generation: int) -> str:
+    """The name of its files, without the extension."""
+    return secret if generation == 1 else f"{secret}.{generation}"

@@ -1,0 +1,274 @@
+"""Founds a cluster, brings members back, changes the membership, and restarts members. Pure.
+
+A cluster is founded only while the secrets directory records none, every host is reachable, and no host has data other
+than that of an unfinished founding. The cluster is recorded before any client gets its endpoints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from cluster.deploy import settings
+from cluster.deploy.facts import CONFIG, Member
+from cluster.deploy.inventory import CLIENTS_CA, PEER_CA
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import (
+    AddLearner,
+    Configure,
+    EnableAuth,
+    File,
+    Greet,
+    Install,
+    Keep,
+    Promote,
+    Refusal,
+    Remove,
+    Restart,
+    SetAside,
+    SetUser,
+    Start,
+    Step,
+    Write,
+)
+from cluster.deploy.trust import Domain
+
+
+def check(site: Site) -> None:
+    """Raises Refusal if the inventory asks for something that needs the operator's word, or is unsafe."""
+    record, remove = site.keyring.record, site.inventory.remove
+    if site.view is None:
+        is_founding = not record.cluster and (bool(record.id) or not site.holders)
+        if site.unreachable and (is_founding or not site.holders):
+            hosts = "\n".join(f"{host.alias}: {site.facts[host.alias].unreachable}" for host in site.unreachable)
+            raise Refusal(f"no member serves, and a cluster is not founded while a host is unreachable:\n{hosts}")
+        if record.cluster and not site.holders:
+            raise Refusal(
+                f"{site.keyring.directory} belongs to cluster {record.cluster}, but no host has its data. Check the "
+                "inventory and the disks, or restore a backup (docs/backup.md). For a new, empty cluster, move that "
+                "directory away"
+            )
+        for one in site.holders:
+            if one.facts.data and not one.facts.data.member and not site.model:
+                raise Refusal(f"{one.alias}: {one.facts.data.path} has data, but not a member's: move it away")
+        return
+    problems = [
+        f"the member {_label(member)} ({member.peer_urls[0]}) is not in the inventory. Add its host, or remove the "
+        f"member with REMOVE={_label(member)}"
+        for member in site.strangers
+        if not _is_named(member, remove)
+    ]
+    for alias, member in site.absent.items():
+        if alias in remove or _is_named(member, remove):
+            problems.append(f"{alias} is unreachable: to remove it, also take it out of the inventory")
+    for one in site.machines:
+        if {one.alias, one.name} & set(remove) or (one.member and _is_named(one.member, remove)):
+            if one.member and one.member.name and not one.is_lost and not site.strangers:
+                site.note(f"{one.alias} has its data and is in the inventory, so it stays a member")
+        elif one.is_lost and not _may_recover(one):
+            problems.append(
+                f"the data of the member {one.name} on {one.alias} is missing or unusable. If its disk is only not "
+                f"mounted, mount it. Otherwise REMOVE={one.name} removes the member, and the host joins as a new one"
+            )
+        elif one.facts.data and not one.member:
+            problems.append(
+                f"{one.alias} is not a member, but has data in {one.facts.data.path}. REMOVE={one.name} renames that "
+                "directory, and the host joins as a new member"
+            )
+    if problems:
+        raise Refusal("\n".join(problems))
+
+
+def _may_recover(machine: Machine) -> bool:
+    """Its own data is there, so whatever made it exit may have been corrected."""
+    data = machine.facts.data
+    return data is not None and machine.member is not None and data.member == machine.member.id and not data.refused
+
+
+def _label(member: Member) -> str:
+    return member.name or member.id
+
+
+def _is_named(member: Member, words: Iterable[str]) -> bool:
+    return bool({member.name, member.id, *map(settings.host_of, member.peer_urls)} & set(words))
+
+
+def _is_replaced(site: Site, machine: Machine) -> bool:
+    remove = site.inventory.remove
+    is_named = {machine.alias, machine.name} & set(remove) or (machine.member and _is_named(machine.member, remove))
+    return machine.is_lost and bool(is_named)
+
+
+def install(site: Site) -> Iterator[Step]:
+    """Members that have data get the package when they restart."""
+    for one in site.machines:
+        is_member = one in site.holders and one.facts.data and one.facts.version
+        if not is_member and not site.is_current(one):
+            others = tuple(url for other in site.machines if other is not one for url in other.peer_urls)
+            yield Install(one.alias, f"install kvorum {site.inventory.package.version}", others)
+
+
+def found(site: Site) -> Iterator[Step]:
+    if site.keyring.record.cluster or site.view:
+        return
+    members = ",".join(f"{one.name}={url}" for one in site.machines for url in one.peer_urls)
+    if site.holders:  # the founders are settled
+        members = settings.text_of(site.holders[0].installed.get("initial-cluster"))
+    founders = [one for one in site.machines if f"{one.name}={one.peer_urls[0]}" in members.split(",")]
+    first = {
+        "initial_cluster": members,
+        "initial_cluster_state": "new",
+        "initial_cluster_token": site.keyring.record.id,
+    }
+    configs = {one: one.config(**first) for one in founders if not one.facts.data}
+    if steps := [_configure(one, text) for one, text in configs.items() if text != one.facts.files.get(CONFIG)]:
+        yield from steps
+    elif configs:
+        for one in founders:
+            yield _revive(site, one) if one.facts.data else Start(one.alias, f"start {one.name} as a founding member")
+
+
+def _configure(machine: Machine, text: str) -> Step:
+    return Configure(machine.alias, f"check and write {CONFIG}", text, machine.directories)
+
+
+def complete_founding(site: Site) -> Iterator[Step]:
+    keyring, caller = site.keyring, site.caller
+    if not site.view or not caller or not caller.facts.data or keyring.record.cluster == caller.facts.data.cluster:
+        return
+    if not keyring.record.cluster and not site.view.auth:
+        yield SetUser(caller.alias, "set up the user root", "root", keyring.password("root"), ())
+        yield EnableAuth(caller.alias, "enable authentication")
+        yield Greet(caller.alias, "show a put and a get")
+    else:  # a restore from a backup changes the ID, too
+        cluster = caller.facts.data.cluster
+        yield Keep("", f"record cluster {cluster}", keyring.recorded(replace(keyring.record, cluster=cluster)))
+
+
+def revive(site: Site) -> Iterator[Step]:
+    """Members that do not serve come before every other restart. The stopped ones start together, because none may
+    become ready without the others."""
+    down = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.serves]
+    down += [one for one in site.machines if one.is_lost and _may_recover(one) and not _is_replaced(site, one)]
+    stopped = [one for one in down if not one.facts.unit().running]
+    if stopped or site.view is None:
+        yield from (_revive(site, one) for one in (down if site.view is None else stopped))
+    else:
+        yield from (_revive(site, one) for one in down[:1])
+
+
+def _revive(site: Site, machine: Machine) -> Step:
+    if _reasons(site, machine):
+        return _restart(site, machine)
+    return Start(machine.alias, f"{'wait for' if machine.facts.unit().running else 'start'} {machine.name}")
+
+
+def _reasons(site: Site, machine: Machine) -> list[str]:
+    """Why it needs a restart."""
+    old, new = settings.effective(machine.installed), settings.effective(machine.settings)
+    changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
+    reasons = [f"a change of {', '.join(changed)}"] if changed else []
+    if not site.is_current(machine) or machine.facts.unit().stale:
+        reasons.append(f"the package {site.inventory.package.version}")
+    return reasons
+
+
+def _restart(site: Site, machine: Machine) -> Step:
+    """One or two voters have no quorum without each other, so waiting would not help."""
+    says = f"restart {machine.name}{', the leader,' * site.leads(machine)} for {' and '.join(_reasons(site, machine))}"
+    is_guarded = (len(_voters(site)) if site.view else len(site.inventory.hosts)) > 2
+    config = _config(site, machine)
+    return Restart(machine.alias, says, config, machine.directories, not site.is_current(machine), is_guarded)
+
+
+def _config(site: Site, machine: Machine) -> str:
+    """Of a member that has data. A founder that later loses its disk must not found the cluster again."""
+    is_ours = machine.own_part.startswith(settings.HEADER) and bool(site.keyring.record.cluster)
+    return machine.config(initial_cluster_state="existing") if is_ours else machine.config()
+
+
+def _voters(site: Site) -> list[Member]:
+    return [member for member in site.members if not member.is_learner]
+
+
+def _has_quorum(site: Site, voters: list[Member], without: Member | None = None) -> bool:
+    up = [one.member for one in site.machines if one.serves] + [one for one in site.strangers if one.listening]
+    return 2 * sum(member in up and member != without for member in voters) > len(voters)
+
+
+def change_membership(site: Site) -> Iterator[Step]:
+    """One change at a time. A dead member goes first, since it counts toward the quorum and adds nothing to it. One
+    that works goes last, when its replacement votes."""
+    if not site.view or not site.caller:
+        return
+    caller = site.caller.alias
+    dead = [one.member for one in site.machines if one.member and _is_replaced(site, one)]
+    dead += [member for member in site.strangers if not member.listening or member.is_learner]
+    joining = [one for one in site.machines if not one.member or one.member.is_learner or not one.facts.data]
+    # A founder that starts late is a voter. Without it, the cluster would refuse other changes.
+    joining.sort(key=lambda one: (one.member is None, one.member is not None and one.member.is_learner))
+    if dead:
+        yield _remove(site, caller, dead[0])
+    elif joining and not (site.absent and joining[0].member is None):
+        yield from _join(site, caller, joining[0])
+    elif joining:
+        site.note(f"{joining[0].alias} joins when all members are reachable, or the lost ones are removed")
+    elif site.strangers:
+        yield _remove(site, caller, min(site.strangers, key=lambda one: site.view and one.id == site.view.leader))
+
+
+def _remove(site: Site, caller: str, member: Member) -> Step:
+    if not _has_quorum(site, [one for one in _voters(site) if one != member]):
+        raise Refusal(f"without {_label(member)}, too few members would run for a quorum: bring the others back first")
+    return Remove(caller, f"remove the member {_label(member)}", member.id)
+
+
+def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
+    member, data = machine.member, machine.facts.data
+    if member and data:
+        yield Promote(caller, f"promote {machine.name} when it has caught up", member.id)
+    elif data:
+        directories = tuple(filter(None, (settings.path(machine.installed, "wal-dir"), data.path)))
+        yield SetAside(machine.alias, f"rename {' and '.join(directories)}, of a former member", directories)
+    elif not all(Domain(site, ca).is_ready(machine) for ca in (PEER_CA, CLIENTS_CA)):
+        raise Refusal(f"{machine.alias} cannot join until all members are reachable and trust its certificates' CA")
+    else:
+        others = [one for one in site.members if one != member]
+        named = [(one.id if one.name in ("", machine.name) else one.name, one.peer_urls) for one in others]
+        cluster = ",".join(
+            f"{name}={url}" for name, urls in (*named, (machine.name, machine.peer_urls)) for url in urls
+        )
+        text = machine.config(initial_cluster=cluster, initial_cluster_state="existing", discovery_srv=None)
+        if text != machine.facts.files.get(CONFIG):
+            yield _configure(machine, text)
+        elif member is None:
+            yield AddLearner(caller, f"add {machine.name} as a learner", machine.peer_urls)
+        else:
+            yield Start(machine.alias, f"start {machine.name}, which joins the cluster")
+
+
+def roll(site: Site) -> Iterator[Step]:
+    """Restart the next member that needs it, the leader last."""
+    waiting = sorted((one for one in site.holders if one.serves and _reasons(site, one)), key=site.leads)
+    for machine in waiting[:1]:
+        voters = _voters(site)
+        if len(voters) > 2 and not _has_quorum(site, voters, without=machine.member):
+            raise Refusal(
+                f"{machine.name} needs a restart, but the quorum needs it while {', '.join(site.absent) or 'a member'} "
+                "is down. Bring that back, or replace it"
+            )
+        if len(voters) <= 2:
+            site.note("a cluster of fewer than three members does not serve while a member restarts")
+        yield _restart(site, machine)
+
+
+def settle(site: Site) -> Iterator[Step]:
+    """What needs no restart."""
+    for one in (one for one in site.holders if one.serves and not one.is_changed):
+        text = _config(site, one)
+        if settings.parse(text) != one.installed or settings.own_part(text) != settings.own_part(
+            one.facts.files[CONFIG]
+        ):
+            yield Write(one.alias, f"update {CONFIG}, which needs no restart", (File(CONFIG, text),))
+        if not one.facts.unit().enabled:
+            yield Start(one.alias, f"enable {one.name} at boot")

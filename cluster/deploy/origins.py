@@ -1,0 +1,119 @@
+"""Where the CAs and the cluster's CURVE key come from.
+
+They are made for a new cluster and when the operator asks for a rotation, and never otherwise. Those of an existing
+cluster are copied from its members. Pure, but for the randomness of new keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from random import SystemRandom
+
+from cluster.certificates import issuing
+from cluster.config import curve
+from cluster.deploy.codec import as_text
+from cluster.deploy.curve_keys import CurveKeys, held, public_key
+from cluster.deploy.inventory import CLIENTS_CA, PEER_CA
+from cluster.deploy.keyring import CURVE, Record, stem
+from cluster.deploy.site import Site
+from cluster.deploy.steps import Keep, Refusal
+from cluster.deploy.trust import Domain, anchor, is_due, joined, parsed
+
+
+def random_text() -> str:
+    return f"{SystemRandom().getrandbits(128):032x}"
+
+
+def establish(site: Site) -> Iterator[Keep]:
+    """Complete the secrets directory, and check that it fits the members. Raises Refusal."""
+    keyring = site.keyring
+    domains, keys = [Domain(site, ca) for ca in (PEER_CA, CLIENTS_CA)], CurveKeys(site)
+    _check(site, domains, keys)
+    if not keyring.record.id:
+        cluster = next((one.facts.data.cluster for one in site.holders if one.facts.data), "")
+        says = f"take over cluster {cluster}" if cluster else "begin a new cluster"
+        files = {".gitignore": "*\n"} | keyring.recorded(Record(random_text(), cluster))
+        yield Keep("", f"{says}, with its secrets in {keyring.directory}", files)
+        return
+    for domain in (one for one in domains if one.machines and not one.supplied and not one.active):
+        if not site.holders:
+            yield _new_ca(site, domain.ca)
+        elif domain.bundles:
+            name = f"{stem(domain.ca, _following(site, domain.ca))}.pem"
+            yield Keep("", f"copy {name} from the members", {name: joined(parsed("".join(domain.bundles)))})
+    if keys.machines and not keys.active:
+        if not site.holders:
+            yield _new_curve_key(site)
+            return
+        found = {public_key(text): text for n in (0, 1) for one in keys.holders for text in held(one)[n : n + 1]}
+        if not found:
+            raise Refusal(f"no member has the cluster's CURVE key: copy it to {keyring.path('cluster.key_secret')}")
+        first = _following(site, CURVE)
+        files = {f"{stem(CURVE, number)}.key_secret": text for number, text in enumerate(found.values(), first)}
+        yield Keep("", "copy the cluster's CURVE key from the members", files)
+
+
+def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
+    keyring = site.keyring
+    advice = "It belongs to another cluster, or is an outdated copy: restore the right one"
+    for domain in (one for one in domains if not one.supplied):
+        known = [*domain.active, *domain.retired]
+        for one in known:
+            if not parsed(one.chain):
+                raise Refusal(f"{one.name}.pem is damaged: restore it from your copy")
+        if known and domain.bundles and not any(anchor(one.chain, "".join(domain.bundles)) for one in known):
+            raise Refusal(f"the members do not trust {domain.active[-1].name}.pem. {advice}")
+        if domain.active and domain.active[-1].key and is_due(site, domain.active[-1].chain):
+            site.note(f"{domain.active[-1].name}.pem is in the last third of its life: replace it with ROTATE=ca")
+    names = [f"{stem(CURVE, number)}.key_secret" for number in keyring.generations(CURVE)]
+    for name in (name for name in names if not public_key(keyring.get(name))):
+        raise Refusal(f"{keyring.path(name)} is damaged: restore it from your copy")
+    on_members = {public_key(text) for one in keys.holders for text in held(one)}
+    if names and on_members and not on_members & {public_key(keyring.get(name)) for name in names}:
+        raise Refusal(f"the members have another CURVE key than {keyring.path(names[-1])}. {advice}")
+
+
+def requested(site: Site) -> Iterator[Keep]:
+    """Record the rotations that the operator asks for. One that is under way is not begun again. Raises Refusal."""
+    inventory, keyring = site.inventory, site.keyring
+    peers, clients, keys = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
+    newest = {secret: max(keyring.generations(secret), default=0) for secret in (CLIENTS_CA, CURVE)}
+    if "ca" in inventory.rotate and site.holders:
+        managed = [one for one in (peers, clients) if one.active and not one.supplied]
+        if not managed:
+            raise Refusal("ROTATE=ca: the playbook manages no CA of this cluster; see docs/deploy.md for your own")
+        for one in site.machines:
+            for setting in ("cert-file", "trusted-ca-file"):
+                if one.path(setting) and one.path(setting) == one.path(f"peer-{setting}"):
+                    raise Refusal(f"ROTATE=ca: on {one.alias}, give {setting} and peer-{setting} separate files first")
+        if clients not in managed or not clients.is_rotating:
+            for domain in (one for one in managed if not one.is_rotating):
+                newest[domain.ca] = _following(site, domain.ca)
+                yield _new_ca(site, domain.ca)
+    if "curve" in inventory.rotate and site.holders:
+        if not keys.active:
+            raise Refusal("ROTATE=curve: this cluster does not use CURVE")
+        if not keys.is_rotating:
+            newest[CURVE] += 1
+            yield _new_curve_key(site)
+    retired = {secret: newest[secret] - 1 for secret in (CLIENTS_CA, CURVE) if newest[secret] > 1}
+    if inventory.retire and retired != keyring.record.retired:
+        record = replace(keyring.record, retired=retired)
+        yield Keep("", "retire the former CA and CURVE key of the clients", keyring.recorded(record))
+
+
+def _following(site: Site, secret: str) -> int:
+    return max((*site.keyring.generations(secret), site.keyring.record.retired.get(secret, 0))) + 1
+
+
+def _new_ca(site: Site, ca: str) -> Keep:
+    """The key is written first: a generation exists once its certificate does."""
+    name = stem(ca, _following(site, ca))
+    made = issuing.make_ca(f"kvorum {name} {site.keyring.record.id[:8]}", site.now)
+    return Keep("", f"make the CA {name}", {f"{name}.key": as_text(made.key), f"{name}.pem": as_text(made.certificate)})
+
+
+def _new_curve_key(site: Site) -> Keep:
+    name = f"{stem(CURVE, _following(site, CURVE))}.key_secret"
+    return Keep("", f"make the CURVE key {name}", {name: curve.generate()[1]})

@@ -1,0 +1,131 @@
+"""Predicts the facts after a step, so that --check can show the whole plan. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from cluster.deploy import monitoring, settings, steps, watching
+from cluster.deploy.facts import CONFIG, MEMBER_UNIT, Data, Facts, Member, Unit, View
+from cluster.deploy.inventory import Package
+from cluster.deploy.steps import File, Step
+
+_RUNNING = Unit(running=True, enabled=True)
+
+
+class Prediction:
+    """The hosts and the secrets directory, if every step succeeds."""
+
+    def __init__(self, facts: dict[str, Facts], secrets: dict[str, str], package: Package) -> None:
+        self.facts, self.secrets, self.package = dict(facts), dict(secrets), package
+        self.view = next((one.view for one in facts.values() if one.view and one.view.members), None)
+        """The cluster; None until it is founded, or if no member serves."""
+        self._cluster = next((one.data.cluster for one in facts.values() if one.data and one.view), "new")
+        self._count = 0
+
+    def apply(self, step: Step) -> None:
+        alias = step.host
+        match step:
+            case steps.Keep():
+                self.secrets |= step.files
+            case steps.Install():
+                self._install(alias)
+            case steps.Write():
+                self._write(alias, step.files)
+            case steps.Configure():
+                self._write(alias, [File(CONFIG, step.config)])
+            case steps.Restart():
+                self._write(alias, [File(CONFIG, step.config)])
+                if step.install:
+                    self._install(alias)
+                self._start(alias)
+            case steps.Start():
+                self._start(alias)
+            case steps.SetAside():
+                self.facts[alias] = replace(self.facts[alias], data=None, view=None)
+                self._set_unit(alias, MEMBER_UNIT, Unit())
+            case steps.InstallFromDebian():
+                self._write(alias, [File(monitoring.READS, "")])
+                self._set_unit(alias, watching.PROMETHEUS_UNIT, _RUNNING)
+            case steps.Serve():
+                self._write(alias, step.files)
+                self._set_unit(alias, step.unit, _RUNNING)
+            case steps.Disable():
+                self._set_unit(alias, step.unit, Unit())
+            case _:
+                assert self.view is not None, step
+                self.view = self._called(self.view, step)
+        self.publish()
+
+    def _called(self, view: View, step: Step) -> View:
+        match step:
+            case steps.AddLearner():
+                return replace(view, members=(*view.members, Member(self._new_id(), "", step.peer_urls, True)))
+            case steps.Promote():
+                return _edited(view, step.member, lambda member: replace(member, is_learner=False))
+            case steps.Remove():
+                return replace(view, members=tuple(one for one in view.members if one.id != step.member))
+            case steps.SetUser():
+                users, roles = {step.name: (step.name,)}, {step.name: step.permissions}
+                return replace(view, users=view.users | users, roles=view.roles | roles)
+            case steps.EnableAuth():
+                return replace(view, auth=True)
+        assert isinstance(step, steps.Greet), step
+        return view
+
+    def publish(self) -> None:
+        """Every running member reports the cluster."""
+        ids = {member.id for member in self.view.members} if self.view else set()
+        for alias, facts in self.facts.items():
+            serves = facts.data is not None and facts.data.member in ids and facts.unit().running
+            self.facts[alias] = replace(facts, view=self.view if serves else None)
+
+    def _new_id(self) -> str:
+        self._count += 1
+        return f"new{self._count}"
+
+    def _install(self, alias: str) -> None:
+        self.facts[alias] = replace(self.facts[alias], package=self.package.checksum, version=self.package.version)
+
+    def _write(self, alias: str, files: Iterable[File]) -> None:
+        merged = self.facts[alias].files | {file.path: file.content for file in files}
+        self.facts[alias] = replace(
+            self.facts[alias], files={p: text for p, text in merged.items() if text is not None}
+        )
+
+    def _set_unit(self, alias: str, name: str, unit: Unit) -> None:
+        self.facts[alias] = replace(self.facts[alias], units=self.facts[alias].units | {name: unit})
+
+    def _start(self, alias: str) -> None:
+        self._set_unit(alias, MEMBER_UNIT, _RUNNING)
+        config = settings.parse(self.facts[alias].files[CONFIG])
+        first = [entry.partition("=") for entry in settings.listed(config, "initial-cluster")]
+        if self.view is None:
+            members = self._stopped_cluster() or [Member(self._new_id(), "", (url,)) for _, _, url in first]
+            self.view = View(members[0].id, tuple(members))
+        if self.facts[alias].data is None:
+            name = settings.text_of(config["name"])
+            urls = {url for member, _, url in first if member == name}
+            (id,) = (member.id for member in self.view.members if urls & set(member.peer_urls))
+            self.view = _edited(self.view, id, lambda member: replace(member, name=name))
+            self.facts[alias] = replace(
+                self.facts[alias], data=Data(settings.data_dir(config), self._cluster, id, name)
+            )
+
+    def _stopped_cluster(self) -> list[Member]:
+        """The members of a cluster that does not serve are not known, so the hosts with data stand in for them. In an
+        unfinished founding, so do the hosts that are configured for it."""
+        members = []
+        for facts in self.facts.values():
+            config = settings.parse(facts.files.get(CONFIG, ""))
+            urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
+            if facts.data:
+                self._cluster = facts.data.cluster
+                members.append(Member(facts.data.member, facts.data.name, urls))
+            elif config.get("initial-cluster-state") == "new":
+                members.append(Member(self._new_id(), "", urls))
+        return members
+
+
+def _edited(view: View, id: str, edit: Callable[[Member], Member]) -> View:
+    return replace(view, members=tuple(edit(member) if member.id == id else member for member in view.members))

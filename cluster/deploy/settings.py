@@ -1,0 +1,182 @@
+"""Reads and edits a member's configuration file. Pure.
+
+name = "n1"                     the member's own part: written once, by the playbook or by hand, and then kept
+#overridden: log-level = "warn"   returns when the inventory no longer has the setting
+# From the inventory ...
+log-level = "debug"             rewritten by every run
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+
+from cluster.deploy.facts import ETC, HOME
+
+Value = str | int | bool | list[str]
+Settings = Mapping[str, Value]
+
+HEADER = "# Written by kvorum's playbook (docs/deploy.md).\n"
+_INVENTORY = "# From the inventory. The playbook rewrites everything below this line.\n"
+_OVERRIDDEN = "#overridden: "
+_HOST_OF_URL = re.compile(r"(?<=://)(\[[^\]]*\]|[^:/,]+)(?=:\d)")
+FIRST_START = ("initial-cluster", "initial-cluster-state", "initial-cluster-token", "discovery-srv")
+"""A member that has data ignores these."""
+
+
+def parse(text: str) -> dict[str, Value]:
+    """Raises ValueError."""
+    return tomllib.loads(text.removeprefix("\ufeff"))
+
+
+def text_of(value: Value | None) -> str:
+    """A value as on the command line."""
+    if isinstance(value, list):
+        return ",".join(map(str, value))
+    return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def listed(settings: Settings, *names: str) -> tuple[str, ...]:
+    """The items of the first of these settings that is set."""
+    text = next((text_of(settings[name]) for name in names if settings.get(name)), "")
+    return tuple(item.strip().rstrip("/") for item in text.split(",") if item.strip())
+
+
+def path(settings: Settings, name: str) -> str:
+    """An absolute path, or "" if the setting is not set. The unit runs in HOME."""
+    text = text_of(settings.get(name))
+    return (text if text.startswith("/") or not text else f"{HOME}/{text}").rstrip("/")
+
+
+def data_dir(settings: Settings) -> str:
+    return path(settings, "data-dir") or f"{HOME}/{settings.get('name', 'default')}.kvorum"
+
+
+def effective(settings: Settings) -> dict[str, str]:
+    """What matters to a member that has data."""
+    return {name: text_of(value) for name, value in settings.items() if name not in FIRST_START}
+
+
+def host_of(url: str) -> str:
+    found = _HOST_OF_URL.search(url)
+    return found[0].strip("[]").lower() if found else ""
+
+
+def in_url(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
+
+
+def with_host(url: str, host: str) -> str:
+    return _HOST_OF_URL.sub(in_url(host), url)
+
+
+def as_address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(host)
+    except ValueError:
+        return None
+
+
+def is_wildcard(host: str) -> bool:
+    return host in ("0.0.0.0", "::")
+
+
+def is_loopback(host: str) -> bool:
+    address = as_address(host)
+    return address.is_loopback if address else host in ("localhost", "")
+
+
+def own_part(text: str) -> str:
+    """The file without the settings of the inventory."""
+    own = text.replace("\r\n", "\n").partition(_INVENTORY)[0]
+    return "".join(line.removeprefix(_OVERRIDDEN) for line in own.splitlines(keepends=True))
+
+
+def render(own: str, inventory: Settings) -> str:
+    if not inventory:
+        return own
+    kept = (
+        "".join(_OVERRIDDEN + line for line in text.splitlines(keepends=True)) if name in inventory else text
+        for name, text in _statements(own)
+    )
+    return "".join(kept) + _INVENTORY + _lines(dict(sorted(inventory.items())))
+
+
+def assign(own: str, values: Mapping[str, Value | None]) -> str:
+    """Set these settings, or with None remove them."""
+    present = {name: value for name, value in values.items() if value is not None}
+    edited = [
+        text if name not in values else _lines({name: present.pop(name)} if name in present else {})
+        for name, text in _statements(own)
+    ]
+    return "".join(edited) + _lines(present)
+
+
+def secured(name: str, address: str, advertised: str) -> str:
+    """The own part of a member of a new cluster."""
+    values: dict[str, Value] = {"name": name, "data-dir": f"{HOME}/data", "auto-reclaim": True}
+    at = in_url(address)
+    values |= {
+        "listen-client-urls": f"https://{at}:2379",
+        "listen-peer-urls": f"https://{at}:2380",
+        "listen-native-url": f"tcp://{at}:2381",
+        "listen-watch-url": f"tcp://{at}:2382",
+        "listen-broadcast-url": f"tcp://{at}:2383",
+        "listen-metrics-urls": f"https://{at}:2384",
+        "cert-file": f"{ETC}/server.pem",
+        "key-file": f"{ETC}/server.key",
+        "trusted-ca-file": f"{ETC}/clients-ca.pem",
+        "client-cert-auth": True,
+        "peer-cert-file": f"{ETC}/peer.pem",
+        "peer-key-file": f"{ETC}/peer.key",
+        "peer-trusted-ca-file": f"{ETC}/peer-ca.pem",
+        "native-curve-secret-key": f"{ETC}/cluster.key_secret",
+        "native-curve-allowed-keys": f"{ETC}/clients",
+    }
+    return like(values, name, address, advertised)
+
+
+def like(other: Settings, name: str, address: str, advertised: str) -> str:
+    """The own part of a new member that listens at `address`, and is otherwise like another member."""
+    personal = (*FIRST_START, "name", "force-new-cluster", "leader-priority", "distributed-tracing-instance-id")
+    values: dict[str, Value] = {"name": name} | {key: value for key, value in other.items() if key not in personal}
+    for key in values:
+        if key.startswith(("listen-", "advertise-", "initial-advertise-")):
+            host = address if key.startswith("listen-") else advertised
+            values[key] = ",".join(dict.fromkeys(_moved(url, host) for url in listed(other, key)))
+    for listen, advertise in _ADVERTISED.items():
+        urls = [url for url in listed(values, listen) if not is_loopback(host_of(url))]
+        if advertise not in values and any(host_of(url) != advertised for url in urls):
+            values[advertise] = ",".join(with_host(url, advertised) for url in urls)
+    return HEADER + _lines(values)
+
+
+_ADVERTISED = {
+    "listen-peer-urls": "initial-advertise-peer-urls",
+    **{f"listen-{port}": f"advertise-{port}" for port in ("client-urls", "native-url", "watch-url", "broadcast-url")},
+}
+
+
+def _moved(url: str, host: str) -> str:
+    return url if is_loopback(host_of(url)) or is_wildcard(host_of(url)) else with_host(url, host)
+
+
+def _lines(values: Settings) -> str:
+    """JSON's strings, integers, booleans and lists are TOML's too."""
+    return "".join(f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in values.items())
+
+
+def _statements(text: str) -> Iterator[tuple[str, str]]:
+    """The settings of a valid file, each with its lines. A comment has no name."""
+    pending = ""
+    for line in text.removeprefix("\ufeff").removesuffix("\n").split("\n"):
+        pending += line + "\n"
+        try:
+            name = next(iter(parse(pending)), "")
+        except ValueError:  # the value continues on the next line
+            continue
+        yield name, pending
+        pending = ""

@@ -1,0 +1,233 @@
+"""Matches the hosts of the inventory with the members of the cluster, and works out the settings of each. Pure.
+
+A host is the member whose data it has. Only a host without data is matched by its address or its name. The order of the
+inventory plays no part.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Mapping
+from functools import cached_property
+
+from cluster.certificates import reading
+from cluster.deploy import settings
+from cluster.deploy.codec import as_bytes
+from cluster.deploy.facts import CONFIG, HOME, Facts, Member, View
+from cluster.deploy.inventory import Host, Inventory
+from cluster.deploy.keyring import Keyring
+from cluster.deploy.settings import Settings, Value, host_of, listed
+from cluster.deploy.steps import Refusal
+
+DAMAGED = 65
+"""The exit code of a member that cannot use its data."""
+
+
+class Machine:
+    """A reachable host. `installed` are the settings that it has, and `settings` those that it should have."""
+
+    def __init__(self, host: Host, facts: Facts, model: Settings | None) -> None:
+        """`model` has the settings of an existing member, if there is one. Raises Refusal."""
+        self.host, self.facts, self.alias = host, facts, host.alias
+        self.member: Member | None = None
+        text = facts.files.get(CONFIG, "")
+        try:
+            self.installed = settings.parse(text)
+            self.own_part = settings.own_part(text)
+            own = settings.parse(self.own_part)
+        except ValueError as error:
+            raise Refusal(f"{self.alias}: {CONFIG} is not TOML ({error}): correct it") from error
+        if not self._keeps(own, model):
+            name = host.name or (facts.data and facts.data.name) or host.alias
+            address, advertised = self._addresses()
+            if model is None:
+                self.own_part = settings.secured(name, address, advertised)
+            else:
+                self.own_part = settings.like(model, name, address, advertised)
+            if facts.data:  # it has lost its configuration file
+                self.own_part = settings.assign(self.own_part, {"data-dir": facts.data.path})
+        self.settings: dict[str, Value] = settings.parse(self.own_part) | host.settings
+        self.name = settings.text_of(self.settings.get("name", "default"))
+
+    def _keeps(self, own: Settings, model: Settings | None) -> bool:
+        """Whether its file describes the member that it is, or the one that it will be."""
+        if self.facts.data:
+            return settings.data_dir(self.installed) == self.facts.data.path
+        if model is None or "name" not in own or self.host.name not in ("", own["name"]):
+            return False
+        urls, others = (listed(each, "initial-advertise-peer-urls", "listen-peer-urls") for each in (own, model))
+        is_here = all(host_of(url) in self._addresses() for url in urls)
+        return bool(urls and others) and is_here and urls[0].partition(":")[0] == others[0].partition(":")[0]
+
+    def _addresses(self) -> tuple[str, str]:
+        """The address to listen on, and the host for URLs. That is the address too, so that members do not depend on
+        DNS, unless the inventory or the operator's certificates ask for a name."""
+        host, system = self.host, self.facts.system
+        found = [one for name in host.names for one in system.resolved.get(name, ()) if one in system.addresses]
+        if host.address and not found and settings.as_address(host.address):
+            raise Refusal(f"{self.alias}: kvorum_address is {host.address}, but it has {', '.join(system.addresses)}")
+        if not system.addresses:
+            raise Refusal(f"{self.alias} has no address but loopback")
+        address = (*found, *system.addresses)[0]
+        for name in (host.address,) if host.address else (address, *host.names):
+            with contextlib.suppress(reading.CertificateError):  # an alias need not be a host name
+                if all(reading.covers(as_bytes(one.certificate), name) for one in host.supplied.values()):
+                    return address, name
+        raise Refusal(
+            f"{self.alias}: its certificates must be valid for {host.address or address}, or for the name that "
+            "kvorum_address gives"
+        )
+
+    def config(self, **first_start: str | None) -> str:
+        """The text of its configuration file, with these changes to the settings of the first start."""
+        changes = {name.replace("_", "-"): value for name, value in first_start.items()}
+        return settings.render(
+            settings.assign(self.own_part, changes) if changes else self.own_part, self.host.settings
+        )
+
+    def urls(self, advertise: str, listen: str, default: str) -> tuple[str, ...]:
+        found = listed(self.settings, advertise, listen) or (default,)
+        return tuple(
+            settings.with_host(url, self.facts.system.addresses[0]) if settings.is_wildcard(host_of(url)) else url
+            for url in found
+        )
+
+    @cached_property
+    def peer_urls(self) -> tuple[str, ...]:
+        return self.urls("initial-advertise-peer-urls", "listen-peer-urls", "http://localhost:2380")
+
+    @cached_property
+    def client_url(self) -> str:
+        urls = self.urls("advertise-client-urls", "listen-client-urls", "http://localhost:2379")
+        return min(urls, key=lambda url: settings.is_loopback(host_of(url)))
+
+    @cached_property
+    def endpoint(self) -> str:
+        """For kvorumctl."""
+        return self.urls("advertise-native-url", "listen-native-url", "tcp://127.0.0.1:2381")[0].removeprefix("tcp://")
+
+    def path(self, setting: str) -> str:
+        return settings.path(self.settings, setting)
+
+    def file(self, setting: str) -> str:
+        """The content of the file that a setting names, or ""."""
+        return self.facts.files.get(self.path(setting), "")
+
+    @property
+    def directories(self) -> tuple[str, ...]:
+        """Those that the member writes to, and that its unit does not provide."""
+        logs = [self.path("audit-log"), *(one for one in listed(self.settings, "log-outputs") if one.startswith("/"))]
+        found = {settings.data_dir(self.settings), self.path("wal-dir"), *(log.rpartition("/")[0] for log in logs)}
+        return tuple(sorted(one for one in found if one and not f"{one}/".startswith(f"{HOME}/")))
+
+    @property
+    def serves(self) -> bool:
+        return self.facts.view is not None
+
+    @property
+    def is_changed(self) -> bool:
+        return settings.effective(self.installed) != settings.effective(self.settings)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it is a member that cannot return, because its data is gone or unusable."""
+        data, unit = self.facts.data, self.facts.unit()
+        if self.member is None or self.serves:
+            return False
+        if data is None:
+            return bool(self.member.name)
+        return data.refused or data.member != self.member.id or (unit.exit_code == DAMAGED and not unit.running)
+
+
+class Site:
+    """Everything that a round knows. `notes` collects what the operator should read."""
+
+    def __init__(self, inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring, now: float) -> None:
+        """Raises Refusal."""
+        self.inventory, self.facts, self.keyring, self.now = inventory, facts, keyring, now
+        self.notes: list[str] = []
+        hosts = sorted(inventory.hosts, key=lambda host: host.alias)
+        self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
+        reachable = [host for host in hosts if host not in self.unreachable]
+        self.model = _model([(host, facts[host.alias]) for host in reachable])
+        model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
+        self.machines = [Machine(host, facts[host.alias], model) for host in reachable]
+        self._check_distinct()
+
+        voters = [one for one in self.machines if one.facts.view and one.facts.view.members]
+        self.caller = min(voters, key=lambda one: not self.leads(one), default=None)
+        """The member that is asked to change the cluster: the leader, if it is in the inventory."""
+        self.view: View | None = self.caller.facts.view if self.caller else None
+        self.members = self.view.members if self.view else ()
+        self.absent: dict[str, Member] = {}
+        """The members of the unreachable hosts, by alias."""
+        self.strangers = self._match()
+        """The members that the inventory does not name."""
+
+    def _check_distinct(self) -> None:
+        for what, counts in (
+            ("peer URL", Counter(url for one in self.machines for url in one.peer_urls)),
+            ("name", Counter(one.name for one in self.machines)),
+        ):
+            for value in (value for value, count in counts.items() if count > 1):
+                aliases = [one.alias for one in self.machines if value in (one.name, *one.peer_urls)]
+                raise Refusal(f"{' and '.join(aliases)} have the same {what}, {value}: each member needs its own")
+
+    def _match(self) -> list[Member]:
+        left = list(self.members)
+
+        def take(matching: list[Member]) -> Member | None:
+            return left.pop(left.index(matching[0])) if matching else None
+
+        for one in self.machines:
+            one.member = take([each for each in left if one.facts.data and one.facts.data.member == each.id])
+        for one in self.machines:
+            one.member = one.member or take([each for each in left if set(each.peer_urls) & set(one.peer_urls)])
+        for host in self.unreachable:
+            names = {host.name, host.alias, host.address, host.target} - {""}
+            if member := take([each for each in left if names & {each.name, *map(host_of, each.peer_urls)}]):
+                self.absent[host.alias] = member
+        return left
+
+    @staticmethod
+    def leads(machine: Machine) -> bool:
+        facts = machine.facts
+        return facts.view is not None and facts.data is not None and facts.view.leader == facts.data.member
+
+    @cached_property
+    def holders(self) -> list[Machine]:
+        """The members whose keys and certificates are in use, or can be at any moment."""
+        if self.view is None:
+            return [one for one in self.machines if one.facts.data]
+        return [
+            one
+            for one in self.machines
+            if one.member and not one.is_lost and (one.facts.data or (one.facts.unit().enabled and not one.is_changed))
+        ]
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the files of all members are known. Only then may a rotation go on."""
+        if self.view is None:
+            return not self.holders and not self.unreachable
+        return not self.absent and not self.strangers
+
+    def is_current(self, machine: Machine) -> bool:
+        """Whether it has the inventory's package."""
+        return machine.facts.package == self.inventory.package.checksum
+
+    def note(self, text: str) -> None:
+        if text not in self.notes:
+            self.notes.append(text)
+
+
+def _model(hosts: list[tuple[Host, Facts]]) -> str:
+    """The alias of the member that new ones copy their settings from, or ""."""
+    for host, facts in sorted(hosts, key=lambda each: each[1].view is None):
+        with contextlib.suppress(ValueError):  # Machine reports it
+            text = facts.files.get(CONFIG, "")
+            settings.parse(settings.own_part(text))
+            if facts.data and facts.data.member and settings.data_dir(settings.parse(text)) == facts.data.path:
+                return host.alias
+    return ""

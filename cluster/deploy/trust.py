@@ -1,0 +1,270 @@
+"""The members' TLS files: the first certificates, their renewal, and the rotation of a CA.
+
+Three rules keep every member and client trusted, whichever steps of a round are done:
+
+1. Each member's bundle gets every CA that is wanted.
+2. A certificate is issued by a CA only when all members trust that CA.
+3. A CA leaves the bundles only when it is retired, all members are seen, and no certificate of it is in use.
+
+A new CA for peers retires the old one at once. Clients hold copies of their files, so they first get a new certificate
+and both CAs, while the members keep serving with certificates of the old CA until the operator retires it. A renewal
+keeps the key, so it replaces a single file. Pure, but for the randomness of new keys.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+
+from cluster.certificates import issuing, reading
+from cluster.certificates.reading import Certificate, CertificateError
+from cluster.deploy import settings
+from cluster.deploy.codec import as_bytes, as_text
+from cluster.deploy.inventory import CLIENTS_CA, PEER_CA
+from cluster.deploy.keyring import stem
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import File, Refusal, private
+
+_BUNDLES = {PEER_CA: "peer-trusted-ca-file", CLIENTS_CA: "trusted-ca-file"}
+_PREFIXES = {PEER_CA: ("peer-", "peer-client-"), CLIENTS_CA: ("",)}
+"""Of the settings cert-file and key-file."""
+
+
+@lru_cache(maxsize=1024)
+def parsed(pem: str) -> tuple[Certificate, ...]:
+    """The certificates in a file. A missing or damaged file has none."""
+    try:
+        return tuple(reading.certificates(as_bytes(pem)))
+    except CertificateError:
+        return ()
+
+
+def joined(certificates: Iterable[Certificate]) -> str:
+    return "".join(dict.fromkeys(as_text(one.pem) for one in certificates))
+
+
+@lru_cache(maxsize=4096)
+def anchor(chain: str, bundle: str) -> Certificate | None:
+    """The CA in `bundle` that makes `chain` trusted."""
+    last = reading.path(parsed(chain), parsed(bundle))[-1] if parsed(chain) else None
+    return last if last in parsed(bundle) else None
+
+
+@lru_cache(maxsize=1024)
+def is_pair(chain: str, key: str) -> bool:
+    try:
+        return reading.key_matches(as_bytes(chain), as_bytes(key))
+    except CertificateError:
+        return False
+
+
+@dataclass(frozen=True)
+class Authority:
+    """A generation of a CA in the secrets directory. `name` is the path of its files, without the extension."""
+
+    name: str
+    pem: str
+    key: str
+
+    @property
+    def chain(self) -> str:
+        """The certificate that signs, and those above it. Without the key, all certificates of the file."""
+        try:
+            return _signers(self.pem, self.key) if self.key else self.pem
+        except CertificateError as error:
+            raise Refusal(f"{self.name}.pem and .key: {error}") from error
+
+    @property
+    def anchors(self) -> str:
+        return joined(parsed(self.chain)[: 1 if self.key else None])
+
+    def has_signed(self, chain: str) -> bool:
+        return anchor(chain, self.anchors) is not None
+
+    def issue(self, site: Site, name: str, hosts: Iterable[str], old: str, key: str) -> tuple[str, str]:
+        """A certificate and its key. Without a `name` it is like `old`. `key` is kept if it belongs to `old`."""
+        ca, days = issuing.Pair(as_bytes(self.pem), as_bytes(self.key)), site.inventory.certificate_days
+        kept = as_bytes(key) if is_pair(old, key) else None
+        try:
+            if name:
+                made = issuing.issue(ca, name, hosts, now=site.now, days=days, key=kept)
+            else:
+                made = issuing.renew(ca, as_bytes(old), now=site.now, days=days, key=kept)
+        except CertificateError as error:
+            raise Refusal(f"{self.name}.pem cannot sign: {error}. ROTATE=ca makes a new CA") from error
+        return as_text(made.certificate), as_text(made.key)
+
+    def can_extend(self, chain: str) -> bool:
+        return min(one.ends for one in parsed(self.chain)) > parsed(chain)[0].ends
+
+
+@lru_cache(maxsize=64)
+def _signers(pem: str, key: str) -> str:
+    return joined(issuing.signers(issuing.Pair(as_bytes(pem), as_bytes(key))))
+
+
+def authorities(site: Site, ca: str) -> dict[int, Authority]:
+    keyring = site.keyring
+    names = {number: stem(ca, number) for number in keyring.generations(ca)}
+    return {
+        number: Authority(keyring.path(name), keyring.get(f"{name}.pem"), keyring.get(f"{name}.key"))
+        for number, name in names.items()
+    }
+
+
+def is_due(site: Site, chain: str) -> bool:
+    first = parsed(chain)[0]
+    # A certificate is backdated, which must not make a new one of a few days due.
+    is_old = site.now - first.starts > issuing.BACKDATED_SECONDS * 1.5 or first.ends - site.now < issuing.DAY / 2
+    return is_old and reading.renewal_due(first.pem, site.now)
+
+
+class Domain:
+    """The certificates that depend on one CA: those of the peers, or those of the client port and its clients."""
+
+    def __init__(self, site: Site, ca: str) -> None:
+        self.site, self.ca, self.setting = site, ca, _BUNDLES[ca]
+        self.machines = [one for one in site.machines if one.path(f"{_PREFIXES[ca][0]}cert-file")]
+        self.holders = [one for one in site.holders if one in self.machines]
+        self.supplied = next((host.supplied[ca].ca for host in site.inventory.hosts if ca in host.supplied), "")
+        generations = authorities(site, ca)
+        active = site.keyring.active(ca)[-1 if ca == PEER_CA else 0 :]
+        self.active = [generations[number] for number in active]
+        self.retired = [one for number, one in generations.items() if number not in active]
+        self.bundles = [one.file(self.setting) for one in self.holders if parsed(one.file(self.setting))]
+        self.served = [one.file(f"{prefix}cert-file") for one in self.holders for prefix in self._prefixes(one)]
+        clients = sorted(site.keyring.clients) if ca == CLIENTS_CA and not self.supplied else []
+        self.in_use = self.served + [site.keyring.get(f"clients/{name}/client.pem") for name in clients]
+
+    def _prefixes(self, machine: Machine) -> list[str]:
+        return [prefix for prefix in _PREFIXES[self.ca] if machine.path(f"{prefix}cert-file")]
+
+    @cached_property
+    def _sees_all(self) -> bool:
+        """After the peers' certificates have expired no member list can be had, so the inventory stands in for it."""
+        site = self.site
+        has_expired = any(one.ends < site.now for chain in self.served for one in parsed(chain)[:1])
+        return site.is_complete or (site.view is None and not site.unreachable and has_expired)
+
+    def is_accepted(self, chain: str) -> bool:
+        """Rule 2. A member that is not seen trusts the CAs of the certificates in use, and the only one there is."""
+        anchors = [anchor(chain, bundle) for bundle in self.bundles]
+        if not all(anchors):
+            return False
+        is_only = len(self.active) == 1 and not self.retired and not self.supplied
+        used = {anchor(other, bundle) for other in self.in_use for bundle in self.bundles[:1]}
+        return self._sees_all or is_only or not anchors or anchors[0] in used
+
+    @property
+    def is_rotating(self) -> bool:
+        old = {one for authority in self.retired for one in parsed(authority.pem)} - set(parsed(self.wanted))
+        return len(self.active) > 1 or any(old & set(parsed(bundle)) for bundle in self.bundles)
+
+    @property
+    def wanted(self) -> str:
+        return self.supplied or "".join(one.anchors for one in self.active)
+
+    def files(self, machine: Machine) -> Iterator[File]:
+        """The files that it should have. Those that are missing here stay as they are."""
+        if machine not in self.machines:
+            return
+        if path := machine.path(self.setting):
+            current = machine.file(self.setting)
+            bundle = self._bundle(current if machine in self.holders and parsed(current) else "".join(self.bundles))
+            if set(parsed(bundle)) != set(parsed(current)):
+                yield File(path, bundle)
+        for prefix in self._prefixes(machine):
+            if pair := self._certificate(machine, prefix):
+                chain, key = machine.path(f"{prefix}cert-file"), machine.path(f"{prefix}key-file")
+                if chain == key:
+                    yield private(key, pair[0] + pair[1])
+                else:
+                    yield from (private(key, pair[1]), File(chain, pair[0]))
+
+    def _bundle(self, current: str) -> str:
+        """Rules 1 and 3."""
+        wanted = parsed(self.wanted)
+        old = parsed(current if self.supplied else "".join(one.pem for one in self.retired))
+        needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
+        is_unused = self._sees_all and not any(
+            anchor(chain, joined(old)) and not anchor(chain, self.wanted) for chain in needed
+        )
+        kept = joined(one for one in parsed(current) if one in wanted or one not in old or not is_unused)
+        if self.supplied:
+            return joined((*parsed(kept), *wanted))
+        return kept + "".join(one.anchors for one in self.active if not anchor(one.chain, kept))
+
+    def is_ready(self, machine: Machine) -> bool:
+        """Whether the members accept the certificates of a host that joins."""
+        chains = [machine.file(f"{prefix}cert-file") for prefix in self._prefixes(machine)]
+        return all(parsed(chain) and (self.ca == CLIENTS_CA or self.is_accepted(chain)) for chain in chains)
+
+    def _certificate(self, machine: Machine, prefix: str) -> tuple[str, str] | None:
+        site, chain, key = self.site, machine.file(f"{prefix}cert-file"), machine.file(f"{prefix}key-file")
+        where = f"{machine.path(f'{prefix}cert-file')} on {machine.alias}"
+        host = settings.host_of(machine.peer_urls[0] if self.ca == PEER_CA else machine.client_url)
+        if own := machine.host.supplied.get(self.ca):
+            first = parsed(own.certificate)[0]
+            if not first.starts <= site.now < first.ends or not reading.covers(first.pem, host):
+                raise Refusal(f"your certificate for {where} has expired, is not valid yet, or does not name {host}")
+            if is_due(site, own.certificate):
+                site.note(f"your certificate for {where} expires in {_days(site, own.certificate)} days: renew it")
+            return (own.certificate, own.key) if self.ca == CLIENTS_CA or self.is_accepted(own.certificate) else None
+
+        signers = [one for ca in _BUNDLES for one in reversed(authorities(site, ca).values()) if one.key]
+        wanted = next((one for one in self.active[:1] if one.key and self.is_accepted(one.chain)), None)
+        usual = next((one for one in signers if any(map(one.has_signed, self.served))), None)
+        issuer = (wanted or usual) if self.retired else (usual or wanted)
+        is_usable = is_pair(chain, key)
+        if machine not in self.holders and is_usable:
+            is_valid = reading.covers(as_bytes(chain), host) and not is_due(site, chain)
+            if not issuer or (issuer.has_signed(chain) and (is_valid or not issuer.can_extend(chain))):
+                return None
+            is_usable = False
+        if not is_usable:
+            if issuer is None and not any(one.key for one in self.active[:1]):
+                raise Refusal(f"{where} is needed, but {self.advice}")
+            return issuer and issuer.issue(site, self._common_name(machine), self._hosts(machine, host), chain, key)
+
+        if self.retired and wanted and not wanted.has_signed(chain):
+            return wanted.issue(site, "", (), chain, key)
+        first, signer = parsed(chain)[0], next((one for one in signers if one.has_signed(chain)), None)
+        missing = [name for name in machine.host.certificate_names if name not in first.hosts]
+        if signer is None and (missing or is_due(site, chain)):
+            fault = f"lacks {missing[0]}" if missing else f"expires in {_days(site, chain)} days"
+            site.note(f"{where} {fault}, but {self.advice}")
+        elif signer and missing:
+            return signer.issue(
+                site, first.common_name or self._common_name(machine), (*first.hosts, *missing), chain, key
+            )
+        elif signer and is_due(site, chain) and signer.can_extend(chain):
+            return signer.issue(site, "", (), chain, key)
+        return None
+
+    @property
+    def advice(self) -> str:
+        name = self.active[0].name if self.active else self.site.keyring.path(self.ca)
+        return (
+            f"the CA's key is missing. Copy it to {name}.key, name your own certificates in the inventory, or make a "
+            "new CA with ROTATE=ca and RETIRE=yes"
+        )
+
+    def _common_name(self, machine: Machine) -> str:
+        """With client-cert-auth it would be a user, so it is not just the member's name."""
+        allowed = settings.listed(machine.settings, "peer-cert-allowed-cn") if self.ca == PEER_CA else ()
+        return allowed[0] if allowed else f"member {machine.name}"[: issuing.NAME_BYTES_MAX]
+
+    def _hosts(self, machine: Machine, advertised: str) -> list[str]:
+        """Peers check the address that a connection comes from, which can be any of the host's."""
+        host, addresses = machine.host, machine.facts.system.addresses
+        found = []
+        for name in (advertised, *addresses, host.alias, host.target, *host.certificate_names):
+            with contextlib.suppress(CertificateError):  # an alias need not be a host name
+                found.append(reading.normal_host(name))
+        return found + ["localhost", "127.0.0.1"] * (self.ca == CLIENTS_CA)
+
+
+def _days(site: Site, chain: str) -> int:
+    return max(0, int((parsed(chain)[0].ends - site.now) // issuing.DAY))

@@ -1,0 +1,76 @@
+"""The steps for the monitoring hosts. monitoring.py describes their files. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from cluster.deploy import backups, monitoring
+from cluster.deploy.codec import as_bytes, as_text
+from cluster.deploy.facts import Facts
+from cluster.deploy.inventory import PROMETHEUS
+from cluster.deploy.site import Site
+from cluster.deploy.steps import File, InstallFromDebian, Refusal, Serve, Step, Write
+
+Shipped = tuple[str, dict[str, str]]
+"""The alerts, and the dashboards by file name."""
+
+PROMETHEUS_UNIT, GRAFANA_UNIT = f"{monitoring.PROMETHEUS}.service", f"{monitoring.GRAFANA}.service"
+READS = (
+    *(monitoring.READS, f"{monitoring.DIRECTORY}/*", f"{monitoring.DIRECTORY}/clusters/*/*"),
+    *(f"{monitoring.DASHBOARDS}/*", "/etc/grafana/provisioning/*/kvorum*.yaml"),
+)
+
+
+def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
+    """The targets stay as they are while a member is not seen: its alerts must not end because it is down."""
+    for alias in site.inventory.monitoring if site.view and site.is_complete else ():
+        facts = site.facts[alias]
+        if facts.unreachable:
+            continue
+        if PROMETHEUS_UNIT not in facts.units:
+            yield InstallFromDebian(alias, "install Prometheus", monitoring.PACKAGES)
+            continue
+        host = monitoring.MonitoringHost(facts.files.get(monitoring.READS), GRAFANA_UNIT in facts.units)
+        try:
+            setup = monitoring.files(_described(site, shipped), host)
+        except monitoring.MonitoringError as error:
+            raise Refusal(f"{alias}: {error}") from error
+        yield from _steps(alias, facts, setup)
+
+
+def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
+    ca, certificate, key = (
+        as_bytes(site.keyring.get(f"clients/{PROMETHEUS}/{name}")) for name in ("ca.pem", "client.pem", "client.key")
+    )
+    is_encrypted = all(one.client_url.startswith("https:") for one in site.holders)
+    if is_encrypted and not certificate and any(one.path("trusted-ca-file") for one in site.holders):
+        directory = site.keyring.path(f"clients/{PROMETHEUS}")
+        raise Refusal(f"Prometheus needs a certificate of your CA: put client.pem and client.key into {directory}")
+    name = site.keyring.directory.rpartition("/")[2].removesuffix(".secrets")
+    return monitoring.Monitored(
+        name=f"{re.sub(r'[^A-Za-z0-9._-]', '', name).lstrip('._-')[:64] or 'cluster'}-{site.keyring.record.id[:4]}",
+        members={one.name: one.client_url.partition("://")[2] for one in site.holders},
+        backup_agents={
+            one.name: backups.agent_metrics(one) for one in site.holders if one.host.backup_agent is not None
+        },
+        ca=ca * is_encrypted,
+        certificate=certificate,
+        key=key,
+        rules=shipped[0],
+        dashboards=shipped[1],
+    )
+
+
+def _steps(alias: str, facts: Facts, setup: monitoring.Setup) -> Iterator[Step]:
+    changed: dict[str, tuple[File, ...]] = {"": (), monitoring.PROMETHEUS: (), monitoring.GRAFANA: ()}
+    for file in setup.files:
+        if (text := as_text(file.content)) != facts.files.get(file.path):
+            changed[file.service] += (File(file.path, text, file.mode, file.owner, file.group),)
+    unit = facts.unit(PROMETHEUS_UNIT)
+    if changed[monitoring.PROMETHEUS] or unit.stale or not unit.running or not unit.enabled:
+        yield Serve(alias, "set up Prometheus", PROMETHEUS_UNIT, changed[monitoring.PROMETHEUS], monitoring.CHECK)
+    if changed[""]:
+        yield Write(alias, "write the dashboards for Grafana", changed[""])
+    if changed[monitoring.GRAFANA] or facts.unit(GRAFANA_UNIT).stale:
+        yield Serve(alias, "provision Grafana", GRAFANA_UNIT, changed[monitoring.GRAFANA])

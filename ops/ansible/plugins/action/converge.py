@@ -1,0 +1,170 @@
+"""The controller's side of the task kvorum.cluster.converge. It decides nothing: `kvorum deploy` does.
+
+Facts and steps contain keys and passwords. They travel through files in the run's private temporary directory and
+through standard input, and never become a variable or a result, so no level of verbosity shows them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from ansible import constants
+from ansible.errors import AnsibleConnectionFailure
+from ansible.plugins.action import ActionBase
+from ansible.utils.display import Display
+
+Json = dict[str, Any]
+_DISPLAY = Display()
+
+
+class Failure(Exception):
+    """The text is for the operator."""
+
+
+class ActionModule(ActionBase):  # type: ignore[misc]
+    _VALID_ARGS = frozenset({"phase", "package"})
+
+    def run(self, tmp: None = None, task_vars: Json | None = None) -> Json:
+        super().run(tmp, task_vars)
+        self._variables = task_vars or {}
+        self._alias = str(self._variables["inventory_hostname"])
+        phases = {"begin": self._begin, "observe": self._observe, "plan": self._plan, "act": self._act}
+        try:
+            return phases[self._task.args["phase"]]()
+        except Failure as failure:
+            return {"failed": True, "msg": str(failure)}
+
+    def _begin(self) -> Json:
+        variables = self._variables
+        groups = {str(name): _plain(hosts) for name, hosts in variables["groups"].items()}
+        aliases = (groups.get("kvorum") or groups["all"]) + groups.get("kvorum_monitoring", [])
+        given = {
+            "source": os.path.abspath(variables["ansible_inventory_sources"][0]),
+            "groups": groups,
+            "playing": _plain(variables["ansible_play_hosts_all"]),
+            "variables": {alias: _ours(variables["hostvars"][alias]) for alias in aliases},
+            "package": str(self._task.args.get("package", "")),
+        }
+        _store("given", given)
+        _store("response", _ask({"given": given}))
+        _store("shown", [])
+        return {}
+
+    def _observe(self) -> Json:
+        """An unreachable host is a fact. It is not tried again in this run, because each attempt takes long."""
+        name = f"facts of {self._alias}"
+        if (_load(name) or {}).get("unreachable"):
+            return {}
+        before = time.time()
+        try:
+            facts = self._on_host({})["facts"]
+        except AnsibleConnectionFailure as error:
+            _store(name, {"unreachable": " ".join(str(error).split())})
+            return {}
+        began, ended = facts["system"]["clock"]
+        facts["system"]["clock"] = [ended - time.time(), began - before]
+        _store(name, facts)
+        return {}
+
+    def _plan(self) -> Json:
+        last, check = _load("response"), bool(self._task.check_mode)
+        facts = {alias: _load(f"facts of {alias}") for alias in last["hosts"]}
+        request = {"given": _load("given"), "facts": facts, "granted": last["granted"], "package": last["package"]}
+        response = _ask(request | {"check": check})
+        steps = response["steps"]
+        if steps and steps == last["steps"]:
+            raise Failure(f"{steps[0]['host']}: this step has had no effect: {steps[0]['says']}")
+        _store("response", response)
+        for step in steps:
+            _DISPLAY.display(f"{step['host']}: {step['says']}", color=constants.COLOR_CHANGED)
+        if check:
+            _DISPLAY.display("That is the plan. Nothing was changed." if response["done"] else "Nothing to change.")
+        elif not steps:
+            _DISPLAY.display("\n".join(response["summary"]), color=constants.COLOR_OK)
+        return {"changed": bool(response["done"]), "hosts": sorted({step["host"] for step in steps})}
+
+    def _act(self) -> Json:
+        response = _load("response")
+        request: Json = {"steps": [step for step in response["steps"] if step["host"] == self._alias]}
+        try:
+            if any(step["kind"] == "Install" or step.get("install") for step in request["steps"]):
+                request["package"] = f"{self._connection._shell.tmpdir or self._make_tmp_path()}/kvorum.deb"
+                self._transfer_file(response["package"]["path"], request["package"])
+            output = self._on_host(request)["output"]
+        except AnsibleConnectionFailure as error:
+            raise Failure(f"lost the connection to {self._alias}; the next run continues here: {error}") from error
+        if output:
+            _DISPLAY.display(output)
+        return {"changed": True}
+
+    def _on_host(self, request: Json) -> Json:
+        request = request | _load("response")["hosts"][self._alias]
+        was_quiet, self._play_context.no_log = self._play_context.no_log, True  # ssh shows the output with -vvv
+        try:
+            result = self._execute_module(
+                module_name="kvorum.cluster.converge",
+                module_args={"request": json.dumps(request)},
+                task_vars=self._variables,
+            )
+        finally:
+            self._play_context.no_log = was_quiet
+        if result.get("failed"):
+            raise Failure(f"{self._alias}: {result.get('msg')} {result.get('module_stderr', '')}".strip())
+        answer: Json = json.loads(result["answer"])
+        return answer
+
+
+def _ask(request: Json) -> Json:
+    """Run `kvorum deploy`, and show what it has to say."""
+    beside = Path(sys.executable).with_name("kvorum")
+    command = [str(beside) if beside.exists() else "kvorum", "deploy"]
+    try:
+        done = subprocess.run(command, input=json.dumps(request), capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise Failure(f"the controller needs the command kvorum, which `make deploy` installs: {error}") from error
+    if done.returncode:
+        raise Failure(f"`kvorum deploy` has failed: {done.stderr}")
+    response: Json = json.loads(done.stdout)
+    for line in response["done"]:
+        _DISPLAY.display(line, color=constants.COLOR_CHANGED)
+    shown = _load("shown") or []
+    for note in (note for note in response["notes"] if note not in shown):
+        _DISPLAY.display(f"Note: {note}", color=constants.COLOR_WARN)
+    _store("shown", shown + response["notes"])
+    if response["problems"]:
+        raise Failure("\n".join(response["problems"]))
+    return response
+
+
+def _ours(variables: Mapping[str, Any]) -> Json:
+    names = [name for name in variables if name.lower().startswith("kvorum") or name == "ansible_host"]
+    return {str(name): _plain(variables[name]) for name in names}
+
+
+def _plain(value: object) -> Any:
+    """Without Ansible's lazy containers. This renders templates and decrypts vaulted strings."""
+    if isinstance(value, Mapping):
+        return {str(key): _plain(item) for key, item in value.items()}
+    if isinstance(value, Sequence) and not hasattr(value, "encode"):
+        return [_plain(item) for item in value]
+    return value if value is None or isinstance(value, int | float) else str(value)
+
+
+def _path(name: str) -> Path:
+    return Path(constants.DEFAULT_LOCAL_TMP, f"kvorum-{hashlib.sha256(name.encode()).hexdigest()}.json")
+
+
+def _store(name: str, value: object) -> None:
+    _path(name).write_text(json.dumps(value), encoding="ascii")
+
+
+def _load(name: str) -> Any:
+    return json.loads(_path(name).read_text(encoding="ascii")) if _path(name).exists() else None

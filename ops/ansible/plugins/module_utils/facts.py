@@ -1,0 +1,190 @@
+"""Observes a host, and changes nothing. cluster/deploy/facts.py describes the result."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import hashlib
+import ipaddress
+import json
+import os
+import re
+import shutil
+import socket
+import sys
+import tempfile
+import time
+from typing import Any
+from urllib.parse import urlsplit
+
+from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
+    CONFIG,
+    ETC,
+    HOME,
+    INSTALLED,
+    MEMBER,
+    RUN,
+    attempt,
+    call,
+    path_of,
+    read,
+    settings,
+    units,
+)
+
+Json = dict[str, Any]
+_UNITS = (
+    *(MEMBER, "kvorum-backup.timer", "kvorum-continuous-backup.service"),
+    *("prometheus.service", "grafana-server.service"),
+)
+_OUTDATED = "/run/kvorum/restart-needed"
+"""The package creates it if the member that runs is older."""
+_FSYNCS, _FSYNC_SECONDS = 200, 3.0
+
+
+def observe(request: Json) -> Json:
+    began, config, states = time.time(), settings(), units(*_UNITS)
+    found: Json = {"system": {}, "units": {name: _unit(name, one) for name, one in states.items() if _exists(one)}}
+    paths = [path for pattern in request.get("reads", ()) for path in glob.glob(pattern)]
+    if request.get("is_member"):
+        paths += _paths(config)
+        configured = path_of(config.get("data-dir")) or f"{HOME}/{config.get('name', 'default')}.kvorum"
+        candidates = [configured, request["data_dir"], f"{HOME}/data", *sorted(glob.glob(f"{HOME}/*.kvorum"))]
+        found["data"] = next(filter(None, map(_data, filter(None, candidates))), None)
+        found |= _package() | {"foreign_start": _foreign_start(states[MEMBER])}
+        found["system"] = _system(request["names"])
+        if not found["data"]:
+            is_new = found["package"] != request["checksum"]
+            found["system"] |= _disk(request["data_dir"] or configured, measures=is_new)
+        if states[MEMBER].get("ActiveState") == "active":
+            found |= _view(request)
+    found["files"] = {path: text for path in paths if (text := read(path)) is not None}
+    found["system"]["clock"] = [began, time.time()]
+    return found
+
+
+def _exists(state: dict[str, str]) -> bool:
+    return state.get("LoadState", "not-found") != "not-found"
+
+
+def _unit(name: str, state: dict[str, str]) -> Json:
+    return {
+        "running": state["ActiveState"] in ("active", "activating", "reloading"),
+        "enabled": state.get("UnitFileState") == "enabled",
+        "stale": os.path.exists(_OUTDATED if name == MEMBER else f"{RUN}/{name}"),
+        "exit_code": int(state.get("ExecMainStatus", 0)),
+    }
+
+
+def _paths(config: Json) -> list[str]:
+    names = ("kvorum.toml", "deployment", "*.env", "*.pem", "*.key", "*.key_secret", "*.next", "clients/*.key")
+    found = [path for name in names for path in glob.glob(f"{ETC}/{name}")]
+    found += [path_of(value) for name, value in config.items() if name.endswith("-file")]
+    found += re.findall(r"-key=([^,]+)", str(config.get("auth-token", "")))
+    if key := path_of(config.get("native-curve-secret-key")):
+        found += [key, f"{key}.next", key.removesuffix("_secret")]
+        found += glob.glob(glob.escape(path_of(config.get("native-curve-allowed-keys"))) + "/*.key")
+    return found
+
+
+def _data(path: str) -> Json | None:
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        member = json.loads(read(f"{path}/member.json") or read(f"{path}/member.json.migrating") or "")
+        ids = {"cluster": member["cluster_id"], "member": member["member_id"], "name": member["name"]}
+        return {"path": path, "refused": os.path.exists(f"{path}/refused.json"), **ids}
+    contents = ("member.json*", "store/*", "wal/*.*", "member/*")  # the last is etcd's
+    found = [one for pattern in contents for one in glob.glob(f"{glob.escape(path)}/{pattern}")]
+    return {"path": path} if any(not one.endswith((".new", "lost+found")) for one in found) else None
+
+
+def files_checksum() -> str:
+    """Changes when another package is installed by hand."""
+    return hashlib.sha256((read("/var/lib/dpkg/info/kvorum.md5sums") or "").encode()).hexdigest()
+
+
+def _package() -> Json:
+    status, _, version = attempt("dpkg-query", "-Wf=${db:Status-Status} ${Version}", "kvorum").stdout.partition(" ")
+    checksum, _, files = (read(INSTALLED) or "").strip().partition(" ")
+    return {
+        "version": "" if status in ("not-installed", "config-files") else version,
+        "package": checksum if status == "installed" and files == files_checksum() else "",
+    }
+
+
+def _foreign_start(state: dict[str, str]) -> str:
+    command = re.search(r"argv\[\]=(.*?) ;", state.get("ExecStart", ""))
+    if command and command[1].replace("=", " ").split()[1:] != ["node", "--config-file", CONFIG]:
+        return "has another command line"
+    files = (read(path) or "" for path in re.findall(r"/\S+", state.get("EnvironmentFiles", "")))
+    found = re.search(r"(?m)(?:^|[ \"])(KVORUM_\w+)=", "\n".join((state.get("Environment", ""), *files)))
+    return f"sets {found[1]}" if found else ""
+
+
+def _system(names: list[str]) -> Json:
+    needs = {
+        "systemd": os.path.isdir("/run/systemd/system"),
+        "dpkg": shutil.which("dpkg"),
+        "Python 3.11 (ansible_python_interpreter selects it)": sys.version_info >= (3, 11),
+    }
+    resolved = {name: _resolve(name) for name in names}
+    tables = "".join(read(f"/proc/net/{table}") or "" for table in ("tcp", "tcp6"))
+    return {
+        "lacks": [name for name, is_there in needs.items() if not is_there],
+        "architecture": attempt("dpkg", "--print-architecture").stdout.strip(),
+        "addresses": _addresses(),
+        "resolved": resolved,
+        "busy_ports": sorted({int(port, 16) for port in re.findall(r":([0-9A-F]{4}) \S+ 0A ", tables)}),
+    }
+
+
+def _resolve(name: str) -> list[str]:
+    try:
+        found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return []
+    return sorted({str(each[4][0]) for each in found}, key=lambda address: (":" in address, address))
+
+
+def _addresses() -> list[str]:
+    """IPv4 before IPv6, and within each, those of the default route's interface first."""
+    routes = json.loads(attempt("ip", "-json", "route", "show", "default").stdout or "[]")
+    links = json.loads(attempt("ip", "-json", "address", "show", "up", "scope", "global").stdout or "[]")
+    found = [
+        (":" in one["local"], link.get("ifname") not in [route.get("dev") for route in routes], one["local"])
+        for link in links
+        for one in link.get("addr_info", ())
+        if "local" in one and not one.get("temporary") and not ipaddress.ip_address(one["local"]).is_loopback
+    ]
+    return [address for _, _, address in sorted(found, key=lambda each: each[:2])]
+
+
+def _disk(path: str, measures: bool) -> Json:
+    while not os.path.isdir(path):
+        path = os.path.dirname(path)
+    found: Json = {"free_bytes": shutil.disk_usage(path).free}
+    if measures and found["free_bytes"] > 1 << 24:
+        times: list[float] = []
+        with tempfile.TemporaryFile(dir=path, buffering=0) as file:
+            while len(times) < _FSYNCS and sum(times) < _FSYNC_SECONDS:
+                began = time.monotonic()
+                file.write(bytes(4096))
+                os.fdatasync(file.fileno())
+                times.append(time.monotonic() - began)
+        found["fsync_seconds"] = sorted(times)[int(0.99 * (len(times) - 1))]
+    return found
+
+
+def _view(request: Json) -> Json:
+    answer = call(request, {"kind": "View", "users": request["users"]})
+    for member in answer.get("view", {}).get("members", ()) if request["probes_peers"] else ():
+        member["listening"] = connect(member["peer_urls"][0]) is None
+    return {"view": answer.get("view"), "denied": answer.get("denied", False)}
+
+
+def connect(url: str) -> OSError | None:
+    """Why a connection to a peer port fails."""
+    try:
+        socket.create_connection((urlsplit(url).hostname, urlsplit(url).port or 2380), timeout=3).close()
+    except OSError as error:
+        return error
+    return None

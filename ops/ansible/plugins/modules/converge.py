@@ -1,0 +1,54 @@
+"""The host's side of the task kvorum.cluster.converge: reports the facts, or executes steps."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import signal
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.kvorum.cluster.plugins.module_utils import facts, steps, system
+
+DOCUMENTATION = """
+module: converge
+short_description: One phase of a round of the playbook kvorum.cluster.deploy
+description:
+  - Private to that playbook. C(kvorum deploy) on the controller decides what is done.
+author: The developers of kvorum
+options:
+  phase:
+    description: The phase of the round.
+    type: str
+    choices: [begin, observe, plan, act]
+  package:
+    description: The Debian package, unless the inventory names one.
+    type: str
+  request:
+    description: What the controller asks of the host, as JSON. The action plugin sets it.
+    type: str
+"""
+
+EXAMPLES = """
+- name: Deploy kvorum
+  ansible.builtin.import_playbook: kvorum.cluster.deploy
+"""
+
+
+def main() -> None:
+    module = AnsibleModule({"request": {"type": "str", "required": True}}, supports_check_mode=True, no_log=True)
+    request = json.loads(module.params.pop("request"))
+    # A step outlasts its ssh connection, and the next run waits here until it has ended.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    os.umask(0o022)
+    try:
+        os.makedirs(system.RUN, 0o700, exist_ok=True)
+        fcntl.flock(os.open(system.RUN, os.O_RDONLY), fcntl.LOCK_EX)
+        answer = {"output": steps.execute(request)} if "steps" in request else {"facts": facts.observe(request)}
+    except (system.Failure, OSError) as failure:
+        module.fail_json(msg=str(failure))
+    module.exit_json(answer=json.dumps(answer))
+
+
+if __name__ == "__main__":
+    main()

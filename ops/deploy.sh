@@ -1,0 +1,71 @@
+#!/bin/sh
+# Run the playbook of ops/ansible/ (docs/deploy.md). `make deploy` installs Ansible, and then runs this.
+#
+#   ops/deploy.sh INVENTORY [OPTION...]   the options are ansible-playbook's
+#   ops/deploy.sh --lint                  run ansible-lint
+#
+# $PACKAGE names a Debian package. Without it, one is built from this clone whenever its sources have changed.
+# $REMOVE, $ROTATE, $RETIRE and $TAKE_OVER become the variables kvorum_remove and so on.
+set -eu
+root=$(cd "$(dirname "$0")/.." && pwd)
+fail() { echo "kvorum: $*" >&2; exit 1; }
+
+# Ansible finds a collection only by its namespace and name.
+mkdir -p "$root/build/ansible/ansible_collections/kvorum"
+[ -e "$root/build/ansible/ansible_collections/kvorum/cluster" ] ||
+    ln -sfn ../../../../ops/ansible "$root/build/ansible/ansible_collections/kvorum/cluster"
+export ANSIBLE_COLLECTIONS_PATH="$root/build/ansible${ANSIBLE_COLLECTIONS_PATH:+:$ANSIBLE_COLLECTIONS_PATH}"
+export PATH="$root/.venv/bin:$PATH" LC_ALL=C.UTF-8
+export PYTHONWARNINGS="${PYTHONWARNINGS:-ignore:DSA is deprecated}" # ansible-core 2.19 imports it
+
+if [ "${1:-}" = --lint ]; then
+    cd "$root/ops/ansible"
+    exec ansible-lint --offline --strict -q < /dev/null
+fi
+
+[ -n "${1:-}" ] || fail "name the hosts: make deploy INVENTORY=hosts.yml (see docs/deploy.md)"
+[ -e "$1" ] || fail "the inventory $1 does not exist"
+inventory=$1
+shift
+
+sources() {
+    cd "$root"
+    find kvorum cluster storage native ops docs setup.py pyproject.toml README.md CHANGELOG.md \
+        \( -name __pycache__ -o -path native/compiled -o -path native/build_san -o -path ops/ansible -o -path ops/bench \
+        -o -name '*.so' -o -name '*.o' -o -path 'native/_*.c' \) -prune -o -type f -print0 | sort -z | xargs -0 sha256sum
+}
+
+if [ -z "${PACKAGE:-}" ]; then
+    package=$root/build/deploy/kvorum.deb
+    state=$(sources | sha256sum)
+    if [ ! -f "$package" ] || [ "$(cat "$package.sources" 2> /dev/null)" != "$state" ]; then
+        echo "kvorum: building the Debian package, which takes a few minutes" >&2
+        "$root/ops/package.sh" deb > /dev/null
+        mkdir -p "$root/build/deploy"
+        rm -f "$package.sources"
+        cp "$root"/build/packages/kvorum_*.deb "$package"
+        echo "$state" > "$package.sources"
+    fi
+fi
+
+variables=$(python - "${package:-}" << 'END'
+import json, os, sys
+given = {f"kvorum_{name.lower()}": os.environ.get(name) for name in ("REMOVE", "ROTATE", "RETIRE", "TAKE_OVER")}
+given["kvorum_package"] = os.environ.get("PACKAGE") and os.path.abspath(os.path.expanduser(os.environ["PACKAGE"]))
+print(json.dumps({name: value for name, value in {**given, "built_package": sys.argv[1]}.items() if value}))
+END
+)
+
+: "${ANSIBLE_FORKS:=20}" "${ANSIBLE_PYTHON_INTERPRETER:=/usr/bin/python3}" "${ANSIBLE_CALLBACK_RESULT_FORMAT:=yaml}"
+: "${ANSIBLE_DISPLAY_OK_HOSTS:=false}" "${ANSIBLE_DISPLAY_SKIPPED_HOSTS:=false}"
+export ANSIBLE_FORKS ANSIBLE_PYTHON_INTERPRETER ANSIBLE_CALLBACK_RESULT_FORMAT
+export ANSIBLE_DISPLAY_OK_HOSTS ANSIBLE_DISPLAY_SKIPPED_HOSTS
+# Otherwise an inventory with an error would look like one without hosts, or with fewer.
+export ANSIBLE_INVENTORY_UNPARSED_FAILED=true ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true
+
+# ssh's connections outlive the run, so they must not inherit the lock.
+status=0
+flock --nonblock --close --conflict-exit-code 75 "$inventory" \
+    ansible-playbook --inventory "$inventory" --extra-vars "$variables" "$@" kvorum.cluster.deploy || status=$?
+[ $status != 75 ] || fail "another run is using $inventory"
+exit $status

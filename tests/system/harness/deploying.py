@@ -1,0 +1,116 @@
+"""An operator who runs the playbook against booted machines, and a client that writes meanwhile."""
+
+import os
+import shlex
+import subprocess
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import yaml
+
+import kvorum
+from tests.system.harness.machines import admit
+
+ROOT = Path(__file__).parents[3]
+
+
+class Operator:
+    def __init__(self, machines, directory, package):
+        self.machines, self.directory, self.package = machines, directory, package
+        self.ssh_config = admit(machines, directory)
+        self.inventory, self.secrets = directory / "hosts.yml", directory / "hosts.secrets"
+        self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
+
+    def start(self, *options, **variables):
+        """Write the inventory, and start `make deploy`'s script."""
+        groups = {"kvorum": self.members, "kvorum_monitoring": self.monitoring}
+        hosts = {group: {"hosts": {one.name: None for one in its}} for group, its in groups.items() if its}
+        self.inventory.write_text(yaml.safe_dump({"all": {"children": hosts, "vars": self.variables}}, sort_keys=False))
+        environment = {
+            "PACKAGE": str(self.package),
+            "ANSIBLE_SSH_ARGS": shlex.join(["-F", str(self.ssh_config), "-oControlMaster=auto", "-oControlPersist=10"]),
+            "ANSIBLE_HOME": str(self.directory / "ansible"),
+        }
+        return subprocess.Popen(
+            [ROOT / "ops/deploy.sh", self.inventory, *options],
+            env=os.environ | environment | variables,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def deploy(self, *options, fails=False, **variables):
+        """Returns the output, with single spaces for all white space."""
+        process = self.start(*options, **variables)
+        output = process.communicate(timeout=1200)[0]
+        print(output if len(output) < 20_000 else output[-3000:])
+        assert (process.returncode != 0) == fails, output[-5000:]
+        assert "PRIVATE KEY" not in output
+        assert "secret-key =" not in output
+        assert all(path.read_text().strip() not in output for path in self.secrets.glob("clients/*/password"))
+        return " ".join(output.split())
+
+    def shell(self, command, user="root"):
+        """Run a command on the controller, with a user's environment file."""
+        script = f". {shlex.quote(str(self.secrets / 'clients' / user / 'env'))}; {command}"
+        path = f"{ROOT}/.venv/bin:{os.environ['PATH']}"
+        return subprocess.run(
+            ["sh", "-ec", script], env=os.environ | {"PATH": path}, capture_output=True, text=True, timeout=120
+        )
+
+    def client(self, user="root"):
+        lines = (self.secrets / "clients" / user / "env").read_text().splitlines()
+        values = dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith("export "))
+        name, _, password = values.get("KVORUMCTL_USER", "").partition(":")
+        return kvorum.Client(
+            values["KVORUMCTL_ENDPOINTS"],
+            timeout=30,
+            user=name or None,
+            password=password or None,
+            curve_server_key=values.get("KVORUMCTL_CURVE_SERVER_KEY"),
+            curve_client_key=values.get("KVORUMCTL_CURVE_CLIENT_KEY"),
+        )
+
+    def starts(self):
+        """Something that changes with each start of a member."""
+        return [one.run("systemctl show --property=InvocationID --value kvorum") for one in self.members]
+
+    def check_healthy(self):
+        with self.client() as client:
+            members = client.members
+        urls = sorted(url.partition("://")[2] for one in members for url in one.peer_urls)
+        assert urls == sorted(f"{one.address}:2380" for one in self.members)
+        assert not any(one.is_learner for one in members)
+        done = self.shell("kvorumctl endpoint health --cluster")
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert all(one.run("systemctl is-enabled kvorum").strip() == "enabled" for one in self.members)
+
+
+@contextmanager
+def writing(client):
+    """No write may fail, and each must be applied once."""
+    stop, errors, count = threading.Event(), [], 0
+
+    def write():
+        nonlocal count
+        while not stop.wait(0.1):
+            try:
+                client.put("/app/counter", "x")
+                count += 1
+            except kvorum.errors.KvorumError as error:
+                errors.append(error)
+
+    with client:
+        client.delete("/app/counter")
+        thread = threading.Thread(target=write)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+        assert errors == []
+        assert client.get("/app/counter")[1].version == count > 0
