@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Mapping
@@ -18,23 +19,22 @@ RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:
     """Validate the settings, waiting for peer host names to resolve if necessary. Raises ConfigError."""
-    config = _resolve(values)
     if values.get("data-dir"):
-        return config
-    etcds = str(etcd_data.default_dir(config))
+        return _resolve(values)
+    name = values.get("name", "default")
+    has_member, etcds = data_dir.has_member(f"{name}.kvorum"), os.path.abspath(f"{name}.etcd")
     try:
-        restored = etcd_data.restored(etcds, config.wal_dir)
-        if data_dir.has_member(config.data_dir):
-            if restored and etcd_data.is_newer_than_member(restored, config.data_dir):
-                raise ConfigError(etcd_data.second_restore_refusal(restored, config))
-            return config
+        restored = etcd_data.restored(etcds, values.get("wal-dir", "")) if os.path.isdir(etcds) else None
     except OSError as error:
-        if data_dir.has_member(config.data_dir):
-            return config  # etcd's files may belong to another user
-        raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from error
-    if restored or data_dir.has_member(etcds):  # in place, so that the next run of a restore script replaces the data
-        return _resolve({**values, "data-dir": etcds})
-    if reason := etcd_data.default_dir_refusal(config):
+        if not has_member:
+            raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from error
+        restored = None  # etcd's files may belong to another user
+    if not has_member and (restored or data_dir.has_member(etcds)):
+        return _resolve({**values, "data-dir": etcds})  # in place, so that a restore script's next run replaces it
+    config = _resolve(values)
+    if restored and etcd_data.is_newer_than_member(restored, config.data_dir):
+        raise ConfigError(etcd_data.second_restore_refusal(restored, config))
+    if not has_member and (reason := etcd_data.default_dir_refusal(config)):
         raise ConfigError(reason)
     return config
 

@@ -51,13 +51,15 @@ def entries(directory: Path) -> set[str]:
 
 
 def restored(data_dir: str, wal_dir: str) -> Restored | None:
-    """What etcdutl has restored into these directories, unless etcd has continued from it. Raises OSError."""
+    """What etcdutl has restored into these directories, unless etcd has continued from it. `wal_dir` can be "".
+    Raises OSError."""
     data = Path(data_dir)
     if not (data / DATABASE).is_file():
         return None
     from cluster.startup import etcdutl  # loads protobuf
 
-    return etcdutl.read(data / DATABASE, _wal_files(Path(wal_dir)) or _wal_files(data / "member/wal"))
+    separate = _wal_files(Path(wal_dir)) if wal_dir else []
+    return etcdutl.read(data / DATABASE, separate or _wal_files(data / "member/wal"))
 
 
 def _wal_files(directory: Path) -> list[Path]:
@@ -131,7 +133,7 @@ def refusal(config: NodeConfig) -> str:
 
 def default_dir_refusal(config: NodeConfig) -> str:
     """The error message if a new member has no --data-dir and etcd's default NAME.etcd has data; otherwise ""."""
-    directory = default_dir(config)
+    directory = _default_dir(config)
     if not os.path.isdir(directory / "member"):
         return ""
     return (
@@ -140,15 +142,14 @@ def default_dir_refusal(config: NodeConfig) -> str:
     )
 
 
-def default_dir(config: NodeConfig) -> Path:
-    """etcd's data directory without --data-dir."""
+def _default_dir(config: NodeConfig) -> Path:
     return Path(f"{config.name}.etcd").absolute()
 
 
 def _remedy(config: NodeConfig) -> str:
     """Instructions for the import. They end with the command, so that it is easy to copy."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    directories = (data / "member", wal / "member", wal.parent, default_dir(config) / "member")
+    directories = (data / "member", wal / "member", wal.parent, _default_dir(config) / "member")
     database = next((directory / "snap/db" for directory in directories if os.path.isfile(directory / "snap/db")), None)
     own = own_entry(config)
     members = ",".join(f"{member.name}={url}" for member in config.members for url in member.peer_urls)

@@ -92,4 +92,5 @@ def _records(wal: BinaryIO) -> Iterator[tuple[int, dict[int, Any]]]:
 
 def _fields(message: bytes) -> dict[int, Any]:
     """The fields of a protobuf message, by number."""
-    return {field.field_number: field.data for field in UnknownFieldSet(Empty.FromString(message))}
+    fields = UnknownFieldSet(Empty.FromString(message))
+    return {fields[i].field_number: fields[i].data for i in range(len(fields))}

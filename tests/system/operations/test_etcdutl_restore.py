@@ -109,7 +109,8 @@ def test_a_check_changes_nothing(data):
 
 def test_without_a_data_dir_etcds_default_is_used(data, monkeypatch):
     monkeypatch.chdir(data.parent)
-    assert start().data_dir == start().data_dir == str(data)
+    for _ in range(2):
+        assert start(initial_cluster="stale=http://10.0.0.9:2380").data_dir == str(data)
     assert os.listdir() == ["default.etcd"]
 
 
