@@ -208,7 +208,7 @@ def _mechanism(endpoint: str) -> bytes:
     url = urlsplit(endpoint)
     try:
         with socket.create_connection((url.hostname, url.port or 0), CALL_SECONDS) as port, port.makefile("rb") as file:
-            port.sendall(b"\xff" + bytes(8) + b"\x7f\x03")  # the signature and the major version
+            port.sendall((b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0"))  # a port with CURVE waits for this
             return file.read(32)[12:].rstrip(b"\0")
     except (OSError, ValueError):
         return b""

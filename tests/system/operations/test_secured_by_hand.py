@@ -144,15 +144,15 @@ def rotate(reader):
     create, trust, renew, install, retire, rename = blocks("Rotate a CA")
     reader.run(create)
     reader.everywhere("new-ca/*.pem", trust)
-    reader.run("kvorum cert trust ca/clients-ca.pem new-ca/clients-ca.pem")  # the client's file
+    reader.run("kvorum cert trust clients-ca.pem new-ca/clients-ca.pem")  # the client's file
     for one in reader.members:
         reader.run(renew, about=one)
         reader.copy(reader.here("n1", one), one)
         reader.run(install, one, one)
         assert "red" in reader.run(by_certificate)
         reader.check_links()
-    reader.everywhere("new-ca/*.pem", retire)
-    reader.run(rename)
+    reader.everywhere("ca/*.pem", retire)
+    reader.run(f"kvorum cert distrust clients-ca.pem ca/clients-ca.pem\n{rename}")
     assert "red" in reader.run(by_certificate)
     reader.check_links()
 
