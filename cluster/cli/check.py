@@ -177,7 +177,13 @@ class _Check:
             self.errors.append(f"{tls.ca}: every CA in it has expired")
         if is_for_peers and trusted and path[-1] not in trusted:
             self.errors.append(f"{tls.certificate} is not signed by a CA in {tls.ca}, so the members would refuse it")
-        if tls.certificate == self._config.peer_tls.client_certificate and trusted and not chain[0].connects:
+        config = self._config
+        is_served = tls.certificate == config.peer_tls.certificate and any(
+            map(listeners.encrypted, config.listen_peers)
+        )
+        if (is_served or not is_for_peers) and not chain[0].serves:
+            self.errors.append(f"{tls.certificate} is not valid for server use")
+        if is_for_peers and tls.certificate == config.peer_tls.client_certificate and trusted and not chain[0].connects:
             self.errors.append(f"{tls.certificate} is not valid for client use, which a member needs to connect")
 
     def keys(self) -> None:

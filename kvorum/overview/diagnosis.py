@@ -239,7 +239,7 @@ def _reloads(survey: Survey) -> Iterator[Problem]:
     for one in survey.members:
         for _, labels, _ in setup.labelled(one, "kvorum_reload_failed"):
             remedy = "Correct the file before the member restarts: it may not start. `kvorum node --check` tests it."
-            yield Problem(one.name, f"It failed to reload {labels.get('file')}: {labels.get('reason')}.", remedy)
+            yield Problem(one.name, f"A reload has failed: {labels.get('reason')}.", remedy)
 
 
 def _settings(survey: Survey) -> Iterator[Problem]:

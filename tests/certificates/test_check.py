@@ -21,6 +21,7 @@ PAIRS = {
     "expired": issuing.issue(CA, "n1", ["127.0.0.1"], now=NOW - 50 * issuing.DAY, days=10),
     "elsewhere": issuing.issue(CA, "n2", ["10.0.0.2"], now=NOW),
     "foreign": issuing.issue(issuing.make_ca("other", NOW), "n1", ["127.0.0.1"], now=NOW),
+    "client": issuing.issue(CA, "ada", now=NOW),
     "ca": CA,
 }
 SETTINGS = {
@@ -88,6 +89,7 @@ def test_a_locked_directory_and_a_port_in_use_are_no_errors(capsys):
         ({"cert-file": "expired.pem", "key-file": "expired.key"}, "expired on"),
         ({"trusted-ca-file": "missing.pem"}, "missing.pem"),
         ({"client-crl-file": "good.key"}, "CRL"),
+        ({"cert-file": "client.pem", "key-file": "client.key"}, "not valid for server use"),
         (peer("expired"), "expired on"),
         (peer("elsewhere"), "not valid for 127.0.0.1"),
         (peer("foreign"), "not signed by a CA in"),

@@ -73,7 +73,7 @@ def test_a_failed_reload_keeps_the_dates_of_what_is_loaded(member, port):
     member.write(port, Pair(renewed.certificate, LEAF.key), CA.certificate)
     assert member.state() == (before, [f"{port}.key"])
     found = problems(Survey(1, [seen(1, metrics=dict(SetupFacts(member.config).read()))]))
-    assert [one for one in found if f"reload {member.directory}/{port}.key" in one.what and "mismatch" in one.what]
+    assert [one for one in found if f"reload has failed: key {member.directory}/{port}.key" in one.what]
     member.write(port, renewed, b"")
     assert member.state() == (before, [f"{port}-ca.pem"])
     member.write(port, renewed, CA.certificate)

@@ -88,6 +88,7 @@ def test_pages(place: Place) -> None:
     assert text.startswith(b"HTTP/1.0 200 OK\r\n")
     assert b"\netcd_server_has_leader 1\n" in text.replace(b" 1.0\n", b" 1\n")
     assert b"kvorum" not in text or b"\nkvorum_certificate_ends_seconds{" in text
+    assert b"kvorum" not in text or b"\nkvorum_reload_failed{" in text
 
 
 def test_clients_need_a_certificate_of_the_ca(place: Place, tmp_path: Path) -> None:
