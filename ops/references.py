@@ -23,7 +23,7 @@ from cluster.config import etcd_settings
 from cluster.config.node import resolve
 from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
-from cluster.runtime import call_counts, native_calls
+from cluster.runtime import call_counts, loaded_files, native_calls
 from cluster.runtime.metrics import metrics_directory
 from kvorum.backup_agent import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
@@ -229,7 +229,7 @@ def sample_scrape() -> str:
         with (
             mock.patch.object(call_counts, "read", return_value=counts),
             mock.patch.object(native_calls, "read", return_value=[[1] * native_calls.ROW] * native_calls.METHODS),
-            mock.patch.object(metrics_text, "certificate_dates", return_value=[("server.pem", 0, 0)]),
+            mock.patch.object(loaded_files, "read", return_value=[loaded_files.Loaded("server.pem", 0, 0)]),
         ):
             return metrics.text().decode()
 
