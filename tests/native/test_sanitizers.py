@@ -94,7 +94,7 @@ def passes_its_tests(part: str, level: str, tests: list[str], tmp_path: Path) ->
     for name in ("native", "tests/native"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=leave_out)
     (tmp_path / "tests/system/harness").mkdir(parents=True)
-    needed = ("tests/__init__.py", "tests/conftest.py", "tests/skips.py")
+    needed = ("tests/__init__.py", "tests/conftest.py", "tests/skips.py", "tests/native/resolver.c")
     for name in (
         *needed,
         "tests/system/__init__.py",
