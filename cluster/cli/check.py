@@ -190,7 +190,8 @@ class _Check:
         config = self._config
         if config.curve and not config.curve.is_node_key:
             try:
-                ClientKeys(config.curve)
+                if failure := ClientKeys(config.curve).own.failure:  # of the next key in a rotation
+                    self.errors.append(failure)
             except OSError as error:
                 self.errors.append(str(error))
         if jwt := tokens.parse(config.auth_token):

@@ -437,6 +437,8 @@ def _can_stop(arguments: dict[str, Any]) -> int:
     from cluster.cli.can_stop import main as can_stop
 
     return can_stop(arguments["config_file"], arguments["command"])
+
+
 def _deploy(arguments: dict[str, object]) -> int:
     from cluster.cli.deploy import main as plan
 

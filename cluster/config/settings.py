@@ -92,7 +92,8 @@ SETTINGS: tuple[Setting, ...] = (
         "",
         "FILE",
         "secret key file of the cluster, from `kvorum keygen`; enables CURVE encryption and client authentication "
-        "on the native, watch and broadcast ports; requires --native-curve-allowed-keys",
+        "on the native, watch and broadcast ports; requires --native-curve-allowed-keys; during a rotation, the key "
+        "in FILE.next is accepted too",
     ),
     Setting(
         "native-curve-allowed-keys",

@@ -110,6 +110,12 @@ def test_a_fault_is_named(changes, reason, capsys):
     assert reason in capsys.readouterr().err
 
 
+def test_the_next_key_of_a_rotation_is_checked(capsys):
+    Path("cluster.key_secret.next").write_text(curve.generate()[0])
+    assert checked({}) == 64
+    assert "cluster.key_secret.next: it needs a secret key" in capsys.readouterr().err
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("secret", ["good.key", "cluster.key_secret", "clients"])
 def test_root_checks_with_the_rights_of_the_nodes_user(secret, capsys):
