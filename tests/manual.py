@@ -10,11 +10,11 @@ from pathlib import Path
 ROOT = Path(__file__).parents[1]
 
 
-def section(title: str) -> str:
-    """The text below the only level-2 heading with this title in the README or docs/, including its subsections."""
+def section(title: str, page: str = "*") -> str:
+    """The text below the only level-2 heading with this title in the README or docs/`page`.md, with subsections."""
     pattern = re.compile(rf"^## {re.escape(title)}\n(.*?)(?=^## |\Z)", re.S | re.M)
-    pages = (ROOT / "README.md", *ROOT.glob("docs/*.md"))
-    found: list[str] = [text for page in pages for text in pattern.findall(page.read_text(encoding="utf-8"))]
+    pages = (*([ROOT / "README.md"] if page == "*" else []), *ROOT.glob(f"docs/{page}.md"))
+    found: list[str] = [text for path in pages for text in pattern.findall(path.read_text(encoding="utf-8"))]
     assert len(found) == 1, f"the manual has {len(found)} sections called {title!r}"
     return found[0]
 

@@ -13,13 +13,14 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster import version
-from cluster.cli import local
+from cluster.cli import can_stop, local
 from cluster.runtime.metrics import metric_sets
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.backup_agent.metrics import BackupMetrics
 from tests.monitoring import asked
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import kvorumctl
 
 
 @pytest.fixture(scope="module")
@@ -105,6 +106,23 @@ def test_dashboards_and_alerts_find_what_they_ask_for(pair: Cluster) -> None:
             assert wanted <= found[name].labels, f"{place} asks for labels of {name}"
     for name, fact in asked.OF_ETCD.items():
         assert found.get(name) == fact
+
+
+def test_whether_a_member_can_stop(one, pair, tmp_path, capsys, monkeypatch) -> None:
+    def ask(data_dir, *command):
+        (tmp_path / "kvorum.toml").write_text(f'data-dir = "{data_dir}"')
+        return can_stop.main(str(tmp_path / "kvorum.toml"), command)
+
+    monkeypatch.setattr(can_stop, "SETTLE_SECONDS", 0)
+    touch = ("touch", str(tmp_path / "ran"))
+    assert (ask(one.data_dir(0), *touch), ask(pair.data_dir(1), *touch), ask(tmp_path, *touch)) == (11, 10, 1)
+    assert "not the data directory of a member" in capsys.readouterr().out
+    assert not (tmp_path / "ran").exists()
+    (tmp_path / "member.json").touch()  # a member that does not run
+    assert (ask(tmp_path, *touch), ask(tmp_path, "false")) == (0, 1)
+    assert (tmp_path / "ran").exists()
+    for cluster, name, code in (one, one.places[0].name, 11), (pair, pair.places[1].name, 10), (pair, "nobody", 1):
+        assert kvorumctl(cluster.endpoint(0), "member", "can-stop", name).code == code
 
 
 def test_without_a_quorum_a_node_is_not_healthy_but_answers_serializable_reads(pair: Cluster) -> None:

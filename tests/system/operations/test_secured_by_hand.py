@@ -21,8 +21,8 @@ pytestmark = [pytest.mark.soak, pytest.mark.alone]
 CONFIG = "/etc/kvorum/kvorum.toml"
 
 
-def blocks(title, language="sh"):
-    return manual.blocks(manual.section(title), language)
+def blocks(title, language="sh", page="*"):
+    return manual.blocks(manual.section(title, page), language)
 
 
 class Reader:
@@ -116,7 +116,7 @@ def encrypt(reader):
 
 
 def add_users(reader):
-    users, by_certificate = blocks("Users and roles")
+    users, by_certificate = blocks("Users and roles", page="security")
     users = re.sub(r"user add \w+", r"\g<0>:secret", users).replace("--user ada", "--user ada:secret")
     assert "red" in reader.run(users)
     reader.change("client-cert-auth = true\n")
@@ -135,7 +135,7 @@ def back_up(reader):
 
 
 def rotate(reader):
-    _, by_certificate = blocks("Users and roles")
+    _, by_certificate = blocks("Users and roles", page="security")
     renew, install = blocks("Renew or revoke a certificate")
     for one in reader.members:
         reader.run(renew, about=one)
