@@ -39,9 +39,10 @@ def credentials(site: Site) -> Iterator[Keep]:
             is_managed = name in inventory.users or (name == "root" and not keyring.record.cluster)
             if is_new and is_managed and not keyring.password(name):
                 files["password"] = random_text() + "\n"
-            if site.view and keyring.record.cluster:
-                files["env"] = _environment(site, name)
         changed = {file: text for file, text in files.items() if text != keyring.get(f"{directory}/{file}")}
+        if not changed and name != PROMETHEUS and site.view and keyring.record.cluster:  # it names the other files
+            text = _environment(site, name)
+            changed = {"env": text} if text != keyring.get(f"{directory}/env") else {}
         if changed:
             paths = {f"{directory}/{file}": text for file, text in changed.items()}
             yield Keep("", f"write {', '.join(changed)} in {keyring.path(directory)}", paths)

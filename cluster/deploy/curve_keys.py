@@ -20,8 +20,7 @@ from cluster.deploy.steps import File, private
 SECRET_KEY, ALLOWED_KEYS = "native-curve-secret-key", "native-curve-allowed-keys"
 NEXT = ".next"
 MEMBER_KEY = f"{ETC}/member.key_secret"
-_OF_CLIENT, _OF_MEMBER = "deploy-client-", "deploy-member-"
-"""The names of the allowed keys that the playbook manages begin with these."""
+_OF_MEMBER = "deploy-member-"
 
 
 def public_key(text: str) -> str:
@@ -97,13 +96,14 @@ class CurveKeys:
         if not public_key(files.get(MEMBER_KEY, "")):
             secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = made = curve.generate("root")[1]
             yield private(MEMBER_KEY, made)
+        of_client = f"deploy-{site.keyring.record.id[:8]}-"  # the keys of a lost secrets directory stay allowed
         for name in sorted(site.keyring.clients):
-            secrets[f"{_OF_CLIENT}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
+            secrets[f"{of_client}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
         allowed = {f"{name}.key": public_file(text) for name, text in secrets.items() if public_key(text)}
         if machine not in self.holders:
             for other in self.holders[:1]:
                 allowed = _allowed(other) | allowed
-        unwanted = (_OF_CLIENT, _OF_MEMBER) if site.is_complete else (_OF_CLIENT,)
+        unwanted = (of_client, _OF_MEMBER) if site.is_complete else (of_client,)
         for name in sorted({*allowed, *_allowed(machine)}):
             if name.startswith(unwanted) and name.removesuffix(".key") not in secrets:
                 yield File(f"{directory}/{name}", None)

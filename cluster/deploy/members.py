@@ -129,7 +129,7 @@ def found(site: Site) -> Iterator[Step]:
 
 
 def _configure(machine: Machine, text: str) -> Step:
-    return Configure(machine.alias, f"check and write {CONFIG}", text, machine.directories)
+    return Configure(machine.alias, f"check and write {CONFIG}", text, machine.directories, machine.revocation_lists)
 
 
 def complete_founding(site: Site) -> Iterator[Step]:
@@ -147,14 +147,12 @@ def complete_founding(site: Site) -> Iterator[Step]:
 
 def revive(site: Site) -> Iterator[Step]:
     """Members that do not serve come before every other restart. The stopped ones start together, because none may
-    become ready without the others."""
+    become ready without the others. Those that run may only seem not to serve, so they go one at a time."""
     down = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.serves]
     down += [one for one in site.machines if one.is_lost and _may_recover(one) and not _is_replaced(site, one)]
     stopped = [one for one in down if not one.facts.unit().running]
-    if stopped or site.view is None:
-        yield from (_revive(site, one) for one in (down if site.view is None else stopped))
-    else:
-        yield from (_revive(site, one) for one in down[:1])
+    running = sorted(down, key=lambda one: not _reasons(site, one))
+    yield from (_revive(site, one) for one in stopped or running[:1])
 
 
 def _revive(site: Site, machine: Machine) -> Step:
@@ -174,11 +172,10 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
 
 
 def _restart(site: Site, machine: Machine) -> Step:
-    """One or two voters have no quorum without each other, so waiting would not help."""
+    """Waiting for `can-stop` would not help one or two voters, nor a cluster that has no quorum."""
     says = f"restart {machine.name}{', the leader,' * site.leads(machine)} for {' and '.join(_reasons(site, machine))}"
-    is_guarded = (len(_voters(site)) if site.view else len(site.inventory.hosts)) > 2
-    config = _config(site, machine)
-    return Restart(machine.alias, says, config, machine.directories, not site.is_current(machine), is_guarded)
+    settled = _config(site, machine), machine.directories, machine.revocation_lists
+    return Restart(machine.alias, says, *settled, install=not site.is_current(machine), guarded=len(_voters(site)) > 2)
 
 
 def _config(site: Site, machine: Machine) -> str:
@@ -214,7 +211,8 @@ def change_membership(site: Site) -> Iterator[Step]:
     elif joining:
         site.note(f"{joining[0].alias} joins when all members are reachable, or the lost ones are removed")
     elif site.strangers:
-        yield _remove(site, caller, min(site.strangers, key=lambda one: site.view and one.id == site.view.leader))
+        leader = site.view.leader
+        yield _remove(site, caller, min(site.strangers, key=lambda one: one.id == leader))
 
 
 def _remove(site: Site, caller: str, member: Member) -> Step:

@@ -78,6 +78,8 @@ def requested(site: Site) -> Iterator[Keep]:
     """Record the rotations that the operator asks for. One that is under way is not begun again. Raises Refusal."""
     inventory, keyring = site.inventory, site.keyring
     peers, clients, keys = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
+    if inventory.rotate and site.unreachable:  # it may not have finished the last rotation
+        raise Refusal(f"a rotation cannot begin while {site.unreachable[0].alias} is unreachable")
     newest = {secret: max(keyring.generations(secret), default=0) for secret in (CLIENTS_CA, CURVE)}
     if "ca" in inventory.rotate and site.holders:
         managed = [one for one in (peers, clients) if one.active and not one.supplied]

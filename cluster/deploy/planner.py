@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from cluster.config.settings import BY_NAME
 from cluster.deploy import backups, checks, clients, members, origins, settings, watching
 from cluster.deploy.curve_keys import CurveKeys
 from cluster.deploy.facts import MARK, Facts
@@ -82,7 +81,7 @@ def _copies(site: Site, machine: Machine) -> Iterator[File]:
     """A new member gets the revocation lists and token keys that its settings name from an existing one."""
     if machine in site.holders or not site.model:
         return
-    paths = [machine.path(name) for name in machine.settings if name in BY_NAME and name.endswith("crl-file")]
+    paths = list(machine.revocation_lists)
     paths += [part.partition("=")[2] for part in settings.listed(machine.settings, "auth-token") if "-key=" in part]
     files = site.facts[site.model].files
     yield from (private(path, files[path]) for path in paths if path in files and path not in machine.facts.files)

@@ -155,6 +155,15 @@ def _keep(directory: str, step: Keep) -> None:
     root.mkdir(mode=0o700, parents=True, exist_ok=True)
     root.chmod(0o700)  # the operator may have made it, for a password or a CA
     for name, text in step.files.items():
-        (root / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for parent in reversed(Path(name).parents):
+            (root / parent).mkdir(mode=0o700, exist_ok=True)
+            _sync((root / parent).parent)
         files.write(str(root / name), as_bytes(text), 0o600)
-    os.sync()  # the new directories
+
+
+def _sync(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -13,6 +13,7 @@ import json
 import re
 import tomllib
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 
 from cluster.deploy.facts import ETC, HOME
 
@@ -29,6 +30,11 @@ FIRST_START = ("initial-cluster", "initial-cluster-state", "initial-cluster-toke
 
 def parse(text: str) -> dict[str, Value]:
     """Raises ValueError."""
+    return dict(_parsed(text))
+
+
+@lru_cache(maxsize=1024)
+def _parsed(text: str) -> Settings:
     return tomllib.loads(text.removeprefix("\ufeff"))
 
 

@@ -122,6 +122,11 @@ class Machine:
         return tuple(sorted(one for one in found if one and not f"{one}/".startswith(f"{HOME}/")))
 
     @property
+    def revocation_lists(self) -> tuple[str, ...]:
+        """A member starts without them, but then refuses every certificate."""
+        return tuple(filter(None, map(self.path, ("client-crl-file", "peer-crl-file"))))
+
+    @property
     def serves(self) -> bool:
         return self.facts.view is not None
 

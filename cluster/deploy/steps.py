@@ -58,10 +58,12 @@ class Write(Step):
 
 @dataclass(frozen=True)
 class Configure(Step):
-    """Check and install the settings of a member that has no data yet. It may write to `directories`."""
+    """Check and install the settings of a member that has no data yet. It may write to `directories`, and the
+    files `needs` must exist."""
 
     config: str
     directories: tuple[str, ...]
+    needs: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -73,12 +75,13 @@ class Start(Step):
 class Restart(Step):
     """Check the settings with the package that will run them; stop the member; install both; then `Start`.
 
-    Files change only while the member is stopped, so a member that runs has read them. With `guarded`, a member that
-    serves is stopped only when `kvorum can-stop` agrees.
+    Files change only while the member is stopped, so a member that runs has read them. With `guarded`, the member
+    is stopped only when `kvorum can-stop` agrees.
     """
 
     config: str
     directories: tuple[str, ...]
+    needs: tuple[str, ...]
     install: bool
     guarded: bool
 

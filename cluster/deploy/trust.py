@@ -114,11 +114,14 @@ def authorities(site: Site, ca: str) -> dict[int, Authority]:
     }
 
 
+_renewal_due = lru_cache(maxsize=1024)(reading.renewal_due)
+
+
 def is_due(site: Site, chain: str) -> bool:
     first = parsed(chain)[0]
     # A certificate is backdated, which must not make a new one of a few days due.
     is_old = site.now - first.starts > issuing.BACKDATED_SECONDS * 1.5 or first.ends - site.now < issuing.DAY / 2
-    return is_old and reading.renewal_due(first.pem, site.now)
+    return is_old and _renewal_due(first.pem, site.now)
 
 
 class Domain:
@@ -226,7 +229,8 @@ class Domain:
         if not is_usable:
             if issuer is None and not any(one.key for one in self.active[:1]):
                 raise Refusal(f"{where} is needed, but {self.advice}")
-            return issuer and issuer.issue(site, self._common_name(machine), self._hosts(machine, host), chain, key)
+            name, hosts = self._common_name(machine), self._hosts(machine, host)
+            return issuer.issue(site, name, hosts, chain, key) if issuer else None
 
         if self.retired and wanted and not wanted.has_signed(chain):
             return wanted.issue(site, "", (), chain, key)
@@ -247,8 +251,8 @@ class Domain:
     def advice(self) -> str:
         name = self.active[0].name if self.active else self.site.keyring.path(self.ca)
         return (
-            f"the CA's key is missing. Copy it to {name}.key, name your own certificates in the inventory, or make a "
-            "new CA with ROTATE=ca and RETIRE=yes"
+            f"the CA's key is missing. Copy it to {name}.key, beside {name}.pem; name your own certificates in the "
+            "inventory; or make a new CA with ROTATE=ca and RETIRE=yes"
         )
 
     def _common_name(self, machine: Machine) -> str:

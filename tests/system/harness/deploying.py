@@ -11,6 +11,7 @@ import yaml
 
 import kvorum
 from tests.system.harness.machines import admit
+from tests.system.realclients.installs import kept
 
 ROOT = Path(__file__).parents[3]
 
@@ -114,3 +115,24 @@ def writing(client):
             thread.join()
         assert errors == []
         assert client.get("/app/counter")[1].version == count > 0
+
+
+def offer_prometheus(machine):
+    """The machines reach no mirror, so this one gets a repository with Debian's Prometheus and what that needs."""
+
+    def download(home):
+        (home / "status").write_text(machine.run("cat /var/lib/dpkg/status"))
+        (home / "repository").mkdir(exist_ok=True)
+        options = ["-o", f"Dir::State::status={home}/status", "-o", "Dir::Cache::pkgcache=", "--no-install-recommends"]
+        plan = subprocess.check_output(["apt-get", "--simulate", *options, "install", "prometheus"], text=True)
+        names = [line.split()[1] for line in plan.splitlines() if line.startswith("Inst ")]
+        subprocess.run(["apt-get", "-qq", "download", *names], cwd=home / "repository", check=True)
+        entries = []
+        for number, path in enumerate(sorted((home / "repository").glob("*_*.deb"))):
+            path = path.rename(path.with_name(f"{number}.deb"))
+            fields = subprocess.check_output(["dpkg-deb", "--field", path], text=True)
+            entries.append(f"{fields}Filename: ./{path.name}\nSize: {path.stat().st_size}\n")
+        (home / "repository/Packages").write_text("\n".join(entries))
+
+    machine.copy(kept("prometheus-packages", "prometheus", download) / "repository", "/srv/repository")
+    machine.write("/etc/apt/sources.list", "deb [trusted=yes] file:/srv/repository ./\n")

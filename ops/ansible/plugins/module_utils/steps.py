@@ -67,7 +67,7 @@ def _install_dependencies(request: Json) -> None:
 
 
 def _status(package: str) -> list[str]:
-    return attempt("dpkg-query", "-Wf=${db:Status-Status} ", package).stdout.split()
+    return str(attempt("dpkg-query", "-Wf=${db:Status-Status} ", package).stdout).split()
 
 
 def _install_from_debian(request: Json, step: Json) -> None:
@@ -105,6 +105,9 @@ def _check(step: Json, bin: str) -> None:
     for directory in step["directories"]:
         if not os.path.isdir(directory) or set(os.listdir(directory)) <= {"lost+found"}:
             run("install", "-d", "-m", "700", "-o", "kvorum", "-g", "kvorum", directory)
+    for path in step["needs"]:
+        if not os.path.isfile(path):
+            raise Failure(f"{path} does not exist, so nothing was changed")
     candidate = f"{ETC}/kvorum.new.toml"
     write(candidate, step["config"])
     try:
@@ -176,7 +179,7 @@ def _restart(request: Json, step: Json) -> None:
     deadline = time.monotonic() + request["wait_seconds"]
     while step["guarded"] and _state(MEMBER) == "active":
         done = attempt(f"{BIN}/kvorum", "can-stop", "--config-file", CONFIG)
-        if done.returncode == 0 or "error" in call(request, {"kind": "View", "users": []}):
+        if done.returncode == 0:
             break
         if time.monotonic() > deadline:
             raise Failure(f"it keeps running: {(done.stdout + done.stderr).strip()}")

@@ -1,0 +1,305 @@
+"""The playbook (docs/deploy.md) on booted machines. Each stage begins with the cluster that the one before has left."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import time
+
+import pytest
+
+import kvorum
+from cluster.certificates import issuing, reading
+from tests.system.harness.cluster import eventually
+from tests.system.harness.deploying import Operator, offer_prometheus, writing
+from tests.system.harness.machines import booted, built_package, released_package
+
+pytestmark = [pytest.mark.soak, pytest.mark.alone]
+
+
+def interrupt(operator, at, **variables):
+    """Kill the controller's processes while the hosts execute the step whose description contains `at`."""
+    process = operator.start(**variables)
+    assert any(at in line for line in process.stdout), f"the run has ended without {at!r}"
+    time.sleep(2)
+    os.killpg(process.pid, signal.SIGKILL)
+    process.communicate()
+
+
+def restarted(output):
+    return re.findall(r"(host\d): restart", output)
+
+
+def refuses_unsuitable_hosts(operator):
+    first, second, _ = operator.members
+    second.power_off()
+    assert "not founded while a host is unreachable" in operator.deploy(fails=True)
+    second.power_on()
+    first.run("systemd-run --unit=squatter python3 -m http.server 2379")
+    assert "host1: another program listens on port 2379" in operator.deploy(fails=True)
+    first.run("systemctl stop squatter")
+    assert "start host3 as a founding member" in operator.deploy("--check")
+    assert not operator.secrets.exists()
+    assert first.attempt("test -e /opt/kvorum").returncode
+
+
+def founds(operator):
+    operator.variables["kvorum_users"] = {"app": {"readwrite": "/app/"}}
+    interrupt(operator, "as a founding member")
+    assert "$ kvorumctl get greeting greeting hello" in operator.deploy("-vvv")
+    operator.check_healthy()
+    assert operator.secrets.stat().st_mode & 0o777 == 0o700
+    done = operator.shell("kvorumctl put /app/a 1; etcdctl get /app/a; kvorumctl put /other 1", "app")
+    assert (done.stdout.split(), done.stderr.count("\n")) == (["OK", "/app/a", "1"], 1)
+    assert "permission denied" in done.stderr
+    password = (operator.secrets / "clients/root/password").read_text().strip()
+    for machine in operator.members:
+        machine.run("ls /var/lib/kvorum/backups/*.db; systemctl is-active kvorum-backup.timer")
+        assert not re.search(f"PRIVATE KEY|secret-key|{password}", machine.run("journalctl"))
+
+
+def changes_nothing(operator):
+    starts = operator.starts()
+    operator.members.reverse()
+    assert set(re.findall(r"changed=(\d+)", operator.deploy())) == {"0"}
+    operator.members.reverse()
+    assert "Nothing to change" in operator.deploy("--check")
+    assert "--limit leaves out host2, host3" in operator.deploy("--limit", "host1", fails=True)
+    hidden = operator.secrets.rename(operator.directory / "hidden")
+    assert "is missing" in operator.deploy(fails=True)
+    hidden.rename(operator.secrets)
+    assert operator.starts() == starts
+
+
+def changes_a_setting(operator):
+    starts = operator.starts()
+    operator.variables["kvorum_settings"] = {"client-crl-file": "/etc/kvorum/missing.crl"}
+    assert "missing.crl does not exist" in operator.deploy(fails=True)
+    operator.variables["kvorum_settings"] = {"cipher-suites": "ROT13"}
+    assert "the member would not start" in operator.deploy(fails=True)
+    operator.variables["kvorum_settings"] = {"max-txn-ops": 256, "audit-log": "/var/log/kvorum/audit.log"}
+    assert len(restarted(operator.deploy("--check"))) == 3
+    assert operator.starts() == starts
+    interrupt(operator, ": restart")
+    output = operator.deploy()
+    assert output.count("the leader") == 1
+    assert "the leader" in output.rpartition(": restart")[2]
+    assert all(new != old for new, old in zip(operator.starts(), starts, strict=True))
+    for machine in operator.members:
+        machine.run("grep -x 'max-txn-ops = 256' /etc/kvorum/kvorum.toml; test -e /var/log/kvorum/audit.log")
+
+
+def stops_at_a_member_that_does_not_return(operator):
+    starts, good = operator.starts(), operator.variables["kvorum_settings"]
+    operator.variables["kvorum_settings"] = good | {"listen-metrics-urls": "https://0.0.0.0:22"}  # sshd's port
+    output = operator.deploy(fails=True)
+    assert "the member has exited" in output
+    assert sum(new != old for new, old in zip(operator.starts(), starts, strict=True)) == 1
+    operator.variables["kvorum_settings"] = good
+    assert restarted(operator.deploy()) == restarted(output)
+    operator.check_healthy()
+
+
+def monitors(operator):
+    host = operator.machines[4]
+    offer_prometheus(host)
+    unit = "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n"
+    host.write("/etc/systemd/system/grafana-server.service", unit)
+    operator.monitoring = [host]
+    operator.variables["kvorum_backup_agent"] = {"BACKUP_ARCHIVE": "/srv/archive"}
+    operator.deploy()
+    host.run("ls /var/lib/grafana/dashboards/kvorum/overview.json; systemctl is-active grafana-server")
+    check_scraped(operator)
+    assert set(re.findall(r"changed=(\d+)", operator.deploy())) == {"0"}
+
+
+def check_scraped(operator):
+    query = """promtool query instant -o json http://127.0.0.1:9090 'up{job=~"kvorum.*|continuous.*"} == 1'"""
+    expected = {f"{one.address}:{port}" for one in operator.members for port in (2379, 2390)}
+
+    def scraped():
+        time.sleep(1)
+        return {one["metric"]["instance"] for one in json.loads(operator.monitoring[0].run(query))} == expected
+
+    eventually(scraped, 90, what="Prometheus scrapes the members and their backup agents")
+
+
+def renews(operator):
+    machine, starts = operator.members[0], operator.starts()
+    ca = issuing.Pair(*((operator.secrets / f"peer-ca.{kind}").read_bytes() for kind in ("pem", "key")))
+    chain, key = (machine.run(f"cat /etc/kvorum/peer.{kind}").encode() for kind in ("pem", "key"))
+    # The CA is younger than this certificate, which no member checks.
+    aged = issuing.renew(ca, chain, now=time.time() - 300 * issuing.DAY, key=key)
+    machine.write("/etc/kvorum/peer.pem", aged.certificate.decode())
+    assert "host1: write peer.pem" in operator.deploy()
+    assert reading.ends(machine.run("cat /etc/kvorum/peer.pem").encode()) > time.time() + 360 * issuing.DAY
+    assert operator.starts() == starts
+
+
+def rotates(operator):
+    starts, current, copy = operator.starts(), operator.secrets / "clients/root", operator.directory / "copy"
+    shutil.copytree(current, copy)
+    (copy / "env").write_text((copy / "env").read_text().replace(str(current), str(copy)))
+    peer_ca = operator.members[0].run("cat /etc/kvorum/peer-ca.pem")
+
+    def working(directory):
+        commands = (f". {directory}/env; {tool} --command-timeout=3s get a" for tool in ("kvorumctl", "etcdctl"))
+        return [operator.shell(command).returncode == 0 for command in commands]
+
+    interrupt(operator, "write peer-ca.pem", ROTATE="ca,curve")
+    assert "both valid" in operator.deploy()
+    assert (working(copy), working(current)) == ([True, True], [True, True])
+    assert all(peer_ca not in machine.run("cat /etc/kvorum/peer-ca.pem") for machine in operator.members)
+    assert "both valid" not in operator.deploy(RETIRE="yes")
+    assert (working(copy), working(current)) == ([False, False], [True, True])
+    assert operator.starts() == starts
+    operator.members[0].run("systemctl start kvorum-backup")
+    check_scraped(operator)
+
+
+def survives_a_reboot(operator):
+    operator.members[1].reboot()
+    eventually(lambda: operator.members[1].state("kvorum") == "active", what="the member is back")
+    assert not restarted(operator.deploy())
+    operator.check_healthy()
+
+
+def replaces_the_first_host(operator):
+    lost = operator.members[0]
+    lost.power_off()
+    assert "host1 is unreachable" in operator.deploy(fails=True)
+    operator.members[0] = operator.machines[3]
+    assert "REMOVE=host1" in operator.deploy(fails=True)
+    interrupt(operator, "as a learner", REMOVE="host1")
+    assert "promote host4" in operator.deploy(REMOVE="host1")
+    operator.check_healthy()
+    check_scraped(operator)
+
+
+def replaces_a_working_host(operator):
+    """The new host is the one that was lost, and still has its data."""
+    returned = operator.machines[0]
+    returned.power_on()
+    operator.members[1] = returned
+    assert "host1 is not a member, but has data" in operator.deploy(fails=True, REMOVE="host2")
+    output = operator.deploy(REMOVE="host1,host2")
+    assert output.index("promote host1") < output.index("remove the member host2")
+    returned.run("ls /var/lib/kvorum/data.removed-*/member.json")
+    operator.machines[1].run("ls /var/lib/kvorum/data/member.json")
+    operator.check_healthy()
+
+
+def replaces_a_disk(operator):
+    machine = operator.members[2]
+    machine.run("systemctl stop kvorum; rm -r /var/lib/kvorum/data; systemctl start --no-block kvorum")
+    assert "missing or unusable" in operator.deploy(fails=True)
+    operator.deploy(REMOVE=machine.name)
+    operator.check_healthy()
+
+
+def test_the_life_of_a_cluster(tmp_path):
+    with booted(5) as machines:
+        operator = Operator(machines, tmp_path, built_package())
+        refuses_unsuitable_hosts(operator)
+        founds(operator)
+        with writing(operator.client("app")):
+            changes_nothing(operator)
+            changes_a_setting(operator)
+            stops_at_a_member_that_does_not_return(operator)
+            monitors(operator)
+            renews(operator)
+            rotates(operator)
+            survives_a_reboot(operator)
+            replaces_the_first_host(operator)
+            replaces_a_working_host(operator)
+            replaces_a_disk(operator)
+
+
+def set_up_by_hand(operator, package):
+    """As the manual of 0.2.0 does it, with CURVE, peer TLS and users. Returns a client of the user ada."""
+    first, ca = operator.members[0], issuing.make_ca("members of kvorum", time.time())
+    (operator.directory / "ca.key").write_bytes(ca.key)
+    members = ",".join(f"n{n}=https://{one.address}:2380" for n, one in enumerate(operator.members, 1))
+    for number, machine in enumerate(operator.members, 1):
+        machine.copy(package, "/var/tmp/kvorum.deb")
+        machine.run("dpkg -i /var/tmp/kvorum.deb; mkdir /etc/kvorum/clients")
+        if machine is first:
+            first.run("cd /etc/kvorum; kvorum keygen server; kvorum keygen ada --user ada; cp ada.key clients")
+        for name in ("server.key", "server.key_secret", "clients/ada.key"):
+            machine.write(f"/etc/kvorum/{name}", first.run(f"cat /etc/kvorum/{name}"))
+        pair = issuing.issue(ca, f"n{number}", [machine.address], now=time.time())
+        for name, content in {
+            "peer-ca.pem": ca.certificate,
+            "peer.pem": pair.certificate,
+            "peer.key": pair.key,
+        }.items():
+            machine.write(f"/etc/kvorum/{name}", content.decode())
+        machine.write("/etc/kvorum/kvorum.toml", BY_HAND.format(number=number, at=machine.address, members=members))
+        machine.run("chown kvorum /etc/kvorum/*.key*; systemctl enable --now --no-block kvorum")
+    eventually(lambda: all(one.state("kvorum") == "active" for one in operator.members), what="the members serve")
+    for name in ("server.key", "ada.key_secret"):
+        (operator.directory / name).write_text(first.run(f"cat /etc/kvorum/{name}"))
+    client = kvorum.Client(
+        [f"{one.address}:2381" for one in operator.members],
+        timeout=30,
+        curve_server_key=operator.directory / "server.key",
+        curve_client_key=operator.directory / "ada.key_secret",
+    )
+    for name in ("root", "ada"):
+        client.add_user(name, "the password of $root")
+        client.add_role(name)
+        client.grant_role(name, name)
+    client.grant_permission("ada", "readwrite", "/app/", "/app0")
+    client.enable_auth()
+    return client
+
+
+BY_HAND = """name = "n{number}"
+data-dir = "/var/lib/kvorum/store{number}"
+listen-peer-urls = "https://{at}:2380"
+listen-client-urls = [
+    "http://{at}:2379",
+]
+listen-native-url = "tcp://{at}:2381"
+listen-watch-url = "tcp://{at}:2382"
+listen-broadcast-url = "tcp://{at}:2383"
+max-txn-ops = 200  # for the importer
+peer-cert-file = "/etc/kvorum/peer.pem"
+peer-key-file = "/etc/kvorum/peer.key"
+peer-trusted-ca-file = "/etc/kvorum/peer-ca.pem"
+native-curve-secret-key = "/etc/kvorum/server.key_secret"
+native-curve-allowed-keys = "/etc/kvorum/clients"
+initial-cluster = "{members}"
+"""
+
+
+def takes_over_and_upgrades(operator):
+    def kept():
+        return [one.run("cd /etc/kvorum; cat kvorum.toml peer* server.key_secret") for one in operator.members]
+
+    before = kept()
+    assert "write root's present password to" in operator.deploy(fails=True)
+    (operator.secrets / "clients/root").mkdir(parents=True)
+    (operator.secrets / "clients/root/password").write_text("the password of $root\r\n")
+    assert len(restarted(operator.deploy())) == 3
+    assert kept() == before
+    assert all(kvorum.__version__ in machine.run("kvorum version") for machine in operator.members)
+    operator.check_healthy()
+
+
+def grows(operator):
+    operator.members.append(operator.machines[3])
+    assert "the CA's key is missing" in operator.deploy(fails=True)
+    shutil.copy(operator.directory / "ca.key", operator.secrets / "peer-ca.key")
+    operator.deploy()
+    operator.check_healthy()
+    operator.members[3].run("grep -x 'max-txn-ops = 200' /etc/kvorum/kvorum.toml; ls /etc/kvorum/clients/ada.key")
+
+
+def test_the_takeover_of_a_cluster_of_the_last_release(tmp_path):
+    with booted(4) as machines:
+        operator = Operator(machines, tmp_path, built_package())
+        with writing(set_up_by_hand(operator, released_package())):
+            takes_over_and_upgrades(operator)
+            grows(operator)
