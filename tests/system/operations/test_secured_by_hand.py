@@ -174,7 +174,7 @@ def replace(reader):
     reader.run("kvorumctl member can-stop n3")
     printed = reader.run(change.replace("ID", lost_id).replace("http://", "https://"))
     new.write(CONFIG, reader.first.run(f"cat {CONFIG}").replace(f"{reader.first.address}:", f"{new.address}:"))
-    values = re.findall("^KVORUM_(.*)=(.*)$", printed, re.M)
+    values = re.findall("^KVORUM_([A-Z_]+)=(.*)$", printed, re.M)
     reader.edit(new, "".join(f"{name.lower().replace('_', '-')} = {value}\n" for name, value in values))
     certify(reader, new)
     reader.copy("/etc/kvorum/cluster.key /etc/kvorum/cluster.key_secret /etc/kvorum/clients", new)
