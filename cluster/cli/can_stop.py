@@ -51,6 +51,7 @@ SETTLE_SECONDS = 5.0
 """How long a caller with a command waits for a yes, for example during an election."""
 QUEUE_SECONDS_MAX = 300.0
 """How long it waits while others have the turn."""
+_CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
 _RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
 
 
@@ -208,7 +209,7 @@ def _mechanism(endpoint: str) -> bytes:
     url = urlsplit(endpoint)
     try:
         with socket.create_connection((url.hostname, url.port or 0), CALL_SECONDS) as port, port.makefile("rb") as file:
-            port.sendall((b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0"))  # a port with CURVE waits for this
+            port.sendall(_CURVE_GREETING)  # a port with CURVE waits for this
             return file.read(32)[12:].rstrip(b"\0")
     except (OSError, ValueError):
         return b""
