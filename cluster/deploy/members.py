@@ -52,9 +52,11 @@ def check(site: Site) -> None:
             if one.facts.data and not one.facts.data.member and not site.model:
                 raise Refusal(f"{one.alias}: {one.facts.data.path} has data, but not a member's: move it away")
         return
+    unknown = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
+    hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" * bool(unknown)
     problems = [
         f"the member {_label(member)} ({member.peer_urls[0]}) is not in the inventory. Add its host, or remove the "
-        f"member with REMOVE={_label(member)}"
+        f"member with REMOVE={_label(member)}{hint}"
         for member in site.strangers
         if not _is_named(member, remove)
     ]

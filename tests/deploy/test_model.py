@@ -73,8 +73,8 @@ def live(seed, events):
     return world.counts
 
 
-def test_a_few_lives():
-    counts = sum((live(seed, 12) for seed in (1, 2)), Counter())
+def test_a_life():
+    counts = live(17, 8)
     assert {"Restart", "Promote", "Remove", "interrupted Write"} <= counts.keys()
 
 

@@ -1,7 +1,9 @@
 """An operator who runs the playbook against booted machines, and a client that writes meanwhile."""
 
+import hashlib
 import os
 import shlex
+import shutil
 import subprocess
 import threading
 from contextlib import contextmanager
@@ -23,14 +25,17 @@ class Operator:
         self.inventory, self.secrets = directory / "hosts.yml", directory / "hosts.secrets"
         self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
 
-    def start(self, *options, **variables):
-        """Write the inventory, and start `make deploy`'s script."""
+    def start(self, *options, text=None, **variables):
+        """Write the inventory, or `text` instead, and start `make deploy`'s script."""
         groups = {"kvorum": self.members, "kvorum_monitoring": self.monitoring}
         hosts = {group: {"hosts": {one.name: None for one in its}} for group, its in groups.items() if its}
-        self.inventory.write_text(yaml.safe_dump({"all": {"children": hosts, "vars": self.variables}}, sort_keys=False))
+        described = yaml.safe_dump({"all": {"children": hosts, "vars": self.variables}}, sort_keys=False)
+        self.inventory.write_text(text or described)
+        # Ansible's own path depends only on a host's name, which the machines of another test have, too.
+        shared = ["-oControlMaster=auto", "-oControlPersist=10", f"-oControlPath=/tmp/kvorum-ssh-{os.getpid()}-%C"]
         environment = {
             "PACKAGE": str(self.package),
-            "ANSIBLE_SSH_ARGS": shlex.join(["-F", str(self.ssh_config), "-oControlMaster=auto", "-oControlPersist=10"]),
+            "ANSIBLE_SSH_ARGS": shlex.join(["-F", str(self.ssh_config), *shared]),
             "ANSIBLE_HOME": str(self.directory / "ansible"),
         }
         return subprocess.Popen(
@@ -122,7 +127,8 @@ def offer_prometheus(machine):
 
     def download(home):
         (home / "status").write_text(machine.run("cat /var/lib/dpkg/status"))
-        (home / "repository").mkdir(exist_ok=True)
+        shutil.rmtree(home / "repository", ignore_errors=True)
+        (home / "repository").mkdir()
         options = ["-o", f"Dir::State::status={home}/status", "-o", "Dir::Cache::pkgcache=", "--no-install-recommends"]
         plan = subprocess.check_output(["apt-get", "--simulate", *options, "install", "prometheus"], text=True)
         names = [line.split()[1] for line in plan.splitlines() if line.startswith("Inst ")]
@@ -131,7 +137,8 @@ def offer_prometheus(machine):
         for number, path in enumerate(sorted((home / "repository").glob("*_*.deb"))):
             path = path.rename(path.with_name(f"{number}.deb"))
             fields = subprocess.check_output(["dpkg-deb", "--field", path], text=True)
-            entries.append(f"{fields}Filename: ./{path.name}\nSize: {path.stat().st_size}\n")
+            checksum = hashlib.sha256(path.read_bytes()).hexdigest()
+            entries.append(f"{fields}Filename: ./{path.name}\nSize: {path.stat().st_size}\nSHA256: {checksum}\n")
         (home / "repository/Packages").write_text("\n".join(entries))
 
     machine.copy(kept("prometheus-packages", "prometheus", download) / "repository", "/srv/repository")

@@ -216,6 +216,26 @@ def test_the_life_of_a_cluster(tmp_path):
             replaces_a_disk(operator)
 
 
+def test_an_ini_inventory_with_the_operators_certificates(tmp_path):
+    with booted(3) as machines:
+        operator = Operator(machines, tmp_path, built_package())
+        operator.inventory = tmp_path / "hosts.ini"
+        lines = [f"{one.name} ansible_host={one.address} ansible_user=root" for one in machines] + ["[all:vars]"]
+        lines += ['kvorum_settings={"log-level": "warn", "auto-reclaim": false}', "kvorum_peer_ca=ca.pem"]
+        lines += ["kvorum_peer_cert={{ inventory_hostname }}.pem", "kvorum_peer_key={{ inventory_hostname }}.key"]
+        for name in ("first", "second"):
+            ca = issuing.make_ca(name, time.time())
+            (tmp_path / "ca.pem").write_bytes(ca.certificate)
+            for machine in machines:
+                pair = issuing.issue(ca, machine.name, [machine.name], now=time.time())
+                (tmp_path / f"{machine.name}.pem").write_bytes(pair.certificate)
+                (tmp_path / f"{machine.name}.key").write_bytes(pair.key)
+            assert not restarted(operator.deploy(text="\r\n".join(lines)))
+            assert all(one.run("cat /etc/kvorum/peer-ca.pem").encode() == ca.certificate for one in machines)
+        machines[0].run("grep -x 'auto-reclaim = false' /etc/kvorum/kvorum.toml; timeout 60 systemctl restart kvorum")
+        assert "Nothing to change" in operator.deploy("--check", text="\n".join(lines))
+
+
 def set_up_by_hand(operator, package):
     """As the manual of 0.2.0 does it, with CURVE, peer TLS and users. Returns a client of the user ada."""
     first, ca = operator.members[0], issuing.make_ca("members of kvorum", time.time())
