@@ -1,14 +1,14 @@
 """Where the CAs and the cluster's CURVE key come from.
 
 They are made for a new cluster and when the operator asks for a rotation, and never otherwise. Those of an existing
-cluster are copied from its members. Pure, but for the randomness of new keys.
+cluster are copied from its members.
 """
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Iterator
 from dataclasses import replace
-from random import SystemRandom
 
 from cluster.certificates import issuing
 from cluster.config import curve
@@ -22,7 +22,7 @@ from cluster.deploy.trust import Domain, anchor, is_due, joined, parsed
 
 
 def random_text() -> str:
-    return f"{SystemRandom().getrandbits(128):032x}"
+    return secrets.token_hex(16)
 
 
 def establish(site: Site) -> Iterator[Keep]:
