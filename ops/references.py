@@ -47,7 +47,7 @@ Names and defaults are etcd's wherever etcd has the setting. In order of precede
 | Configuration file | `heartbeat-interval = 50` | TOML, or etcd's YAML file. |
 | `ETCD_*` variable | `ETCD_HEARTBEAT_INTERVAL=50` | Ignored if there is a file, as in etcd. Empty means unset. |
 
-Settings are read at startup, so a change needs a restart. Certificates and the directory of allowed CURVE keys are
+Settings are read at startup, so a change needs a restart. Certificates and CURVE keys are
 reloaded while the node runs. As in etcd, a number with a leading 0 is octal.
 
 `0.0.0.0` and `[::]` each listen on both IPv4 and IPv6. Without an advertised URL, `0.0.0.0` is advertised as the
