@@ -107,7 +107,10 @@ class ActionModule(ActionBase):  # type: ignore[misc]
 
     def _on_host(self, request: Json) -> Json:
         request = request | _load("response")["hosts"][self._alias]
-        was_quiet, self._play_context.no_log = self._play_context.no_log, True  # ssh shows the output with -vvv
+        # From -vvv on, ssh logs the module's output. no_log prevents that, but also hides why a connection fails.
+        context = self._connection._play_context
+        was_quiet = context.no_log
+        context.no_log = was_quiet or max(_DISPLAY.verbosity, constants.LOG_VERBOSITY or 0) >= 3
         try:
             result = self._execute_module(
                 module_name="kvorum.cluster.converge",
@@ -115,7 +118,7 @@ class ActionModule(ActionBase):  # type: ignore[misc]
                 task_vars=self._variables,
             )
         finally:
-            self._play_context.no_log = was_quiet
+            context.no_log = was_quiet
         if result.get("failed"):
             raise Failure(f"{self._alias}: {result.get('msg')} {result.get('module_stderr', '')}".strip())
         answer: Json = json.loads(result["answer"])
