@@ -36,7 +36,8 @@ EXAMPLES = """
 
 
 def main() -> None:
-    module = AnsibleModule({"request": {"type": "str", "required": True}}, supports_check_mode=True, no_log=True)
+    # no_log keeps the request out of the host's journal.
+    module = AnsibleModule({"request": {"type": "str", "required": True, "no_log": True}}, supports_check_mode=True)
     request = json.loads(module.params.pop("request"))
     # A step outlasts its ssh connection, and the next run waits here until it has ended.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
