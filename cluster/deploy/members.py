@@ -66,7 +66,7 @@ def check(site: Site) -> None:
     for one in site.machines:
         if {one.alias, one.name} & set(remove) or (one.member and _is_named(one.member, remove)):
             if one.member and one.member.name and not one.is_lost and not site.strangers:
-                site.note(f"{one.alias} has its data and is in the inventory, so it stays a member")
+                site.note(f"REMOVE has nothing left to do for {one.alias}: it is in the inventory, and has its data")
         elif one.is_lost and not _may_recover(one):
             problems.append(
                 f"the data of the member {one.name} on {one.alias} is missing or unusable. If its disk is only not "
