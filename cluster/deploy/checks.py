@@ -22,6 +22,11 @@ CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
 """The controller's clock dates the certificates."""
 _PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
 """The settings that mean the same on the controller. `kvorum node --check` checks the others on the host."""
+_TLS_PORTS = {
+    **dict.fromkeys(("listen-client-urls", "advertise-client-urls"), "listen-client-urls"),
+    **dict.fromkeys(("listen-peer-urls", "initial-advertise-peer-urls"), "listen-peer-urls"),
+}
+"""The settings with URLs, each with the one that tells whether their port has TLS."""
 
 
 def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
@@ -46,6 +51,9 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
 
 def check_site(site: Site) -> None:
     _check_identity(site)
+    for one in site.machines:
+        if one.facts.data and one.name != one.alias and not one.host.name:
+            site.note(f"{one.alias} stays the member {one.name}; kvorum_name records that")
     problems = [problem for one in site.machines for problem in _setting_problems(one)]
     problems += [problem for one in site.machines if not one.facts.data for problem in _host_problems(site, one)]
     _refuse(problems)
@@ -88,7 +96,8 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
         try:
             node.resolve({name: settings.text_of(wanted[name]) for name in plain})
         except ConfigError as error:
-            yield f"{alias}: {error}"
+            yield f"{alias}: check kvorum_settings and kvorum_host_settings: {error}"
+    yield from _unencrypted(machine)
     data = machine.facts.data
     if not data or not data.member:
         return
@@ -104,6 +113,18 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
         yield f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change; replace the member instead"
     if settings.text_of(wanted.get("force-new-cluster")).lower() in ("true", "1"):
         yield f"{alias}: remove force-new-cluster from {CONFIG}; at its next start it would drop the other members"
+
+
+def _unencrypted(machine: Machine) -> Iterator[str]:
+    """The inventory must not turn TLS off: that would expose the data, and cut off the clients or the peers."""
+    own = settings.parse(machine.own_part)
+    for name, port in _TLS_PORTS.items():
+        urls = [url.lower() for url in settings.listed(machine.host.settings, name)]
+        is_exposed = any(url.startswith("http:") and not settings.is_loopback(settings.host_of(url)) for url in urls)
+        lacks_tls = name in machine.host.settings and not any(url.startswith("https:") for url in urls)
+        has_tls = any(url.startswith("https:") for url in settings.listed(own, port))
+        if has_tls and (is_exposed or lacks_tls):
+            yield f"{machine.alias}: {name} would turn TLS off. It needs https://; beside that, loopback may use http://"
 
 
 def _host_problems(site: Site, machine: Machine) -> Iterator[str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import os
+import shlex
 import subprocess
 import time
 from dataclasses import dataclass, field, replace
@@ -104,7 +105,7 @@ def _summary(inventory: Inventory, facts: dict[str, Facts]) -> list[str]:
     serving = [host.alias for host in inventory.hosts if facts[host.alias].view]
     return [
         f"kvorum {inventory.package.version} serves on {', '.join(serving)}. To use it:",
-        f"    . {inventory.secrets}/clients/root/env",
+        "    . " + shlex.quote(f"{inventory.secrets}/clients/root/env"),
         "    kvorumctl put greeting hello",
         f"Keep a copy of {inventory.secrets} in a safe place.",
     ]
