@@ -139,7 +139,10 @@ def _trust(given: argparse.Namespace) -> None:
     path, added = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
     if leaf := next((one for one in added if not one.is_ca), None):
         raise CertificateError(f"{given.ca}: {_shown(leaf.subject)} is not a CA")
-    _write_bundle(path, [*_certificates(path), *added])
+    present = _certificates(path)
+    if leaf := next((one for one in present if not one.is_ca and one.subject != one.issuer), None):
+        raise CertificateError(f"{path} is not a file of CAs: it has the certificate of {_shown(leaf.subject)}")
+    _write_bundle(path, [*present, *added])
 
 
 def _distrust(given: argparse.Namespace) -> None:

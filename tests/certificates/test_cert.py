@@ -89,6 +89,7 @@ def test_a_rotation_works_only_in_its_order():
         ("create-ca ca/old", "never overwritten"),
         ("issue peer --ca ca/old", "never overwritten"),
         ("issue x --ca peer", "is not a CA"),
+        ("trust peer.pem ca/new", "not a file of CAs"),
         ("issue x --ca ca/old --ca-key ca/new.key", "does not belong"),
         ("issue x --ca ca/missing", "No such file"),
         ("issue x --ca ca/old --host 10.0.0.1:2380", "not a host name"),
