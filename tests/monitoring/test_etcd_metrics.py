@@ -33,8 +33,7 @@ def scrape(run_dir: Path) -> str:
         quota_backend_bytes=1 << 30,
         corrupt_check_seconds=0,
         initial_corrupt_check=True,
-        tls=SimpleNamespace(certificate="", ca=""),
-        peer_tls=SimpleNamespace(certificate="", client_certificate="", ca=""),
+        listen_metrics=(),
     )
     return NodeMetrics(config, lambda: {"supervisor": os.getpid()}, dict).text().decode()
 

@@ -120,9 +120,12 @@ def descriptors(pid: int) -> int:
 
 def test_zeromq_at_the_http_port_and_http_at_a_zeromq_port_lead_nowhere(cluster: Cluster) -> None:
     """libzmq takes HTTP for ZMTP 1.0 of 2010, and GET for an identity. Such a client may stay connected, like any idle
-    one. The metrics port refuses a native call, and names the right port."""
+    one. The peer port serves only /version. The metrics port refuses a native call, and names the right port."""
     with undisturbed(cluster), zmq.Context() as context:
-        for name in ("peer", "native", "watch"):
+        with zmtp.connect(port(cluster, "peer")) as connection:
+            connection.sendall(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n" * 20)
+            assert connection.recv(1000).startswith(b"HTTP/1.1 404 ")
+        for name in ("native", "watch"):
             with zmtp.connect(port(cluster, name)) as connection:
                 connection.sendall(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n" * 20)
                 connection.settimeout(1.0)
