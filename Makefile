@@ -126,6 +126,6 @@ docs:
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
 	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target
-	rm -rf ops/bench/node/node_modules ops/bench/java/target
+	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find kvorum cluster storage native tests ops -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -70,7 +70,7 @@ BACKUP_EXTRAS = {"age": ["pyrage>=1.2.3"], "s3": ["boto3>=1.36"]}
 EXTRAS = {
     **BACKUP_EXTRAS,
     "compile": tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["build-system"]["requires"],
-    "dashboards": ["matplotlib>=3.8"],
+    "dashboards": [],  # earlier releases have this extra; the preview needs no Python package
     "deploy": ["ansible-core>=2.19"],
     "fuzz": ["atheris>=3.0"],
     "test": [
@@ -103,7 +103,8 @@ SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
     *("*.md", "LICENSE", "docs/*.*", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
     *("ops/*.png", "ops/kvorum.toml"),
-    *("ops/grafana/**/*.*", "ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),
+    *("ops/grafana/*.*", "ops/grafana/provisioning/*/*.*"),
+    *("ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),
 )
 """The pages and the files that they link to. They keep their relative paths, below share/doc/kvorum/."""
 

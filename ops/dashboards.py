@@ -1,7 +1,7 @@
 """`make dashboards`: Prometheus and the dashboards of ops/grafana/ over the local cluster of `make up`.
 
     three nodes ──every 2 s──▶ Prometheus, with the rules of ops/prometheus/ ──▶ Grafana, if it is installed
-                                                                             └──▶ pictures (ops/draw.py), if not
+                                                                             └──▶ pictures (ops/preview.py), if not
 
     .kvorum/dashboards/     settings, data, logs and pictures
 
@@ -27,6 +27,7 @@ from pathlib import Path
 
 import kvorum
 from cluster.cli import local
+from ops import preview
 from ops import up as local_cluster
 
 STATE = Path(".kvorum/dashboards")
@@ -64,11 +65,13 @@ def up(base_port: int | None) -> int:
     if grafana:
         print(f"Grafana      {grafana}/d/kvorum-overview")
     else:
-        for picture in draw(prometheus, nodes[0].name):
-            print(f"picture      {picture}")
-        print(
-            "\nThe pictures are drawn from the dashboards' queries. For live panels, install Grafana and run this again"
-        )
+        try:
+            for picture in draw(prometheus, nodes[0].name):
+                print(f"picture      {picture}")
+        except preview.PreviewError as error:
+            print(f"\nno pictures: {error}\nmake dashboards-down stops Prometheus")
+            return 1
+        print("\nThe pictures are a preview. For live panels, install Grafana and run this again")
     print("make dashboards-down stops it; the cluster goes on until make down")
     return 0
 
@@ -118,14 +121,11 @@ def _post(url: str, body: Mapping[str, str]) -> None:
 
 def draw(prometheus: str, node: str) -> list[Path]:
     """Draw all dashboards. Returns the pictures."""
-    from ops import draw as drawing  # only here: it needs matplotlib
-
     pictures = []
-    asked = drawing.Prometheus(prometheus, {"cluster": JOB, "instance": node})
+    period = {"end": time.time(), "minutes": 2 * LOAD_SECONDS / 60, "rate_seconds": RATE_SECONDS}
     for source in sorted(SOURCES.glob("*.json")):
         pictures.append(STATE / f"{source.stem}.png")
-        dashboard = json.loads(source.read_text(encoding="utf-8"))
-        drawing.draw(dashboard, asked, pictures[-1], minutes=2 * LOAD_SECONDS / 60, rate_seconds=RATE_SECONDS)
+        preview.draw(source, prometheus, pictures[-1], cluster=JOB, node=node, **period)
     return pictures
 
 

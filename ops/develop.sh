@@ -4,11 +4,12 @@
 #   ops/develop.sh check [--base-port P]   check the version of Python and the ports of `make up`
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
-#   ops/develop.sh dashboards              also Prometheus and matplotlib
+#   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
 #   ops/develop.sh deploy                  also Ansible and ssh
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
-#   ops/develop.sh soak                    only a browser, age, ssh, clang, debootstrap and Atheris
+#   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
+#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -95,6 +96,29 @@ get_prometheus() {
     ) || say "continuing without Prometheus"
 }
 
+get_node() {
+    . ops/binding_tools.sh
+    has_node || ! offers nodejs 18.18 || optional nodejs
+    hash -r
+    # Only now, because some packages of Node include npm and conflict with Debian's.
+    has npm || ! has_node || optional npm
+}
+
+get_preview() {
+    get_node
+    [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
+    has_node && has npm || { say "continuing without the preview: it needs npm and Node 18.18 or newer"; return; }
+    (
+        cd ops/grafana/preview
+        locked=$(cat package.json package-lock.json | cksum)
+        [ "$(cat node_modules/.stamp 2> /dev/null)" != "$locked" ] || exit 0
+        say "installing Grafana's components into ops/grafana/preview/node_modules/"
+        # npm would warn about the Node version that some packages ask for, although they run only in the browser.
+        npm ci --ignore-scripts --loglevel=error > /dev/null || fail "npm ci failed in ops/grafana/preview/"
+        echo "$locked" > node_modules/.stamp
+    )
+}
+
 install_packages() {
     if [ ! -x .venv/bin/pip ]; then # pip comes last, so an interrupted run is repeated
         require_python
@@ -134,16 +158,16 @@ check)
     "$python" -m ops.up check "$@"
     ;;
 bindings)
-    . ops/binding_tools.sh
-    has_node || ! offers nodejs 18.18 || optional nodejs
+    get_node
     has_jdk || ! offers default-jdk-headless 2:1.17 || optional default-jdk-headless
     hash -r
-    # Only now, because some packages of Node include npm and conflict with Debian's.
-    has npm || ! has_node || optional npm
     has mvn || ! has_jdk || optional maven
     ;;
+preview)
+    get_preview
+    ;;
 soak)
-    has chromium-headless-shell || optional chromium-headless-shell
+    get_preview
     has age || optional age
     has ssh || optional openssh-client
     has debootstrap || optional debootstrap
@@ -163,6 +187,7 @@ run | compile | dashboards | deploy | test)
     .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }
     .venv/bin/python -m native.compile --prune
     echo "$state" > "$stamp"
+    [ "$what" != dashboards ] || has grafana || get_preview
     ;;
 *)
     fail "unknown argument: $what"

@@ -15,7 +15,7 @@ upgrade=
 for name; do
     if [ "$name" = all ]; then upgrade=--upgrade; else upgrade="$upgrade --upgrade-package $name"; fi
 done
-requirements $tools run compile test fuzz dashboards deploy tools > $tools/requirements.in
+requirements $tools run compile test fuzz deploy tools > $tools/requirements.in
 # --universal: for every platform and every Python from 3.11 on, with markers where they need different versions.
 $tools/bin/uv pip compile --quiet --python $tools/bin/python --universal --python-version 3.11 --no-annotate \
     --custom-compile-command "make lock" $upgrade --output-file ops/constraints.txt $tools/requirements.in

@@ -125,7 +125,7 @@ import storage.state.write_txn
 @pytest.mark.skipif(not os.path.exists("/usr/bin/python3.11"), reason="this machine has another Python")
 def test_the_installer_only_says_what_it_would_do(tmp_path: Path) -> None:
     """ops/install --dry-run"""
-    shutil.copytree(ROOT / "ops", tmp_path / "ops", ignore=shutil.ignore_patterns("bench", "__pycache__"))
+    shutil.copytree(ROOT / "ops", tmp_path / "ops", ignore=shutil.ignore_patterns("bench", "preview", "__pycache__"))
     wheels = tmp_path / "build/packages"
     wheels.mkdir(parents=True)
     for name in ("kvorum_server-1.0-cp311-cp311-linux_x86_64", "pip-1.0-py3-none-any"):

@@ -157,7 +157,8 @@ class Machine:
 
     def copy(self, source: Path, target: str) -> None:
         """Copy a file or directory to the machine."""
-        packed = subprocess.run(["tar", "-C", source.parent, "-c", source.name], stdout=subprocess.PIPE, check=True)
+        tar: list[str | Path] = ["tar", "--exclude=node_modules", "-C", source.parent, "-c", source.name]
+        packed = subprocess.run(tar, stdout=subprocess.PIPE, check=True)
         command = f"mkdir /var/tmp/copy; cd /var/tmp/copy; tar -x; mv * {target}; cd ..; rmdir copy"
         done = self.attempt(command, packed.stdout)
         assert done.returncode == 0, done.stdout

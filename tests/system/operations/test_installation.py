@@ -44,7 +44,8 @@ def run(*command: str | Path, cwd: Path = Path("/"), **variables: str) -> str:
 def clone(tmp_path: Path) -> Path:
     """A repository with the files of this one, and with its compiled modules, as after `make up`."""
     clone = tmp_path / "clone"
-    shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(".*", "build", "bin", "*.egg-info", "__pycache__"))
+    built = shutil.ignore_patterns(".*", "build", "bin", "node_modules", "*.egg-info", "__pycache__")
+    shutil.copytree(ROOT, clone, ignore=built)
     shutil.copy(ROOT / ".gitignore", clone)
     run("git", "init", cwd=clone)
     run("git", "add", ".", cwd=clone)

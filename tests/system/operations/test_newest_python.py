@@ -54,7 +54,9 @@ def installation(tmp_path_factory: pytest.TempPathFactory) -> Installation:
     description = f"Python 3.{choice.minor} ({choice.python}); wheels exist up to 3.{choice.newest_minor_with_wheels}"
     print(description)
     sources, venv = folder / "sources", folder / "venv"
-    built = shutil.ignore_patterns(".*", "build", "compiled", "bin", "*.so", "*.egg-info", "__pycache__")
+    built = shutil.ignore_patterns(
+        ".*", "build", "compiled", "bin", "node_modules", "*.so", "*.egg-info", "__pycache__"
+    )
     shutil.copytree(ROOT, sources, ignore=built)
     run(choice.python, "-m", "venv", venv, cwd=folder)
     run(venv / "bin/pip", "install", "-q", "--no-compile", locked, f"{sources}[test]", cwd=folder, CFLAGS="-O0")
