@@ -203,7 +203,9 @@ class Raftd:
         self._ticks = 0
         self._implausible = logger.RateLimited()
         cluster_log = ClusterLog(core.config.id, REACH_TICKS, tick_seconds)
-        self._reporter = RaftReporter(core, wal, metrics, self._peers, self._participation, self._handover, cluster_log)
+        self._reporter = RaftReporter(
+            core, wal, metrics, self._peers, self._participation, self._handover, self._retention, cluster_log
+        )
 
     def turn(self) -> None:
         """Run one pass of the event loop. Raises the WAL's OSError, after which the process must exit."""

@@ -23,7 +23,7 @@ from cluster.config import etcd_settings
 from cluster.config.node import resolve
 from cluster.config.settings import BY_NAME, SETTINGS, Setting
 from cluster.monitoring import metrics_text
-from cluster.runtime import call_counts, loaded_files, native_calls
+from cluster.runtime import call_counts, loaded_files, member_list, native_calls
 from cluster.runtime.metrics import metrics_directory
 from kvorum.backup_agent import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
@@ -53,16 +53,17 @@ reloaded while the node runs. As in etcd, a number with a leading 0 is octal.
 `0.0.0.0` and `[::]` each listen on both IPv4 and IPv6. Without an advertised URL, `0.0.0.0` is advertised as the
 address of the default route. Port 0 picks a free port, which is logged.
 
-[ops/kvorum.toml](../ops/kvorum.toml) is a commented sample, which the packages install into `/etc/kvorum/`."""
+[ops/kvorum.toml](../ops/kvorum.toml) is a commented sample, which the packages copy to `/etc/kvorum/` if no
+file is there."""
 
 ETCD_SETTINGS_INTRODUCTION = """\
 `kvorum node --help` omits these settings, which exist for compatibility with etcd. `feature-gates` is also accepted.
 [Moving from etcd](from-etcd.md#what-differs) lists the settings of etcd that behave differently or have no effect."""
 
 METRICS_INTRODUCTION = """\
-Every member serves these metrics at `/metrics` on ports 2384 and 2379. Metrics that etcd also has use etcd's names,
-types, labels and buckets; [Moving from etcd](from-etcd.md#what-differs) lists the differences in meaning. Some series
-appear only after their first event. [Monitoring](monitoring.md) describes the dashboards and alerts."""
+Every member serves these metrics at `/metrics` on its metrics and client ports. Those that etcd also has use etcd's
+names, types, labels and buckets; [Moving from etcd](from-etcd.md#what-differs) lists the differences in meaning. Some
+series appear only after their first event. [Monitoring](monitoring.md) describes the dashboards and alerts."""
 
 BACKUP_METRICS_INTRODUCTION = """\
 `kvorumctl backup run` serves these metrics at the address of `--metrics-listen`."""
@@ -230,6 +231,7 @@ def sample_scrape() -> str:
             mock.patch.object(call_counts, "read", return_value=counts),
             mock.patch.object(native_calls, "read", return_value=[[1] * native_calls.ROW] * native_calls.METHODS),
             mock.patch.object(loaded_files, "read", return_value=[loaded_files.Loaded("server.pem", 0, 0)]),
+            mock.patch.object(member_list, "read", return_value=[member_list.Listed("1", "n1", False)]),
         ):
             return metrics.text().decode()
 

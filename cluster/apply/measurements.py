@@ -2,7 +2,7 @@
 
     metrics of the node's processes ─┐
     /proc, the disk, the clock      ─┼─▶ read() ──▶ StatusResponse.metrics
-    certificates, leases            ─┘
+    certificates, leases, strain    ─┘
 
 The supervisor serves all metrics, but only on its HTTP port. With Status, a client of the native port needs no second
 address. Histogram buckets and labelled metrics are left out, so a response has about 100 numbers. They are read on
@@ -17,7 +17,9 @@ import time
 from collections.abc import Iterator
 from functools import cached_property
 
+from cluster import version
 from cluster.apply.setup_facts import SetupFacts
+from cluster.apply.strain import LIMITS, Counts, Strain
 from cluster.config.node import NodeConfig
 from cluster.runtime import log, native_calls
 from cluster.runtime.metric_set import MetricSet, SeriesSpec
@@ -39,13 +41,27 @@ _FAILURES = (
 class Measurements:
     def __init__(self, config: NodeConfig, keyspace: Keyspace) -> None:
         self._config, self._keyspace = config, keyspace
-        self._setup = SetupFacts(config)
+        self._setup, self._strain = SetupFacts(config), Strain()
+
+    def tick(self) -> None:
+        now = time.monotonic()
+        if self._strain.is_due(now):
+            self._strain.sample(now, dict(self._limited()))
+
+    def _limited(self) -> Iterator[tuple[str, Counts]]:
+        """The metrics that have a limit in LIMITS."""
+        wanted = {limit.metric for limit in LIMITS.values()}
+        for path, metrics, series in self._metric_sets:
+            if (found := [one for one in series if one.name in wanted]) and (cells := metrics.read(path)):
+                for one in found:
+                    yield one.name, Counts(one.bounds, list(cells[one.at : one.at + len(one.bounds) + 1]))
 
     def read(self) -> list[pb.Metric]:
         return [pb.Metric(name=name, value=value) for name, value in self._all()]
 
     def _all(self) -> Iterator[tuple[str, float]]:
         yield "kvorum_time_seconds", time.time()
+        yield f'kvorum_version{{version="{version.KVORUM}"}}', 1.0
         yield "kvorum_leases", float(len(self._keyspace.leases.granted))
         yield from self._from_metric_sets()
         yield from self._from_native_calls()
@@ -53,6 +69,7 @@ class Measurements:
         for directory, path in (("data", self._config.data_dir), ("wal", self._config.wal_dir)):
             yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(free_bytes(path))
         yield from self._setup.read()
+        yield from ((f'kvorum_strain{{cause="{cause}"}}', value) for cause, value in self._strain.findings())
 
     @cached_property
     def _metric_sets(self) -> list[tuple[str, MetricSet, list[SeriesSpec]]]:
@@ -94,4 +111,6 @@ class Measurements:
             return
         found = [usage_of(pid) for pid in pids]
         yield "process_resident_memory_bytes", sum(each["memory"] for each in found)
+        if starts := [each["start"] for each in found if each["start"]]:
+            yield "process_start_time_seconds", min(starts)
         yield "process_cpu_seconds_total", sum(each["cpu"] + each["ended_cpu"] for each in found)

@@ -114,7 +114,8 @@ SETTINGS: tuple[Setting, ...] = (
         "listen-metrics-urls",
         f"http://localhost:{METRICS_PORT}",
         "URLS",
-        "URLs to listen on for /metrics, /health, /livez and /readyz (http, https, unix or unixs); at most 16",
+        "URLs to listen on for /metrics, /health, /livez and /readyz (http, https, unix or unixs); at most 16. The "
+        "default is not opened on a node whose native ports need the node key",
     ),
     Setting(
         "socket-reuse-port",

@@ -16,6 +16,7 @@ from cluster.apply.auth.passwords import Thread
 from cluster.apply.calls.builder import CallOptions
 from cluster.apply.calls.replies import Audit
 from cluster.apply.measurements import Measurements
+from cluster.apply.membership import list_members
 from cluster.apply.reporter import StoreWrites
 from cluster.apply.session.builder import SessionOptions
 from cluster.apply.session.high_water import open_high_water
@@ -37,6 +38,7 @@ from cluster.ipc.transport import ApplyLink
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.heap import KEPT_SECONDS, Heap
+from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
@@ -53,7 +55,7 @@ if TYPE_CHECKING:
     from cluster.audit import AuditFile
 
 CHECK_MS = 500
-"""How often the store is checked for errors from its background work or from an export."""
+"""How often the store is checked for errors from its background work or from an export, and monitoring is updated."""
 
 
 def _replace(process: Process, engine: RocksEngine, store: Path, replace: Callable[[Path], None]) -> int:
@@ -121,6 +123,7 @@ def _options(
     jwt: JwtTokens | None,
     audit: Audit | None,
     health: StoreHealth,
+    measurements: Measurements,
 ) -> Options:
     transfers = Transfers(metrics, time.monotonic, keyspace)
     return Options(
@@ -159,7 +162,7 @@ def _options(
             strict_reconfig=config.strict_reconfig_check,
             learners_max=config.max_learners,
             corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
-            measure=Measurements(config, keyspace).read,
+            measure=measurements.read,
         ),
     )
 
@@ -186,7 +189,10 @@ def _serve(
         return process.fatal(Exit.USAGE, f"--auth-token: {unusable}")
     audit_file, audit = _audit_log(config, metrics)
     exporter = Exporter(config.store_dir, link.wake_on)
-    options = _options(config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health)
+    measurements, member_list = Measurements(config, keyspace), MemberListFile(config.run_dir)
+    options = _options(
+        config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health, measurements
+    )
     applyd = Applyd(keyspace, link, Node(config), metrics, options)
     process.freeze_heap()
     heap, release_at, check_at, tick = Heap(), 0, 0, -1
@@ -215,6 +221,8 @@ def _serve(
                 if engine.check():
                     failed_compactions.warn("the disk has no space for a compaction of the store's files")
                 repair.check(keyspace, max(opened_at, engine.flushed()))
+                measurements.tick()
+                member_list.publish(list_members(keyspace.membership, keyspace.members))
         keyspace.save_counts()
         keyspace.engine.close()
         repair.check(keyspace, max(opened_at, engine.flushed()))

@@ -18,7 +18,7 @@ from cluster import version
 from cluster.config.node import NodeConfig
 from cluster.monitoring import call_metrics, tls
 from cluster.monitoring.etcd_features import IdleMetrics, feature_gates
-from cluster.runtime import call_counts, crash_loops, health_checks, loaded_files, native_calls
+from cluster.runtime import call_counts, crash_loops, health_checks, loaded_files, member_list, native_calls
 from cluster.runtime.metric_set import OWN, MetricSet
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
@@ -184,6 +184,14 @@ class NodeMetrics:
             if one.ends is not None:
                 ends.add_metric([one.path], one.ends)
         yield from (free, size, ends, failed)
+        members = GaugeMetricFamily(
+            "kvorum_cluster_member",
+            "1 for each member in this member's list, also if it is down. The role is voter or learner.",
+            labels=["server_id", "name", "role"],
+        )
+        for listed in member_list.read(self._config.run_dir):
+            members.add_metric([listed.id, listed.name, "learner" if listed.is_learner else "voter"], 1)
+        yield members
         yield feature_gates(self._config)
         quota = self._config.quota_backend_bytes
         yield GaugeMetricFamily(
@@ -194,6 +202,7 @@ class NodeMetrics:
         for name, label, value in (
             ("etcd_server_id", "server_id", self._own_id),
             ("etcd_server_version", "server_version", version.ETCD),
+            ("kvorum_member_name", "name", self._config.name),
             ("kvorum_version", "version", version.KVORUM),
         ):
             family = GaugeMetricFamily(name, "Always 1; the label holds the value.", labels=[label])

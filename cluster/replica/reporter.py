@@ -7,6 +7,7 @@ from typing import Protocol
 from cluster.raft.core import Raft, Role
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.handover import Handover
+from cluster.replica.log_retention import LogRetention
 from cluster.replica.participation import Participation
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
@@ -41,11 +42,12 @@ class RaftReporter:
         peers: Peers,
         participation: Participation,
         handover: Handover,
+        retention: LogRetention,
         cluster_log: ClusterLog,
     ) -> None:
         self._core, self._wal, self._metrics, self._peers = core, wal, metrics, peers
         self._participation, self._handover, self._cluster_log = participation, handover, cluster_log
-        self._stats = wal.stats()
+        self._retention, self._stats = retention, wal.stats()
         self.full = False
         """Whether the WAL has no space for proposals."""
 
@@ -82,8 +84,16 @@ class RaftReporter:
         for peer_id, is_reachable in reachable.items():
             metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_reachable)
             metrics.peer_active[peer_id].set(is_reachable)
+            metrics.peer_lag_entries[peer_id].set(self._lag(peer_id))
         if self._participation.participates:
             self._cluster_log.peers(peers.urls, reachable, now)
+
+    def _lag(self, peer: int) -> int:
+        """A new leader has no match index for a peer until it responds, but knows what the peer's store has."""
+        core = self._core
+        if core.role is not Role.LEADER:
+            return 0
+        return max(core.commit - max(core.match(peer), self._retention.durable(peer)), 0)
 
     def _report_writes(self) -> None:
         metrics, before, stats = self._metrics, self._stats, self._wal.stats()

@@ -9,12 +9,11 @@ from __future__ import annotations
 import contextlib
 import glob
 import json
-import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.runtime import log
+from cluster.runtime.state_file import StateFile
 
 
 class Loaded(NamedTuple):
@@ -28,22 +27,11 @@ class Loaded(NamedTuple):
 
 class Publisher:
     def __init__(self, run_dir: str, name: str) -> None:
-        self._path, self._temporary = os.path.join(run_dir, f"loaded.{name}"), os.path.join(run_dir, f"{name}.new")
-        self._written: list[Loaded] | None = None
-        self._failures = log.RateLimited()
+        self._file = StateFile(run_dir, f"loaded.{name}", "the state of certificates and keys")
 
     def publish(self, files: Iterable[Loaded]) -> None:
         """A failure is logged, and the next call tries again."""
-        state = merged(files)
-        if state == self._written:
-            return
-        try:
-            with open(self._temporary, "w", encoding="ascii") as file:
-                json.dump(state, file)
-            os.replace(self._temporary, self._path)
-            self._written = state
-        except OSError as error:
-            self._failures.warn(f"cannot record the state of certificates and keys for monitoring: {error}")
+        self._file.write(merged(files))
 
 
 def read(run_dir: str) -> list[Loaded]:

@@ -106,6 +106,12 @@ class RaftMetrics(MemberMetricSet):
             "Round-trip time to the raft process of a peer, in seconds.",
             (("To", ""),),
         )
+        self.peer_lag_entries = self.per_member(
+            self.gauge,
+            "kvorum_raft_peer_lag_entries",
+            "Committed entries that a peer has not acknowledged to this leader. 0 if this member does not lead.",
+            (("server_id", ""),),
+        )
         self.clock_skew_seconds = self.gauge(
             "kvorum_clock_skew_seconds",
             "How far this member's clock is ahead of the median of the members' clocks. Negative if it is behind.",

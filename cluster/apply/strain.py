@@ -1,0 +1,90 @@
+"""Detects that a member stays slow or overloaded, so that `check health` agrees with the alerts.
+
+The limits are those of KvorumSlowDisk, KvorumReadsNotServed and KvorumOverloaded. A limit must be exceeded in several
+intervals in a row, because a single stall is normal. An interval without observations changes nothing, so a member with
+few writes is judged too. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+INTERVAL_SECONDS = 10.0
+INTERVALS_MIN = 3
+MEMORY_SECONDS = 300.0
+"""A finding without new observations ends after this time, the window of the alerts."""
+
+
+class Limit(NamedTuple):
+    """For a quantile of a histogram, or without one for the rate of a counter."""
+
+    metric: str
+    quantile: float | None
+    value: float
+
+
+LIMITS = {
+    "wal": Limit("etcd_disk_wal_fsync_duration_seconds", 0.99, 0.5),
+    "store": Limit("etcd_disk_backend_commit_duration_seconds", 0.99, 0.25),
+    "reads": Limit("kvorum_apply_read_delay_seconds", 0.9, 0.25),
+    "rejections": Limit("kvorum_apply_too_many_requests_total", None, 0.0),
+}
+
+
+class Counts(NamedTuple):
+    """A histogram's bounds and the count of each bucket, with one more for larger values. A counter has no bounds."""
+
+    bounds: Sequence[float]
+    counts: Sequence[float]
+
+
+class _Excess(NamedTuple):
+    intervals: int
+    value: float
+    at: float
+
+
+def quantile(share: float, histogram: Counts) -> float | None:
+    """The estimate of Prometheus' histogram_quantile. None without observations."""
+    rank, lower = share * sum(histogram.counts), 0.0
+    if rank <= 0:
+        return None
+    for bound, count in zip(histogram.bounds, histogram.counts, strict=False):
+        if rank <= count:
+            return lower + (bound - lower) * rank / count
+        rank, lower = rank - count, bound
+    return lower
+
+
+class Strain:
+    def __init__(self) -> None:
+        self._before: Mapping[str, Counts] = {}
+        self._sampled_at = float("-inf")
+        self._excess: dict[str, _Excess] = {}
+
+    def is_due(self, now: float) -> bool:
+        return now - self._sampled_at >= INTERVAL_SECONDS
+
+    def sample(self, now: float, totals: Mapping[str, Counts]) -> None:
+        """End an interval. `totals` has the metrics of LIMITS by name, as far as they are available."""
+        for cause, limit in LIMITS.items():
+            value, excess = self._measure(limit, now, totals), self._excess.pop(cause, _Excess(0, 0.0, now))
+            if value is None and now - excess.at < MEMORY_SECONDS:
+                self._excess[cause] = excess
+            elif value is not None and value > limit.value:
+                self._excess[cause] = _Excess(excess.intervals + 1, value, now)
+        self._before, self._sampled_at = totals, now
+
+    def _measure(self, limit: Limit, now: float, totals: Mapping[str, Counts]) -> float | None:
+        before, after = self._before.get(limit.metric), totals.get(limit.metric)
+        if before is None or after is None:
+            return None
+        gained = [new - old for old, new in zip(before.counts, after.counts, strict=True)]
+        if limit.quantile is None:
+            return gained[0] / (now - self._sampled_at)
+        return quantile(limit.quantile, Counts(after.bounds, gained))
+
+    def findings(self) -> Iterator[tuple[str, float]]:
+        """Each limit that stays exceeded, with its latest value."""
+        return ((cause, one.value) for cause, one in self._excess.items() if one.intervals >= INTERVALS_MIN)
