@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import click
 
 from kvorum import errors
+from kvorum.backup import choice
+from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.objects import StoreError
+from kvorum.backup.store import open_store
 from kvorum.ctl import go_format, load
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
@@ -18,6 +22,8 @@ from kvorum.overview.survey import Survey, Surveyor
 ELECTION_SECONDS = 3.0
 """How long a member can be without a leader before that is reported: an election takes one or two timeouts of 1 s, and
 so does a restart."""
+BACKUP_SECONDS_MAX = 120.0
+"""The age of the newest restorable point at which the alert KvorumBackupBehind becomes active."""
 
 
 @click.group("check", cls=Group, short_help="Checks the health, the speed and the memory use of the cluster")
@@ -26,12 +32,15 @@ def check() -> None:
 
 
 @check.command("health", cls=Command, short_help="Reports the cluster's problems and how to fix them")
+@click.option("--archive", metavar="ARCHIVE", help="Also check the continuous backup in this directory or bucket.")
 @with_settings
-def health(settings: Settings) -> None:
+def health(settings: Settings, archive: str | None) -> None:
     """Queries every member, and reports each problem with its remedy.
 
-    It detects unreachable or lagging members, a missing leader, alarms, a nearly full quota or disk, expiring
-    certificates, clock skew, and an even number of voting members. Exits with 0 only if it finds no problem.
+    It detects unreachable, lagging or overloaded members, a missing leader, alarms, a damaged store, a slow disk, a
+    nearly full quota or disk, expiring certificates, failed reloads, clock skew, settings that differ, learners that
+    were not promoted, and an even number of voting members. With --archive, it also detects a backup that has stopped.
+    Exits with 0 only if it finds no problem.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     with Connections(settings, settings.command_timeout) as connections:
@@ -45,6 +54,8 @@ def health(settings: Settings) -> None:
             remedy = f"Check that a member runs at {', '.join(settings.endpoints)}, or name others with --endpoints."
             raise Failure(Exit.BAD_CONNECTION, f"no endpoint answers: {error.text}\n{remedy}") from None
     found = problems(survey)
+    if archive is not None:
+        found += _backup_problems(archive, survey.cluster_id)
     if settings.write_out == "json":
         print(go_format.dumps({"health": not found, "problems": [one._asdict() for one in found]}))
     else:
@@ -55,6 +66,27 @@ def health(settings: Settings) -> None:
 
 check.add_command(load.perf)
 check.add_command(load.datascale)
+
+
+def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
+    remedy = "Check that the agent runs, and read its log (`journalctl -u kvorum-continuous-backup`)."
+    began = time.time()  # listing a large archive takes a while
+    try:
+        with open_store(location, wait=False) as store:
+            catalogue = Archive(store).catalogue()
+    except (ArchiveError, StoreError) as error:
+        yield Problem("", f"The backup cannot be read: {error}.", f"Correct --archive if it is a mistake. {remedy}")
+        return
+    ends = [chain.end.time for chain in catalogue.chains if chain.snapshot.cluster_id == cluster_id]
+    if not ends:
+        yield Problem("", f"The archive has no backup of this cluster, whose ID is {cluster_id:x}.", remedy)
+    elif (age := began - max(ends)) > BACKUP_SECONDS_MAX:
+        yield Problem("", f"The backup is behind: its newest restorable point is {age:,.0f} s old.", remedy)
+    if catalogue.damage:
+        yield Problem("", f"The archive is damaged: {catalogue.damage[0]}.", "See `kvorumctl backup verify`.")
+    if choice.is_contested(catalogue):
+        what = "Another cluster has written to the archive, so a restore needs a choice."
+        yield Problem("", what, "`kvorumctl backup list` shows the histories. Stop the other cluster's agent.")
 
 
 def _described(survey: Survey, found: Sequence[Problem]) -> list[str]:

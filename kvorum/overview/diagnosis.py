@@ -44,6 +44,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_alarms(survey),
         *_reads(survey),
         *_behind(survey),
+        *_strain(survey),
         *_quota(survey),
         *_disks(survey),
         *_certificates(survey),
@@ -177,8 +178,8 @@ def _reads(survey: Survey) -> Iterator[Problem]:
 
 
 def lag(one: pb.StatusResponse, survey: Survey) -> int:
-    """How many entries a member has not applied yet, of those that any member knows to be committed."""
-    return max(status.raftIndex for _, status in survey.answering) - one.raftAppliedIndex
+    """How many entries a member has not applied yet, of those that were committed when it responded."""
+    return max(survey.committed, one.raftIndex, one.raftAppliedIndex) - one.raftAppliedIndex
 
 
 def _behind(survey: Survey) -> Iterator[Problem]:
@@ -190,6 +191,25 @@ def _behind(survey: Survey) -> Iterator[Problem]:
                 "at this member wait meanwhile."
             )
             yield Problem(one.name, f"{kind} is {behind:,} log entries behind.", remedy)
+
+
+_SLOW_DISK = "Find other users of the disk with `iostat -x 5` and move them away, or use a dedicated SSD."
+_BUSY = "`kvorumctl top` names the busiest clients. Also check the machine's CPU, disk and network."
+_STRAIN = {
+    "wal": ("Its disk is slow: the p99 latency of WAL fsyncs is {:.2f} s.", _SLOW_DISK),
+    "store": ("Its disk is slow: the p99 latency of store commits is {:.2f} s.", _SLOW_DISK),
+    "reads": ("Its reads are late: a tenth of them wait over {:.2f} s.", _BUSY),
+    "rejections": ("It is overloaded, and rejects {:,.1f} requests per second.", _BUSY),
+}
+"""By the causes of cluster/apply/strain.py. Members before 0.3.0 report none."""
+
+
+def _strain(survey: Survey) -> Iterator[Problem]:
+    for one, status in survey.answering:
+        for cause, (what, remedy) in _STRAIN.items():
+            value = one.metrics.get(f'kvorum_strain{{cause="{cause}"}}')
+            if value is not None and (status.leader or cause != "reads"):
+                yield Problem(one.name, what.format(value), remedy)
 
 
 def _quota(survey: Survey) -> Iterator[Problem]:

@@ -1,4 +1,4 @@
-"""Decides whether a member can stop now without costing the quorum.
+"""Decides whether a member can stop now without costing the quorum, and how many can fail.
 
 A voter can stop if the other *healthy* voters are a majority of all voters. A voter is healthy if it has just served a
 linearizable read, which shows that it follows the leader and has caught up, and if it could lead. Pure.
@@ -59,6 +59,12 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     if serves and remaining + sum(one.misdirected for one in unfit) >= needed:
         return _unknown(member, reasons)
     return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([count, *reasons])}.")
+
+
+def spare_voters(survey: Survey) -> int:
+    """The healthy voters beyond the quorum, so the number that can fail. Negative if they are no quorum."""
+    voters = [one for one in survey.members if not one.is_learner]
+    return sum(not _ailment(one) for one in voters) - (len(voters) // 2 + 1)
 
 
 def _unknown(member: Seen, reasons: list[str]) -> Verdict:

@@ -1,7 +1,7 @@
 """A survey of a cluster: the status of every member, queried concurrently.
 
-    all members and their endpoints (see roster.py) ──▶ each member: status, metrics, a linearizable read
-                                                           └─▶ Survey ──▶ diagnosis.py, tables.py
+    all members and their endpoints (see roster.py) ──▶ each member: its commit index
+        ──▶ each member: status, metrics, a linearizable read ──▶ Survey ──▶ diagnosis.py, tables.py
 
 `kvorumctl top`, `kvorumctl check health` and the status page of a node all show a survey. They differ in how they reach
 the members, so they pass in `ask`.
@@ -53,10 +53,14 @@ class Seen:
 
 
 class Survey:
-    """`outsiders` has a sentence for each endpoint that the user named and whose node is not a member."""
+    """`outsiders` has a sentence for each endpoint that the user named and whose node is not a member. `committed` is
+    the cluster's commit index before any status was requested. The statuses are from different moments, so comparing
+    them with each other would show a lag that does not exist."""
 
-    def __init__(self, cluster_id: int, members: Iterable[Seen], outsiders: Iterable[str] = ()) -> None:
-        self.cluster_id, self.outsiders = cluster_id, list(outsiders)
+    def __init__(
+        self, cluster_id: int, members: Iterable[Seen], outsiders: Iterable[str] = (), committed: int = 0
+    ) -> None:
+        self.cluster_id, self.outsiders, self.committed = cluster_id, list(outsiders), committed
         self.members = sorted(members, key=lambda one: (one.name, one.id))
 
     @property
@@ -102,8 +106,17 @@ class Surveyor:
             seen.error, seen.misdirected, seen.disagreement = entry.error, entry.misdirected, entry.disagreement
             members.append(seen)
         with ThreadPoolExecutor(max(len(members), 1)) as pool:
+            committed = max(pool.map(self._commit_index, members), default=0)
             list(pool.map(self._look, members))
-        return Survey(roster.cluster_id, members, roster.outsiders)
+        return Survey(roster.cluster_id, members, roster.outsiders, committed)
+
+    def _commit_index(self, seen: Seen) -> int:
+        if seen.endpoint and not seen.error:
+            try:
+                return pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b"")).raftIndex
+            except errors.KvorumError as error:
+                seen.error = error.text
+        return 0
 
     def _look(self, seen: Seen) -> None:
         if not seen.endpoint or seen.error:

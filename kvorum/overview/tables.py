@@ -11,15 +11,17 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from kvorum._printable import printable
 from kvorum.errors import Code
+from kvorum.overview import setup
 from kvorum.overview.callers import Rates, busiest_callers
 from kvorum.overview.diagnosis import Problem, disk_free, lag, problems, size
+from kvorum.overview.quorum import spare_voters
 from kvorum.overview.survey import Seen, Survey
 
 PREFIXES_MAX = CALLERS_MAX = 5
 
 
 class Table(NamedTuple):
-    """The first column is text; the others are numbers, or "-" if one is unknown."""
+    """The first column names the row. An unknown value is "-"."""
 
     header: Sequence[str]
     rows: Sequence[Sequence[str]]
@@ -29,6 +31,9 @@ class View(NamedTuple):
     title: str
     facts: Sequence[str]
     problems: Sequence[Problem]
+    tolerance: str
+    combined: Table
+    """The next three tables as one, for a wide display, with each member's address, version and uptime."""
     members: Table
     load: Table
     native: Table
@@ -42,6 +47,7 @@ class View(NamedTuple):
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
 LOAD = ("MEMBER", "GETS/s", "CALLS/s", "EVENTS/s", "WATCHERS", "STREAMS", "CPU", "MEMORY")
 NATIVE = ("MEMBER", "NATIVE CALLS/s", "FAILED/s", "MEAN ms")
+COMBINED = (*MEMBERS[:2], "ADDRESS", "VERSION", "UPTIME", *MEMBERS[2:], *LOAD[1:], *NATIVE[1:])
 
 
 def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
@@ -53,6 +59,8 @@ def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
         _title(now),
         _facts(now, changes),
         problems(now),
+        _tolerance(now),
+        Table(COMBINED, [_combined_row(now, change) for change in changes]),
         Table(MEMBERS, [_member_row(now, change) for change in changes]),
         Table(LOAD, [_load_row(change) for change in changes if change.now.status is not None]),
         Table(NATIVE, [_native_row(change) for change in changes if change.now.status is not None]),
@@ -115,6 +123,17 @@ def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
     ]
 
 
+def _tolerance(now: Survey) -> str:
+    spare = spare_voters(now)
+    if any(one.misdirected and not one.is_learner for one in now.members):
+        return "Failure tolerance: unknown, because a member was not reached."
+    if spare < 0:
+        return "Failure tolerance: none. Too few members are healthy for a quorum."
+    if spare == 0:
+        return "Failure tolerance: 0. The cluster stops if one more voting member fails."
+    return f"Failure tolerance: {spare}. The cluster keeps working if that many voting members fail."
+
+
 def role(now: Survey, one: Seen) -> str:
     if one.status is None:
         return "unknown" if one.misdirected else "silent" if one.has_started else "new"
@@ -136,6 +155,22 @@ def _member_row(now: Survey, change: Change) -> list[str]:
         f"{status.dbSizeInUse / status.dbSizeQuota:.0%}" if status.dbSizeQuota > 0 else "-",
         size(free) if (free := disk_free(one)) is not None else "-",
     ]
+
+
+def _combined_row(now: Survey, change: Change) -> list[str]:
+    """Members before 0.3.0 report neither their version nor their start."""
+    one, member = change.now, _member_row(now, change)
+    version = next((labels.get("version") for _, labels, _ in setup.labelled(one, "kvorum_version")), None)
+    start = one.metrics.get("process_start_time_seconds")
+    uptime = _duration(one.metrics["kvorum_time_seconds"] - start) if start else "-"
+    identity = [one.endpoint.removeprefix("tcp://") or "-", version or "-", uptime]
+    return [*member[:2], *identity, *member[2:], *_load_row(change)[1:], *_native_row(change)[1:]]
+
+
+def _duration(seconds: float) -> str:
+    """Format a duration in the largest unit of which it has two: 90 s, 5 min, 47 h, 12 d."""
+    unit, name = next((one for one in ((86400, "d"), (3600, "h"), (60, "min")) if seconds >= 2 * one[0]), (1, "s"))
+    return f"{max(seconds, 0) // unit:.0f} {name}"
 
 
 def _load_row(change: Change) -> list[str]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.session.store_health import DAMAGED
+from cluster.apply.strain import LIMITS
 from kvorum import etcd_pb2 as pb
 from kvorum.overview.diagnosis import Problem, problems
+from kvorum.overview.quorum import spare_voters
 from kvorum.overview.survey import Seen, Survey
 
 GB = 10**9
@@ -170,3 +172,25 @@ def test_a_damaged_store_is_reported_once_with_its_file_and_a_remedy() -> None:
     assert (problem.member, problem.what) == ("n3", "Its store is damaged: 000008.sst.")
     assert "kvorum export --salvage" in problem.remedy
     assert "being rebuilt" in only(seen(1, metrics=rebuilding)).what
+
+
+def test_a_member_that_responded_earlier_than_the_others_is_not_behind() -> None:
+    later = {"raftIndex": 120_000, "raftAppliedIndex": 120_000}
+    members = seen(1, **later), seen(2, **later), seen(3)
+    assert problems(Survey(1, members, committed=100_000)) == []
+    (problem,) = problems(Survey(1, members, committed=110_000))
+    assert (problem.member, problem.what) == ("n3", "It is 10,000 log entries behind.")
+
+
+@pytest.mark.parametrize("cause", LIMITS)
+def test_every_kind_of_strain_names_its_member(cause: str) -> None:
+    problem = only(seen(1), seen(2, metrics={f'kvorum_strain{{cause="{cause}"}}': 0.6}), seen(3))
+    assert (problem.member, "0.6" in problem.what) == ("n2", True)
+
+
+@pytest.mark.parametrize(
+    ("voters", "down", "spare"), [(1, 0, 0), (2, 0, 0), (3, 0, 1), (3, 1, 0), (3, 2, -1), (4, 0, 1), (5, 1, 1)]
+)
+def test_the_failure_tolerance_counts_healthy_voters(voters: int, down: int, spare: int) -> None:
+    members = [seen(id, error="late" * (id > voters - down)) for id in range(1, voters + 1)]
+    assert spare_voters(Survey(1, [*members, seen(9, learner=True)])) == spare
