@@ -3,7 +3,8 @@
     GET / ──▶ is the cached page older than a second? ──▶ survey all members over their native ports ──▶ HTML
 
 The page loads no external resources and works without JavaScript. A short script refreshes its content every two
-seconds; without scripts, the browser reloads it. It is rendered at most once a second, however many viewers there are.
+seconds; without scripts, the browser reloads it. The script judges the content by its age, not by errors, because the
+request to a dead machine may never end. The page is rendered at most once a second, however many viewers there are.
 It shows no key names, because access to metrics does not imply permission to read keys.
 """
 
@@ -23,6 +24,8 @@ from kvorum.wire import Method
 
 HTML = "text/html; charset=utf-8"
 REFRESH_SECONDS = 2
+STALE_SECONDS = 10
+"""Content of this age is marked as out of date. Members that do not respond can delay a survey by several seconds."""
 PAGE_SECONDS_MIN = 1.0
 RESPONSE_SECONDS_MAX = 1.0
 BASELINE_SECONDS_MAX = 60.0
@@ -30,12 +33,15 @@ BASELINE_SECONDS_MAX = 60.0
 refresh."""
 
 _STYLE = """
-body { font: 15px/1.5 system-ui, sans-serif; margin: 2em auto; max-width: 70em; padding: 0 1em }
+body { font: 15px/1.5 system-ui, sans-serif; margin: 2em auto; max-width: 90em; padding: 0 1em }
 body { color: #222; background: #fff }
 h1 { font-size: 1.3em } h1, .facts { white-space: pre-wrap }
 table { border-collapse: collapse; margin: 1em 0; font-variant-numeric: tabular-nums }
-th, td { padding: .25em .8em; text-align: right; border-bottom: 1px solid #ddd } th { font-weight: 600 }
-th:first-child, td:first-child { text-align: left; padding-left: 0 }
+th, td { padding: .25em .45em; text-align: right; border-bottom: 1px solid #ddd }
+th { font-size: .75em; font-weight: 600; vertical-align: bottom } td { white-space: nowrap }
+tr > :nth-child(-n+4) { text-align: left } tr > :first-child { padding-left: 0 } .wide { overflow-x: auto }
+#note { color: #fff; background: #b3261e; font-weight: 600; padding: .6em 1em } #note:empty { display: none }
+#note:not(:empty) + main { opacity: .45 } #note:not(:empty) + main .well { display: none }
 .well { color: #17692b } .problem { border-left: 4px solid #b3261e; padding-left: .8em; margin: .8em 0 }
 footer { color: #666; margin-top: 2em }
 @media (prefers-color-scheme: dark) {
@@ -44,16 +50,27 @@ footer { color: #666; margin-top: 2em }
 }
 """
 _SCRIPT = f"""
-setInterval(async () => {{
-  const main = document.querySelector("main"), note = document.querySelector("#note");
+const find = (selector) => document.querySelector(selector);
+let shownAt = Date.now();
+async function refresh() {{
+  const askedAt = Date.now();
   try {{
-    const page = new DOMParser().parseFromString(await (await fetch(location.href)).text(), "text/html");
-    main.replaceWith(page.querySelector("main"));
-    note.textContent = "";
+    const response = await fetch(location.href, {{ signal: AbortSignal.timeout({STALE_SECONDS * 1000}) }});
+    const main = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main");
+    if (!response.ok || !main) throw new Error(`unexpected response, with status ${{response.status}}`);
+    find("main").replaceWith(main);
+    shownAt = askedAt;
   }} catch (error) {{
-    note.textContent = "This node is not responding. The data shown is out of date.";
+    console.warn("cannot refresh the page:", error);
   }}
-}}, {REFRESH_SECONDS * 1000});
+  setTimeout(refresh, {REFRESH_SECONDS * 1000});
+}}
+setTimeout(refresh, {REFRESH_SECONDS * 1000});
+setInterval(() => {{
+  const stale = Date.now() - shownAt > {STALE_SECONDS * 1000}, since = new Date(shownAt).toLocaleString();
+  const note = stale ? `This node is not responding. The data below is out of date: it is from ${{since}}.` : "";
+  if (find("#note").textContent !== note) find("#note").textContent = note;
+}}, 500);
 """
 
 
@@ -99,10 +116,11 @@ def document(title: str, main: str) -> str:
 <title>{escape(title)}</title>
 <noscript><meta http-equiv="refresh" content="{REFRESH_SECONDS}"></noscript>
 <style>{_STYLE}</style>
+<p id="note" role="alert"></p>
 <main>
 {main}
 </main>
-<footer><span id="note"></span> <a href="/metrics">metrics</a> <a href="/health">health</a></footer>
+<footer><a href="/metrics">metrics</a> <a href="/health">health</a></footer>
 <script>{_SCRIPT}</script>
 </html>
 """
@@ -116,10 +134,11 @@ def content(view: View) -> Iterator[str]:
         yield f'<p class="problem">{where}{escape(what)}<br><small>{escape(remedy)}</small>'
     if not view.problems:
         yield '<p class="well">All is well.'
-    yield from (table(one) for one in (view.members, view.load, view.native) if one.rows)
+    yield f'<p class="{"" if view.problems else "well"}">{escape(view.tolerance)}'
+    yield table(view.combined)
 
 
 def table(table: Table) -> str:
     head = "".join(f"<th>{escape(cell)}" for cell in table.header)
     rows = "\n".join("<tr>" + "".join(f"<td>{escape(cell)}" for cell in row) for row in table.rows)
-    return f"<table>\n<tr>{head}\n{rows}\n</table>"
+    return f'<div class="wide"><table>\n<tr>{head}\n{rows}\n</table></div>'

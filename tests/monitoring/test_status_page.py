@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 import threading
+import time
 from html.parser import HTMLParser
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -30,6 +32,8 @@ class Members:
         self.calls.append((url, method))
         if url in self.silent:
             return "context deadline exceeded", b""
+        metrics = {"etcd_mvcc_put_total": len(self.calls), 'kvorum_version{version="9.8.7"}': 1}
+        metrics |= {"kvorum_time_seconds": time.time(), "process_start_time_seconds": time.time() - 3.5 * 3600}
         answers = {
             Method.HELLO: pb.HelloResponse(
                 header=pb.ResponseHeader(member_id=self.ids[url]),
@@ -37,7 +41,7 @@ class Members:
             ),
             Method.MEMBER_LIST: pb.MemberListResponse(members=[pb.Member(ID=1, name="n1"), pb.Member(ID=2, name=EVIL)]),
             Method.STATUS: pb.StatusResponse(
-                leader=1, raftTerm=3, metrics=[pb.Metric(name="etcd_mvcc_put_total", value=len(self.calls))]
+                leader=1, raftTerm=3, metrics=[pb.Metric(name=name, value=value) for name, value in metrics.items()]
             ),
             Method.RANGE: pb.RangeResponse(),
         }
@@ -84,6 +88,15 @@ def test_the_page_shows_the_members_and_what_is_wrong(members: Members) -> None:
     assert page.loaded == [], "no outside resources"
 
 
+def test_one_table_has_each_members_address_version_and_uptime(members: Members) -> None:
+    body = page_of(members).render()[2]
+    assert body.count(b"<table>") == 1
+    assert b"<td>n1<td>leader<td>a:1<td>9.8.7<td>3 h<td>0<td>" in body
+    assert b"<td>silent<td>b:1<td>-<td>-<td>-<td>" in body
+    assert len({line.count(b"<td>") + line.count(b"<th>") for line in body.splitlines() if b"<tr>" in line}) == 1
+    assert b"Failure tolerance: none." in body
+
+
 def test_it_is_made_at_most_once_a_second_for_all_viewers(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     page = page_of(members)
     first, asked = page.render(), len(members.calls)
@@ -105,6 +118,45 @@ def test_it_says_so_when_no_member_answers(members: Members) -> None:
     page = page_of(members)
     members.silent = {"tcp://a:1", "tcp://b:1"}
     assert b"No member answers: context deadline exceeded" in page.render()[2]
+
+
+SCRIPT_RUNNER = """
+const [script, ...responses] = process.argv.slice(1), note = { textContent: "" }, timers = [], seen = [];
+let now = 0;
+Date.now = () => now;
+const later = (run, ms, again) => timers.push({ run, at: now + ms, again });
+globalThis.setTimeout = (run, ms) => later(run, ms);
+globalThis.setInterval = (run, ms) => later(run, ms, ms);
+AbortSignal.timeout = (ms) => ms;
+globalThis.location = {};
+globalThis.document = { querySelector: (name) => (name === "#note" ? note : { replaceWith() {} }) };
+globalThis.DOMParser = class { parseFromString = (text) => ({ querySelector: () => text === "page" || null }); };
+globalThis.fetch = (_, { signal }) => new Promise((resolve, reject) => {
+  const text = responses[Math.floor(now / 30000)];
+  if (text === "hangs") later(reject, signal);
+  else if (text === "refused") reject();
+  else resolve({ ok: text !== "error", text: async () => text });
+});
+eval(script);
+(async () => {
+  for (; now < 30000 * responses.length; now += 500) {
+    for (const timer of timers.filter((one) => one.at === now)) timer.run(), (timer.at += timer.again);
+    await new Promise(setImmediate);
+    if (now % 15000 === 14500) seen.push(note.textContent.includes("out of date"));
+  }
+  console.log(JSON.stringify(seen));
+})();
+"""
+"""Runs the page's script on a simulated clock. The node behaves in each given way for 30 s. Prints whether the page
+warns in the middle and at the end of each."""
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node")
+def test_the_page_warns_while_its_node_does_not_deliver(members: Members) -> None:
+    script = page_of(members).render()[2].decode().rpartition("<script>")[2].partition("</script>")[0]
+    ways = ["page", "hangs", "page", "refused", "page", "error", "page", "another page", "page"]
+    done = subprocess.run(["node", "-e", SCRIPT_RUNNER, script, *ways], capture_output=True, check=True, timeout=60)
+    assert json.loads(done.stdout) == [way != "page" for way in ways for _ in range(2)]
 
 
 BROWSER = shutil.which("chromium-headless-shell") or shutil.which("chromium")
