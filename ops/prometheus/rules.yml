@@ -2,6 +2,9 @@
 #
 # Severity "critical": requests fail or return wrong data, so page someone. "warning": handle it during working hours.
 # `without (instance, member)` aggregates over the members of a cluster. A target may have its member's name in `member`.
+# Members are scraped at different moments, so never subtract one member's sample from another's.
+#
+# A summary looks up the member's name. As a label, the name would restart an alert whenever it becomes known.
 #
 # runbook_url is a path in kvorum's repository. To make it a working link, prefix it with the URL of your copy:
 #
@@ -10,6 +13,16 @@
 groups:
   - name: kvorum-recorded
     rules:
+      # The name that a member reports. While it is down: its target's label, or the name that it has last reported.
+      - record: instance:kvorum_member_name
+        expr: |
+          topk by (job, instance) (1, group by (job, instance, name) (
+            kvorum_member_name{job=~".*kvorum.*"}
+            or on (job, instance) label_replace(up{job=~".*kvorum.*", member!=""}, "name", "$1", "member", "(.*)")
+            or on (job, instance) last_over_time(kvorum_member_name{job=~".*kvorum.*"}[7d])
+          ))
+      - record: server_id:kvorum_member_name
+        expr: topk by (job, server_id) (1, group by (job, server_id, name) (kvorum_cluster_member{job=~".*kvorum.*"}))
       - record: instance:etcd_disk_wal_fsync_duration_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*kvorum.*"}[5m]))
       - record: instance:etcd_disk_backend_commit_duration_seconds:p99_rate5m
@@ -73,14 +86,20 @@ groups:
         expr: max without (instance, member) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="CORRUPT"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.job }}: the data of member {{ $labels.server_id }} differs from the majority's"
+          summary: >-
+            Cluster {{ $labels.job }}: the data of member
+            {{ range printf "server_id:kvorum_member_name{job=%q,server_id=%q}" $labels.job $labels.server_id | query }}{{ .Labels.name }}{{ else }}{{ $labels.server_id }}{{ end }}
+            differs from the majority's
           runbook_url: docs/monitoring.md#kvorumcorrupt
 
       - alert: KvorumNoSpace
         expr: max without (instance, member) (etcd_debugging_server_alarms{job=~".*kvorum.*", alarm_type="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.job }}: member {{ $labels.server_id }} is out of space, so writes are refused"
+          summary: >-
+            Cluster {{ $labels.job }}: member
+            {{ range printf "server_id:kvorum_member_name{job=%q,server_id=%q}" $labels.job $labels.server_id | query }}{{ .Labels.name }}{{ else }}{{ $labels.server_id }}{{ end }}
+            is out of space, so writes are refused
           runbook_url: docs/monitoring.md#kvorumnospace
 
       - alert: KvorumProcessCrashLoop
@@ -88,7 +107,9 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: the {{ $labels.process }} process keeps crashing"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: the {{ $labels.process }} process keeps crashing
           runbook_url: docs/monitoring.md#kvorumprocesscrashloop
 
       # Reads start late or time out; or none starts, and clients give up; or the apply process hangs. Latencies and queue
@@ -108,14 +129,18 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} does not serve reads in time"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} does not serve reads in time
           runbook_url: docs/monitoring.md#kvorumreadsnotserved
 
       - alert: KvorumStoreDamaged
         expr: increase(kvorum_store_damages_total{job=~".*kvorum.*"}[1h]) > 0 or kvorum_store_rebuilding{job=~".*kvorum.*"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} found a damaged file in its store"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} found a damaged file in its store
           runbook_url: docs/monitoring.md#kvorumstoredamaged
 
       - alert: KvorumMemberDown
@@ -123,7 +148,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is down"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} is down
           runbook_url: docs/monitoring.md#kvorummemberdown
 
       - alert: KvorumMemberCutOff
@@ -131,24 +158,34 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is up but has no leader or is not participating in Raft"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} is up but has no leader or is not participating in Raft
           runbook_url: docs/monitoring.md#kvorummembercutoff
 
+      # The member has not applied entries that it has, or the leader reports that it lacks them.
       - alert: KvorumMemberBehind
         expr: |
-          (max without (instance, member) (etcd_server_proposals_committed_total{job=~".*kvorum.*"}))
-            - ignoring (instance, member) group_right () etcd_server_proposals_applied_total{job=~".*kvorum.*"} > 5000
+          etcd_server_proposals_committed_total{job=~".*kvorum.*"} - etcd_server_proposals_applied_total{job=~".*kvorum.*"} > 5000
+          or max without (server_id) (
+            etcd_server_id{job=~".*kvorum.*"}
+              * on (job, server_id) group_left () max by (job, server_id) (kvorum_raft_peer_lag_entries{job=~".*kvorum.*"})
+          ) > 5000
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is {{ $value }} entries behind"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} is {{ $value }} entries behind
           runbook_url: docs/monitoring.md#kvorummemberbehind
 
       - alert: KvorumProcessRestarts
         expr: increase(kvorum_supervisor_restarts_total{job=~".*kvorum.*"}[15m]) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: the {{ $labels.process }} process restarts repeatedly"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: the {{ $labels.process }} process restarts repeatedly
           runbook_url: docs/monitoring.md#kvorumprocessrestarts
 
       - alert: KvorumManyElections
@@ -164,7 +201,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of its quota"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of its quota
           runbook_url: docs/monitoring.md#kvorumquotanearlyused
 
       - alert: KvorumDiskNearlyFull
@@ -177,14 +216,18 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $value | humanize1024 }}B free on the disk of its {{ $labels.directory }} directory"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: {{ $value | humanize1024 }}B free on the disk of its {{ $labels.directory }} directory
           runbook_url: docs/monitoring.md#kvorumdisknearlyfull
 
       - alert: KvorumCertificateExpires
         expr: kvorum_certificate_ends_seconds{job=~".*kvorum.*"} - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $labels.file }} expires in {{ $value | humanizeDuration }}"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: {{ $labels.file }} expires in {{ $value | humanizeDuration }}
           runbook_url: docs/monitoring.md#kvorumcertificateexpires
 
       - alert: KvorumReloadFailed
@@ -192,7 +235,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} cannot load {{ $labels.file }}"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} cannot load {{ $labels.file }}
           runbook_url: docs/monitoring.md#kvorumreloadfailed
 
       - alert: KvorumSlowDisk
@@ -202,7 +247,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: p99 disk write latency is {{ $value | humanizeDuration }}"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: p99 disk write latency is {{ $value | humanizeDuration }}
           runbook_url: docs/monitoring.md#kvorumslowdisk
 
       - alert: KvorumSlowNetwork
@@ -210,7 +257,12 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Cluster {{ $labels.job }}: p99 round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}"
+          summary: >-
+            Cluster {{ $labels.job }}: p99 round-trip time from
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            to member
+            {{ range printf "server_id:kvorum_member_name{job=%q,server_id=%q}" $labels.job $labels.To | query }}{{ .Labels.name }}{{ else }}{{ $labels.To }}{{ end }}
+            is {{ $value | humanizeDuration }}
           runbook_url: docs/monitoring.md#kvorumslownetwork
 
       # Each protocol has its own ratio, so that the traffic of one cannot hide the failures of the other.
@@ -226,7 +278,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }}: {{ $value | humanizePercentage }} of {{ or $labels.protocol `gRPC` }} requests fail"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: {{ $value | humanizePercentage }} of {{ or $labels.protocol `gRPC` }} requests fail
           runbook_url: docs/monitoring.md#kvorumcallsfail
 
       - alert: KvorumOverloaded
@@ -234,7 +288,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} is overloaded and rejects {{ $value | humanize }} requests per second"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} is overloaded and rejects {{ $value | humanize }} requests per second
           runbook_url: docs/monitoring.md#kvorumoverloaded
 
       - alert: KvorumFewFileDescriptors
@@ -242,7 +298,9 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} of cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of its file descriptors"
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of its file descriptors
           runbook_url: docs/monitoring.md#kvorumfewfiledescriptors
 
       - alert: KvorumBackupBehind
@@ -283,5 +341,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} of cluster {{ $labels.job }} is off by {{ $value | humanizeDuration }}"
+          summary: >-
+            The clock of
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} is off by {{ $value | humanizeDuration }}
           runbook_url: docs/monitoring.md#kvorumclockskew

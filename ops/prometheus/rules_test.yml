@@ -152,13 +152,20 @@ tests:
               summary: "Cluster kvorum-etcd: member 7f is out of space, so writes are refused"
               runbook_url: docs/monitoring.md#kvorumnospace
 
-  - name: a member applies nothing any more
+  - name: one member applies nothing any more (b), and one receives nothing (c)
     interval: 1m
     input_series:
       - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="a"}', values: "0+1000x30"}
-      - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="b"}', values: "0x30"}
+      - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="b"}', values: "0+1000x30"}
+      - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="c"}', values: "0x30"}
       - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="a"}', values: "0+1000x30"}
       - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="b"}', values: "0x30"}
+      - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="c"}', values: "0x30"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="c", server_id="3"}', values: "1x30"}
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum-etcd", instance="a", server_id="3"}', values: "0+1000x30"}
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum-etcd", instance="b", server_id="3"}', values: "0x30"}
+      # a member that is down has its own alert
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum-etcd", instance="a", server_id="4"}', values: "0+1000x30"}
     alert_rule_test:
       - eval_time: 20m
         alertname: KvorumMemberBehind
@@ -167,6 +174,49 @@ tests:
             exp_annotations:
               summary: "b of cluster kvorum-etcd is 20000 entries behind"
               runbook_url: docs/monitoring.md#kvorummemberbehind
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: c}
+            exp_annotations:
+              summary: "c of cluster kvorum-etcd is 20000 entries behind"
+              runbook_url: docs/monitoring.md#kvorummemberbehind
+
+  - name: busy members without any lag are scraped at different moments
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="a"}', values: "0+60000x30"}
+      - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="a"}', values: "0+60000x30"}
+      - {series: 'etcd_server_proposals_committed_total{job="kvorum-etcd", instance="b"}', values: "10000+60000x30"}
+      - {series: 'etcd_server_proposals_applied_total{job="kvorum-etcd", instance="b"}', values: "10000+60000x30"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: KvorumMemberBehind}
+
+  - name: members are named while they are down, by their last report (a) or their target (b), and in alarms
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-etcd", instance="a"}', values: "1x2 0x30"}
+      - {series: 'kvorum_member_name{job="kvorum-etcd", instance="a", name="n1"}', values: "1x2 stale"}
+      - {series: 'up{job="kvorum-etcd", instance="b", member="n2"}', values: "0x30"}
+      - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="c", server_id="7f", name="n1", role="voter"}', values: "1x30"}
+      - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="d", server_id="7f", name="n1", role="voter"}', values: "1x30"}
+      - {series: 'etcd_debugging_server_alarms{job="kvorum-etcd", instance="c", server_id="7f", alarm_type="NOSPACE"}', values: "1x30"}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KvorumMemberDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a}
+            exp_annotations:
+              summary: "n1 of cluster kvorum-etcd is down"
+              runbook_url: docs/monitoring.md#kvorummemberdown
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: b, member: n2}
+            exp_annotations:
+              summary: "n2 of cluster kvorum-etcd is down"
+              runbook_url: docs/monitoring.md#kvorummemberdown
+      - eval_time: 20m
+        alertname: KvorumNoSpace
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum-etcd, server_id: 7f, alarm_type: NOSPACE}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: member n1 is out of space, so writes are refused"
+              runbook_url: docs/monitoring.md#kvorumnospace
 
   - name: a process ends every two minutes, and with it the leadership
     interval: 1m

@@ -16,7 +16,7 @@ DASHBOARDS = sorted((OPS / "grafana").glob("*.json"))
 
 ONLY_WITH_TLS = {"kvorum_certificate_ends_seconds", "kvorum_reload_failed"}
 """tests/system/security/test_metrics_tls.py looks for these."""
-TARGET_LABELS = {"job", "instance", "cluster_job"}
+TARGET_LABELS = {"job", "instance", "member", "cluster_job"}
 """Prometheus adds them to each series."""
 _SELECTOR = re.compile(r"(?<![\w:])((?:etcd|grpc_server|kvorum|process|os_fd)_\w+)(?![\w:])(?:\{([^}]*)\})?")
 """Names with a colon are those of recording rules."""
