@@ -170,8 +170,9 @@ def _parsed(text: str) -> dict[str, Any]:
 def _grafana(cluster: Monitored, service: str) -> list[File]:
     """They are also written for a Grafana that is installed later. The data source is not the default, because Grafana
     refuses to start with two."""
-    source = {"name": "kvorum", "type": "prometheus", "access": "proxy", "url": "http://127.0.0.1:9090"}
-    sources = {"apiVersion": 1, "datasources": [source | {"jsonData": {"timeInterval": "15s"}}]}
+    source = {"name": "kvorum", "uid": "kvorum", "type": "prometheus", "access": "proxy"}
+    prometheus = {"url": "http://127.0.0.1:9090", "jsonData": {"timeInterval": "15s"}}
+    sources = {"apiVersion": 1, "datasources": [source | prometheus]}
     provider = {"name": "kvorum", "folder": "kvorum", "type": "file", "options": {"path": DASHBOARDS}}
     provisioned = {
         "datasources/kvorum-prometheus": sources,

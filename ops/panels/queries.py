@@ -1,0 +1,96 @@
+"""PromQL that both dashboards use: the members' names and states, and rates.
+
+The dashboards need no recording rules. The limits are those of ops/prometheus/rules.yml. Members are scraped at
+different moments, so no query subtracts one member's sample from another's.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+def rate(counter: str) -> str:
+    return f"rate({counter}[$__rate_interval])"
+
+
+def quantile(share: float, histogram: str, by: str = "", window: str = "$__rate_interval") -> str:
+    """Without observations, it has no value. `histogram` is a selector of the buckets."""
+    return f"histogram_quantile({share}, sum by ({by}{', ' * bool(by)}le) (rate({histogram}[{window}]))) >= 0"
+
+
+def copied(query: str, source: str, label: str) -> str:
+    """The query, with the label `source` copied to `label`."""
+    return f'label_replace({query}, "{label}", "$1", "{source}", "(.*)")'
+
+
+def names(remembered: str) -> str:
+    """One series for each target, with a `name`: the one that it reports, its label `member`, one that it has reported
+    within the time `remembered`, or its address. Members before 0.3.0 report none."""
+    labelled = copied('up{member!=""}', "member", "name")
+    return f"""topk by (instance) (1, group by (instance, name) (kvorum_member_name
+        or on (instance) {labelled}
+        or on (instance) (last_over_time(kvorum_member_name[{remembered}]) and on (instance) up)
+        or on (instance) {copied("up", "instance", "name")}))"""
+
+
+def named(query: str, remembered: str = "10m") -> str:
+    """Adds the `name` of each `instance`."""
+    return f"({query}) * on (instance) group_left (name) {names(remembered)}"
+
+
+def hung(process: str = "") -> str:
+    """The processes that are dead or hang. The gauges of a process that hangs keep their values."""
+    which = f'{{process="{process}"}}' if process else ""
+    return f"(kvorum_process_up{which} == 0 or idelta(kvorum_process_last_turn_timestamp_seconds{which}[5m]) == 0)"
+
+
+def alarmed(kind: str) -> str:
+    return f'etcd_server_id and on (server_id) etcd_debugging_server_alarms{{alarm_type="{kind}"}} == 1'
+
+
+LEADER = f"(etcd_server_is_leader == 1 unless on (instance) {hung('raft')})"
+CUT_OFF = "(etcd_server_has_leader == 0 or kvorum_raft_takes_part == 0)"
+WORKING = f"(up == 1 unless on (instance) ({hung()} or {CUT_OFF}))"
+LAG = """max by (instance) (
+    clamp_min(etcd_server_proposals_committed_total - etcd_server_proposals_applied_total, 0)
+    or etcd_server_id * on (server_id) group_left ()
+        max by (server_id) (kvorum_raft_peer_lag_entries{job="$cluster"}))"""
+"""The larger of two figures, each from one scrape: the member's own backlog, and what the leader has yet to send it."""
+REJECTS = "rate(kvorum_apply_too_many_requests_total[5m]) > 0"
+READS_LATE = f"{quantile(0.9, 'kvorum_apply_read_delay_seconds_bucket', 'instance', '2m')} > 0.25"
+SLOW_DISK = f"""{quantile(0.99, "etcd_disk_wal_fsync_duration_seconds_bucket", "instance", "5m")} > 0.5
+    or {quantile(0.99, "etcd_disk_backend_commit_duration_seconds_bucket", "instance", "5m")} > 0.25"""
+
+
+class State(NamedTuple):
+    text: str
+    color: str
+    condition: str
+
+
+FAILURES = (
+    State("Process down", "red", hung()),
+    State("No leader", "red", CUT_OFF),
+    State("Corrupt", "red", alarmed("CORRUPT")),
+    State("No space", "red", alarmed("NOSPACE")),
+)
+WARNINGS = (
+    State("Damaged store", "orange", "kvorum_store_rebuilding == 1"),
+    State("Slow disk", "orange", SLOW_DISK),
+    State("Behind", "orange", f"{LAG} > 5000"),
+    State("Overloaded", "orange", f"{REJECTS} or {READS_LATE}"),
+    State("Cannot lead", "orange", "kvorum_raft_can_lead == 0"),
+    State("Certificate ends", "orange", "kvorum_certificate_ends_seconds - time() < 7 * 86400"),
+)
+ROLES = (
+    State("Leader", "green", "etcd_server_is_leader == 1"),
+    State("Learner", "blue", "etcd_server_is_learner == 1"),
+    State("Follower", "green", "up"),
+)
+_STATES = dict(enumerate((*FAILURES, *WARNINGS, *ROLES), 1))
+DOWN = 0
+MEMBER_STATES = {DOWN: ("Down", "red")} | {value: (state.text, state.color) for value, state in _STATES.items()}
+MEMBER_STATE = "({}) and on (instance) up == 1".format(
+    " or ".join(f"{value} * group by (instance) ({state.condition})" for value, state in _STATES.items())
+)
+"""The first state that applies to each member that is up, as a key of MEMBER_STATES."""
