@@ -2,6 +2,7 @@
  * TEST_DISK names:
  *
  *   block PART       syncs of files whose path contains PART hang while the file has this command
+ *   slow PART MS     such syncs take MS milliseconds longer
  *   full PART        such syncs fail with ENOSPC
  *   fail PART N      the N-th sync of such a file since the start of the process fails with EIO; later syncs succeed, as
  *                    with a kernel that has marked the lost pages clean
@@ -54,6 +55,7 @@ static int synced(int fd, const char *name) {
     char action[16];
     long nth;
     while (asked(fd, action, &nth) && strcmp(action, "block") == 0) usleep(5000);
+    if (asked(fd, action, &nth) && strcmp(action, "slow") == 0) usleep(1000 * (useconds_t)nth);
     if (asked(fd, action, &nth) && strcmp(action, "full") == 0) {
         errno = ENOSPC;
         return -1;

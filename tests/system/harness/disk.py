@@ -38,6 +38,10 @@ class Disks(Cluster):
         """Let syncs hang until `heal`."""
         self._control(node, f"block {part}")
 
+    def slow(self, node: int, part: str, milliseconds: int) -> None:
+        """Delay syncs until `heal`."""
+        self._control(node, f"slow {part} {milliseconds}")
+
     def fail(self, node: int, part: str, nth: int) -> None:
         """Let only the `nth` sync of a process fail, counted from its start."""
         self._control(node, f"fail {part} {nth}")
