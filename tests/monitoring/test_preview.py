@@ -31,6 +31,8 @@ RESULTS = {
     "markup": {MARKUP: "0.25"},
     "crowd": dict.fromkeys(CROWD, "1"),
     "nothing": {},
+    "whole": {"a": "1", "b": "2"},
+    "gap": {"a": "1", "b": "2"},
 }
 """For each query, the value of each instance. Other queries fail."""
 
@@ -46,6 +48,8 @@ class FakePrometheus(BaseHTTPRequestHandler):
         result = []
         for instance, value in RESULTS[form["query"]].items():
             points = [[time, value] for time in times]
+            if (form["query"], instance) == ("gap", "b"):
+                del points[20:-20]
             result.append(
                 {"metric": {"instance": instance}} | ({"value": points[0]} if instant else {"values": points})
             )
@@ -146,6 +150,14 @@ def test_clipped_text_is_reported(shown: dict[str, preview.Panel]) -> None:
     assert {title for title, each in shown.items() if each.clipped} == {"Large text", "Long legend"}
     assert CROWD[0] not in shown["Long legend"].clipped
     assert CROWD[-1] in shown["Long legend"].clipped
+
+
+def test_a_gap_in_a_later_series_is_drawn(prometheus: str, tmp_path: Path) -> None:
+    for query in ("whole", "gap"):
+        preview.draw(
+            write_dashboard(tmp_path, panel("timeseries", "P", query)), prometheus, tmp_path / f"{query}.png", end=END
+        )
+    assert (tmp_path / "whole.png").read_bytes() != (tmp_path / "gap.png").read_bytes()
 
 
 def test_the_command_draws_the_first_rows(prometheus: str, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 // a panel's options to the published components.
 
 import {
+  applyNullInsertThreshold,
   dateTime,
   FieldColorModeId,
   getDisplayValueAlignmentFactors,
@@ -96,7 +97,10 @@ export function Graph({ dashboard, panel, width, height }: Props) {
     color: { mode: FieldColorModeId.PaletteClassic },
     custom: { lineWidth: 1, fillOpacity: 0, pointSize: 5 },
   });
-  const frames = framesOf(panel.series, dashboard.step, fieldConfig, theme);
+  // TimeSeries would find the gaps of only the first series, and draw the others as if they had none.
+  const frames = framesOf(panel.series, dashboard.step, fieldConfig, theme).map((frame) =>
+    applyNullInsertThreshold({ frame }),
+  );
   if (!frames.length) {
     const font = { fontSize: theme.typography.h4.fontSize, color: theme.colors.text.secondary };
     return (
