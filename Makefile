@@ -21,7 +21,7 @@ help:
 	@echo "make check   lint, types, and the tests that start no cluster"
 	@echo "make test    lint, types and the tests: about 10 minutes on two cores"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
-	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (75 minutes); SECTIONS=... selects"
+	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
 	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; ARGS=--check shows the plan"
@@ -29,7 +29,7 @@ help:
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
-	@echo "make docs    regenerate the reference pages for commands, settings and metrics"
+	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
 	@echo "make clean   remove what was built, the cluster's data and .venv/"
 
 up:
@@ -122,6 +122,7 @@ proto:
 docs:
 	@ops/develop.sh run
 	$(PYTHON) -m ops.references
+	$(PYTHON) -m ops.panels
 
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin

@@ -36,7 +36,7 @@ _STYLE = """
 body { font: 15px/1.5 system-ui, sans-serif; margin: 2em auto; max-width: 90em; padding: 0 1em }
 body { color: #222; background: #fff }
 h1 { font-size: 1.3em } h1, .facts { white-space: pre-wrap }
-table { border-collapse: collapse; margin: 1em 0; font-variant-numeric: tabular-nums }
+table { border-collapse: collapse; margin: 1em 0; font-size: .9em; font-variant-numeric: tabular-nums }
 th, td { padding: .25em .45em; text-align: right; border-bottom: 1px solid #ddd }
 th { font-size: .75em; font-weight: 600; vertical-align: bottom } td { white-space: nowrap }
 tr > :nth-child(-n+4) { text-align: left } tr > :first-child { padding-left: 0 } .wide { overflow-x: auto }

@@ -54,14 +54,14 @@ def tile(
         "colorMode": "background_solid",
         "graphMode": "none",
         "textMode": text,
-        "text": {"titleSize": 18, "valueSize": 28},
+        "text": {"titleSize": 20, "valueSize": 30},
         "justifyMode": "center",
         "orientation": "vertical",
         "wideLayout": False,
         "showPercentChange": False,
     }
     target = {"refId": "A", "expr": query, "legendFormat": name, "instant": True}
-    return Panel(_panel("stat", title, description, defaults, options, [target]), width, 3)
+    return Panel(_panel("stat", title, description, defaults, options, [target]), width, 4)
 
 
 def graph(
@@ -72,11 +72,16 @@ def graph(
     *,
     stacked: bool = False,
     many: bool = False,
+    empty: str = "No data",
     style: Json | None = None,
 ) -> Panel:
-    """Values over time, with a query for each legend. With `many` series, the legend is a column that scrolls."""
-    custom = {"fillOpacity": 10, "showPoints": "never", "lineWidth": 1, **(style or {})}
-    defaults = {"unit": unit, "min": 0, "custom": custom | ({"stacking": {"mode": "normal"}} if stacked else {})}
+    """Values over time, with a query for each legend. With `many` series, the legend is a column that scrolls.
+    `empty` is shown if there are none."""
+    floor = {} if unit == "s" else {"axisSoftMax": 1}  # otherwise an axis of zeros reaches 100
+    custom: Json = {"fillOpacity": 10, "showPoints": "never", "lineWidth": 1, **floor, **(style or {})}
+    if stacked:
+        custom["stacking"] = {"mode": "normal"}
+    defaults = {"unit": unit, "min": 0, "noValue": empty, "custom": custom}
     options = {
         "legend": {"displayMode": "list", "placement": "right" if many else "bottom", "showLegend": True, "calcs": []},
         "tooltip": {"mode": "multi", "sort": "desc"},

@@ -187,6 +187,7 @@ GRAPHS = (
         "reqps",
         {"{{method}} {{code}}": f"sum by (method, code) ({_NATIVE_FAILED}) > 0"},
         many=True,
+        empty="No failures",
     ),
     graph(
         "Native request latency, p99",
@@ -241,6 +242,7 @@ GRAPHS = (
         "ops",
         {legend: f"sum({rate(counter)}) > 0" for legend, counter in _DROPPED.items()},
         many=True,
+        empty="None",
     ),
     graph(
         "Memory held for clients",

@@ -73,7 +73,7 @@ TILES = (
     tile(
         "Backup age",
         "The age of the newest restorable point of the continuous backup, plus up to one scrape interval.",
-        f"""clamp_min(time() - (max(last_over_time({_BACKUP}[1d])) > 0), 0)
+        f"""clamp_min(round(time() - (max(last_over_time({_BACKUP}[1d])) > 0)), 1)
         or (vector(-3) and on () up{{cluster_job="$cluster"}}) or (vector({NOT_USED}) and on () up) or {_NO_DATA}""",
         width=4,
         unit="dtdurations",
@@ -133,8 +133,8 @@ GRAPHS = (
         "Leader",
         "The member that leads. A change of color is a change of the leader, and a gap is a time without one.",
         "none",
-        {"{{name}}": named(q.LEADER)},
-        style={"fillOpacity": 70, "lineInterpolation": "stepAfter", "axisPlacement": "hidden", "axisSoftMax": 1},
+        {"{{name}}": named(f"group by (instance) {q.LEADER} or 0 * group by (instance) (up)", "7d")},
+        style={"fillOpacity": 70, "lineWidth": 0, "lineInterpolation": "stepAfter", "axisPlacement": "hidden"},
     ),
     graph(
         "Key-value operations",
@@ -153,6 +153,7 @@ GRAPHS = (
         "the leader.",
         "short",
         {"{{name}}": named(q.LAG)},
+        style={"axisSoftMax": 100},
     ),
     row("Workload"),
     graph(
@@ -169,6 +170,7 @@ GRAPHS = (
         "reqps",
         {"{{code}}": f"sum by (code) ({_NATIVE_FAILED}) > 0"},
         many=True,
+        empty="No failures",
     ),
     graph(
         "Native request latency, p99",
@@ -190,6 +192,7 @@ GRAPHS = (
         "reqps",
         {"{{grpc_code}}": f"sum by (grpc_code) ({_GRPC_FAILED}) > 0"},
         many=True,
+        empty="No failures",
     ),
     graph(
         "etcd API request latency, p99",

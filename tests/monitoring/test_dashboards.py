@@ -181,9 +181,17 @@ LEARNER = never("role=", "idc") | {listed(one, "c", "learner"): "1x22" for one i
 STATUS, TOLERANCE, CERTIFICATE = "Status", "Failure tolerance", "Certificate expires in"
 CHANGES, RESTARTS = "Leader changes, last hour", "Process restarts, last hour"
 WELL = {
-    STATUS: "green Healthy", TOLERANCE: "1", "Load": "Normal", "Quota used": "0.1",
-    "Backup age": "Not monitored", CERTIFICATE: "No TLS", CHANGES: "0", RESTARTS: "0",
-    "node-a": "green Leader", "node-b": "green Follower", "node-c": "green Follower",
+    STATUS: "green Healthy",
+    TOLERANCE: "1",
+    "Load": "Normal",
+    "Quota used": "0.1",
+    "Backup age": "Not monitored",
+    CERTIFICATE: "No TLS",
+    CHANGES: "0",
+    RESTARTS: "0",
+    "node-a": "green Leader",
+    "node-b": "green Follower",
+    "node-c": "green Follower",
 }
 """What the tiles and the members show: the color if there is one, and the text or the value."""
 NO_DATA, DOWN, CUT_OFF, BROKEN = "red No data", "red Down", "red No leader", "red Process down"
@@ -240,7 +248,7 @@ OUTAGES: dict[str, tuple[Samples, dict[str, Any]]] = {
         DEGRADED | {"node-c": "orange Behind"},
     ),
     "an election": (becomes(3, "raft_term"), {CHANGES: "1"}),
-    "a current backup": (backup("0+15x22"), {"Backup age": "0"}),
+    "a current backup": (backup("0+15x22"), {"Backup age": "1"}),
     "a stopped backup": (backup("20x2 stale"), {"Backup age": "red 310"}),
     "a backup without a snapshot": (backup("0x22"), {"Backup age": "red No backup"}),
     "a valid certificate": (certificate(10), {CERTIFICATE: "864000"}),
@@ -328,7 +336,7 @@ def test_the_lag_does_not_depend_on_when_members_are_scraped(tmp_path: Path) -> 
 
 
 def test_the_first_screen_has_all_tiles_and_the_leaders() -> None:
-    first = {panel["title"] for panel in panels(OVERVIEW) if panel["gridPos"]["y"] + panel["gridPos"]["h"] <= 14}
+    first = {panel["title"] for panel in panels(OVERVIEW) if panel["gridPos"]["y"] + panel["gridPos"]["h"] <= 15}
     assert first >= {*tiles(OVERVIEW), "Leader"}
 
 

@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from kvorum.backup_agent.metrics import BackupMetrics, serve
+from ops import preview
 from ops.dashboards import make_calls
+from tests import skips
 from tests.monitoring import mixin
 from tests.monitoring.asked import DASHBOARDS, panels
 from tests.system.harness.cluster import Cluster
@@ -25,6 +27,10 @@ SLOW |= {"KvorumSlowDisk", "KvorumSlowNetwork"}
 @pytest.mark.soak
 @pytest.mark.long
 def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_path: Path) -> None:
+    try:
+        preview.renderer()
+    except preview.PreviewError:
+        skips.lacking("the preview of the dashboards")
     backup = BackupMetrics()
     (tmp_path / "etcd.yml").write_text(json.dumps(mixin.alerts()))
     with Cluster(tmp_path, nodes=3) as cluster, serve(backup, "127.0.0.1:0") as backup_port:
@@ -47,3 +53,7 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
             rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
             assert {rule["name"] for rule in rules if rule["health"] != "ok"} == set()
             assert {name for name, _ in server.alerts("pending", "firing")} <= SLOW
+            for file in DASHBOARDS:
+                drawn = preview.draw(file, server.url, tmp_path / "picture.png", node=server.targets[0], minutes=1)
+                assert [(panel.title, panel.clipped) for panel in drawn if panel.clipped] == []
+                assert not re.findall(r"127\.0\.0\.1|[0-9a-f]{12}", " ".join(panel.text for panel in drawn))
