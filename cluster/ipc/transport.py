@@ -351,7 +351,7 @@ class ApplyLink:
         for frame, count in frames_of(records):
             accepted = self._sockets.reply(self._clients, identity, frame)
             if accepted is None:
-                self._metrics.responses_dropped.add(len(records) - sent)
+                self._metrics.responses_dropped.add(len(records) - sent - records.count(b""))  # a probe is no response
                 self._meter.undeliverable(identity, _now())
                 return None
             if not accepted:

@@ -50,10 +50,11 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
             named = [target["expr"] for target in own if "{{name}}" in target["legendFormat"]]
             names = {result["metric"]["name"] for query in named for result in server.query(query)}
             assert names == {place.name for place in cluster.places}
+            assert server.query("kvorum_client_replies_dropped_total > 0") == [], "the health checks have lost nothing"
             rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
             assert {rule["name"] for rule in rules if rule["health"] != "ok"} == set()
             assert {name for name, _ in server.alerts("pending", "firing")} <= SLOW
             for file in DASHBOARDS:
-                drawn = preview.draw(file, server.url, tmp_path / "picture.png", node=server.targets[0], minutes=1)
+                drawn = preview.draw(file, server.url, tmp_path / "picture.png", minutes=1)
                 assert [(panel.title, panel.clipped) for panel in drawn if panel.clipped] == []
                 assert not re.findall(r"127\.0\.0\.1|[0-9a-f]{12}", " ".join(panel.text for panel in drawn))
