@@ -36,6 +36,7 @@ UNSUPPORTED = ("repeat", "transformations", "timeFrom", "timeShift")
 CLUSTER, NODE, MINUTES, RATE_SECONDS = "kvorum-etcd", "node1", 5.0, 15
 POINTS_MAX = 400
 QUERY_SECONDS_MAX = 30
+TARGETS = "up or last_over_time(kvorum_member_start_time_seconds[1h])"
 
 VARIABLE = re.compile(r"\$(?:([A-Za-z_]\w*)|\{([A-Za-z_][^}]*)\})")
 """`$name` or `${name}`, but not the `$1` of label_replace."""
@@ -79,7 +80,7 @@ def draw(
     """Draw `dashboard` into the PNG file `out`, with data from the URL `prometheus`. Returns the panels, without rows.
 
     Args:
-      cluster, node, rate_seconds: the values of $cluster, $instance and $__rate_interval.
+      cluster, node, rate_seconds: the values of $cluster, $instance and $__rate_interval. `node` can also be a name.
       minutes: the length of the time range, and so $__range.
       end: the Unix time at which the range ends and instant queries are evaluated; None means now.
       rows: draw only the panels that fit into this many rows of the grid; None means all.
@@ -92,8 +93,14 @@ def draw(
     seconds, end = math.ceil(60 * minutes), round(time.time() if end is None else end, 3)
     step = math.ceil(seconds / POINTS_MAX)
     period = {"start": round(end - seconds // step * step, 3), "end": end, "step": step}
-    variables = {"cluster": cluster, "instance": node, "__rate_interval": f"{rate_seconds}s", "__range": f"{seconds}s"}
     title, panels = _load(dashboard, rows)
+    used = {plain or braced for plain, braced in VARIABLE.findall(json.dumps(panels))}
+    if "cluster" in used:
+        instances = _instances(prometheus, cluster, end)
+        if "instance" in used and node not in instances:
+            raise PreviewError(f"the cluster {cluster!r} has no node {node!r}, but {', '.join(sorted(instances))}")
+        node = instances.get(node, node)
+    variables = {"cluster": cluster, "instance": node, "__rate_interval": f"{rate_seconds}s", "__range": f"{seconds}s"}
     for panel in panels:
         try:
             _fill(panel, prometheus, period, variables)
@@ -117,6 +124,16 @@ def renderer() -> list[str]:
     if missing := [name for name, found in needs.items() if not found]:
         raise PreviewError(f"the preview needs {' and '.join(missing)}: run `ops/develop.sh preview`")
     return [str(node), str(RENDERER / "main.js"), str(browser)]
+
+
+def _instances(prometheus: str, cluster: str, end: float) -> dict[str, str]:
+    """The label `instance` of the cluster's nodes, by that label and by their names."""
+    targets = [one["metric"] for one in _query(prometheus, TARGETS, {"time": end})]
+    own = [one for one in targets if one["job"] == cluster]
+    if not own:
+        jobs = ", ".join(sorted({one["job"] for one in targets})) or "none"
+        raise PreviewError(f"{prometheus} has no job {cluster!r} at that time; its jobs: {jobs}")
+    return {one[label]: one["instance"] for label in ("name", "instance") for one in own if label in one}
 
 
 def _load(path: Path, rows: int | None) -> tuple[str, list[dict[str, Any]]]:
@@ -184,7 +201,7 @@ def _query(prometheus: str, query: str, times: Mapping[str, float]) -> list[dict
     except urllib.error.HTTPError as error:
         with error:
             reason = error.read(1000).decode(errors="replace").strip()
-        raise PreviewError(f"the query `{query}` failed with status {error.code}: {reason}") from error
+        raise PreviewError(f"{url} refused the query with status {error.code}: {reason}") from error
     except (OSError, HTTPException) as error:
         raise PreviewError(f"cannot query {prometheus}: {error}") from error
     except (ValueError, KeyError, TypeError) as error:
@@ -203,7 +220,7 @@ def main() -> int:
     add("prometheus", metavar="PROMETHEUS_URL")
     add("out", type=Path, metavar="OUT.png")
     add("--cluster", default=CLUSTER, metavar="JOB", help="$cluster (default: %(default)s)")
-    add("--node", default=NODE, metavar="INSTANCE", help="$instance (default: %(default)s)")
+    add("--node", default=NODE, metavar="NODE", help="the name or the address of a member (default: %(default)s)")
     add("--minutes", type=float, default=MINUTES, metavar="N", help="length of the time range (default: %(default)g)")
     add("--rate-seconds", type=int, default=RATE_SECONDS, metavar="N", help="$__rate_interval (default: %(default)s)")
     add("--end", type=float, metavar="UNIXTIME", help="end of the time range (default: now)")

@@ -25,12 +25,14 @@ GREEN, ORANGE, RED, BLUE = "#73bf69", "#ff9830", "#f2495c", "#5794f2"
 """Grafana's named colours in its dark theme."""
 MARKUP = "<b>x</b></script>"
 CROWD = [f"member-with-a-long-name-{i}" for i in range(30)]
+TARGET = {"job": "c", "name": "first"}
 RESULTS = {
     'size{job="c", instance="n"}[20s] [120s]': {"a": "1536", "b": "3221225472"},
     "state": {"a": "0", "b": "7", "c": "NaN"},
     "markup": {MARKUP: "0.25"},
     "crowd": dict.fromkeys(CROWD, "1"),
     "nothing": {},
+    preview.TARGETS: {"n": "1"},
     "whole": {"a": "1", "b": "2"},
     "gap": {"a": "1", "b": "2"},
 }
@@ -51,7 +53,7 @@ class FakePrometheus(BaseHTTPRequestHandler):
             if (form["query"], instance) == ("gap", "b"):
                 del points[20:-20]
             result.append(
-                {"metric": {"instance": instance}} | ({"value": points[0]} if instant else {"values": points})
+                {"metric": {"instance": instance, **(TARGET if form["query"] == preview.TARGETS else {})}} | ({"value": points[0]} if instant else {"values": points})
             )
         self.respond(200, {"data": {"resultType": "vector" if instant else "matrix", "result": result}})
 
@@ -124,7 +126,7 @@ def shown(prometheus: str, tmp_path_factory: pytest.TempPathFactory) -> dict[str
         panel("timeseries", "Long legend", "crowd", custom={"stacking": {"mode": "normal"}, "fillOpacity": 30}),
         overridden,
     )
-    settings = {"cluster": "c", "node": "n", "minutes": 2, "rate_seconds": 20, "end": END}
+    settings = {"cluster": "c", "node": "first", "minutes": 2, "rate_seconds": 20, "end": END}
     return {each.title: each for each in preview.draw(dashboard, prometheus, folder / "out.png", **settings)}
 
 
@@ -174,12 +176,13 @@ def test_the_command_draws_the_first_rows(prometheus: str, tmp_path: Path) -> No
     ("broken", "message"),
     [
         (panel("gauge", "P", "state"), "panel 'P': the type is 'gauge'"),
-        (panel("stat", "P", "sum("), "panel 'P': the query `sum(` failed with status 400"),
+        (panel("stat", "P", "sum("), "refused the query with status 400"),
+        (panel("stat", "P", "$cluster"), "has no job 'kvorum-etcd' at that time; its jobs: c"),
         (panel("stat", "P", "$member"), "no value for the variable $member"),
         (panel("stat", "P", "state") | {"repeat": "instance"}, "does not support repeat"),
         (panel("stat", "P", "state") | {"fieldConfig": {"overrides": [{"matcher": {"id": "byLuck"}}]}}, "byLuck"),
     ],
-    ids=["type", "query", "variable", "repeat", "in the browser"],
+    ids=["type", "query", "cluster", "variable", "repeat", "in the browser"],
 )
 def test_an_error_fails_the_command(prometheus: str, tmp_path: Path, broken: dict[str, Any], message: str) -> None:
     done = run(write_dashboard(tmp_path, broken), prometheus, tmp_path / "out.png")
