@@ -142,6 +142,13 @@ class NodeMetrics:
             "Start time of the node's supervisor, in seconds since the Unix epoch.",
             usage["supervisor"]["start"],
         )
+        named = GaugeMetricFamily(
+            "kvorum_member_start_time_seconds",
+            "Start time of the node, with its name. Of several names at one address, the latest has the highest value.",
+            labels=["name"],
+        )
+        named.add_metric([self._config.name], usage["supervisor"]["start"])
+        yield named
 
     def _own(self) -> Iterator[Metric]:
         restarts = CounterMetricFamily(
@@ -202,7 +209,6 @@ class NodeMetrics:
         for name, label, value in (
             ("etcd_server_id", "server_id", self._own_id),
             ("etcd_server_version", "server_version", version.ETCD),
-            ("kvorum_member_name", "name", self._config.name),
             ("kvorum_version", "version", version.KVORUM),
         ):
             family = GaugeMetricFamily(name, "Always 1; the label holds the value.", labels=[label])

@@ -53,13 +53,12 @@ _SCRIPT = f"""
 const find = (selector) => document.querySelector(selector);
 let shownAt = Date.now();
 async function refresh() {{
-  const askedAt = Date.now();
   try {{
     const response = await fetch(location.href, {{ signal: AbortSignal.timeout({STALE_SECONDS * 1000}) }});
     const main = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main");
     if (!response.ok || !main) throw new Error(`unexpected response, with status ${{response.status}}`);
     find("main").replaceWith(main);
-    shownAt = askedAt;
+    shownAt = Date.now();
   }} catch (error) {{
     console.warn("cannot refresh the page:", error);
   }}

@@ -37,10 +37,10 @@ def check() -> None:
 def health(settings: Settings, archive: str | None) -> None:
     """Queries every member, and reports each problem with its remedy.
 
-    It detects unreachable, lagging or overloaded members, a missing leader, alarms, a damaged store, a slow disk, a
-    nearly full quota or disk, expiring certificates, failed reloads, clock skew, settings that differ, learners that
-    were not promoted, and an even number of voting members. With --archive, it also detects a backup that has stopped.
-    Exits with 0 only if it finds no problem.
+    It detects unreachable, lagging or overloaded members, hung or crashing processes, a missing leader, alarms, a
+    damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, clock skew, settings
+    that differ, learners that were not promoted, and an even number of voting members. With --archive, it also detects
+    a backup that has stopped. Exits with 0 only if it finds no problem.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     with Connections(settings, settings.command_timeout) as connections:
@@ -70,16 +70,17 @@ check.add_command(load.datascale)
 
 def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
     remedy = "Check that the agent runs, and read its log (`journalctl -u kvorum-continuous-backup`)."
+    doubt = f"Correct --archive if it is a mistake. {remedy}"
     began = time.time()  # listing a large archive takes a while
     try:
         with open_store(location, wait=False) as store:
             catalogue = Archive(store).catalogue()
     except (ArchiveError, StoreError) as error:
-        yield Problem("", f"The backup cannot be read: {error}.", f"Correct --archive if it is a mistake. {remedy}")
+        yield Problem("", f"The backup cannot be read: {error}.", doubt)
         return
     ends = [chain.end.time for chain in catalogue.chains if chain.snapshot.cluster_id == cluster_id]
     if not ends:
-        yield Problem("", f"The archive has no backup of this cluster, whose ID is {cluster_id:x}.", remedy)
+        yield Problem("", f"The archive has no backup of this cluster, whose ID is {cluster_id:x}.", doubt)
     elif (age := began - max(ends)) > BACKUP_SECONDS_MAX:
         yield Problem("", f"The backup is behind: its newest restorable point is {age:,.0f} s old.", remedy)
     if catalogue.damage:

@@ -16,6 +16,8 @@ from kvorum.overview.survey import Seen, Survey
 
 LAG_MAX = 5000
 """The lag limit in Raft entries. A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
+HANG_SECONDS = 15.0
+"""Every process runs its event loop at least once per heartbeat interval."""
 QUOTA_FULL = 0.8
 DISK_WARNING_BYTES = 512 << 20
 """A disk is reported when less is left until its member refuses writes or lacks the space for a snapshot."""
@@ -40,6 +42,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_other_clusters(survey),
         *_quorum(survey),
         *_silent(survey),
+        *_processes(survey),
         *_damage(survey),
         *_alarms(survey),
         *_reads(survey),
@@ -116,6 +119,17 @@ def _silent(survey: Survey) -> Iterator[Problem]:
                 f'"Replace a member" in {RUNBOOK}; its ID is {one.id:x}.'
             )
             yield Problem(one.name, f"It does not answer: {one.error}.", remedy)
+
+
+def _processes(survey: Survey) -> Iterator[Problem]:
+    for one in survey.members:
+        for _, labels, turned in setup.labelled(one, "kvorum_process_last_turn_timestamp_seconds"):
+            if turned and (seconds := one.metrics["kvorum_time_seconds"] - turned) > HANG_SECONDS:
+                what = f"Its {labels['process']} process has hung for {seconds:,.0f} s."
+                yield Problem(one.name, what, "Check the machine's disk and memory, and restart the member.")
+        for _, labels, _ in setup.labelled(one, "kvorum_process_crash_looping"):
+            remedy = "Its log gives the reason before each restart (`journalctl -u kvorum`)."
+            yield Problem(one.name, f"Its {labels['process']} process keeps crashing.", remedy)
 
 
 _DAMAGED = "kvorum: this member's store is damaged: "

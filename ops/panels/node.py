@@ -260,7 +260,7 @@ _NODES = variable(
     "instance",
     "Node",
     "query_result({})".format(scoped(q.names("7d"), 'job="$cluster"')),
-    '/instance="(?<value>[^"]+)".*name="(?<text>[^"]+)"/',
+    '/instance="(?<value>[^"]+)".*name="(?<text>.+)"/',
 )
 DASHBOARD = dashboard(
     "node",

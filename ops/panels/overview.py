@@ -6,18 +6,30 @@ from ops.panels import queries as q
 from ops.panels.grafana import NO_DATA, dashboard, graph, row, tile
 from ops.panels.queries import named, quantile, rate
 
+
+def _count(targets: str) -> str:
+    """The number of members among these targets. Two targets can be one member."""
+    return f"(count(group by (server_id) (etcd_server_id and on (instance) ({targets}))) or vector(0))"
+
+
 NOT_USED = -2
 _NO_DATA = f"vector({NO_DATA})"
 _LIST = """group by (server_id, name, role) (
     kvorum_cluster_member and on (instance) etcd_server_has_leader == 1 or on () kvorum_cluster_member)"""
 """The member list. That of a member without a leader may be out of date."""
 _MISSING = f"group by (server_id, name) ({_LIST} unless on (server_id) etcd_server_id)"
-_KNOWN = "max(count by (job) (up) or count by (instance) (etcd_network_known_peers == 1))"
+_KNOWN = "max(count by (instance) (etcd_network_known_peers == 1))"
 """The number of members, also for releases that export no list."""
 _VOTERS = f"""(count(group by (server_id) ({_LIST} and on (server_id) kvorum_cluster_member{{role="voter"}}))
     or {_KNOWN} - (count(etcd_server_is_learner == 1) or vector(0)))"""
-_HEALTHY_VOTERS = f"""(count({q.WORKING} unless on (instance) (
-    etcd_server_is_learner == 1 or kvorum_raft_can_lead == 0 or {q.alarmed("CORRUPT")})) or vector(0))"""
+_HEALTHY_VOTERS = _count(f"""{q.VOTING} unless on (instance) (
+    etcd_server_is_learner == 1 or kvorum_raft_can_lead == 0 or {q.alarmed("CORRUPT")})""")
+_UP_MEMBERS = f"""min by (server_id, name) (
+    ({named(q.MEMBER_STATE)}) * on (instance) group_left (server_id) group by (instance, server_id) (etcd_server_id))"""
+_NAMELESS = f'up{{member=""}} unless on (instance) last_over_time({q.NAME}[7d])'
+_DOWN_TARGETS = f"""({named(f"{q.DOWN} * group by (instance) (up == 0)", "7d")}
+    unless on (name) {_MISSING} unless on (instance) ({_NAMELESS} and on () {_MISSING}))"""
+"""Those that may not be in _MISSING already."""
 _BACKUP = 'kvorum_backup_restorable_timestamp_seconds{cluster_job="$cluster"}'
 _HAS_STORE = 'kvorum_process_last_turn_timestamp_seconds{process="apply"} > 0'
 
@@ -28,9 +40,9 @@ TILES = (
         "is healthy.",
         f"""({_NO_DATA} unless on () up)
         or (vector(5) unless on () up == 1)
-        or (vector(4) unless on () {q.LEADER})
+        or (vector(4) unless on () (etcd_server_has_leader == 1 unless on (instance) {q.hung("raft")}))
         or (vector(3) and on () etcd_debugging_server_alarms == 1)
-        or (vector(2) and on () {_KNOWN} > (count({q.WORKING}) or vector(0)))
+        or (vector(2) and on () ((up unless on (instance) {q.WORKING}) or {_KNOWN} > {_count("up")}))
         or (vector(1) and on () ({" or ".join(state.condition for state in q.WARNINGS)}))
         or vector(0)""",
         width=4,
@@ -44,7 +56,7 @@ TILES = (
         "Failure tolerance",
         "How many more voting members may fail before the cluster stops: the healthy ones beyond a majority.",
         f"""({_HEALTHY_VOTERS} - floor({_VOTERS} / 2) - 1 >= 0)
-        or (vector(-2) and on () up) or {_NO_DATA}""",
+        or (vector(0) and on () {q.VOTING}) or (vector(-2) and on () up) or {_NO_DATA}""",
         width=4,
         steps={0: "orange", 1: "transparent"},
         states={-2: ("No quorum", "red")},
@@ -96,8 +108,7 @@ TILES = (
         "Members",
         "The role of each member, or its most serious problem. Members in trouble come first. A member that is not a "
         "target of Prometheus counts as down.",
-        f"""sort({named(q.MEMBER_STATE)} or {q.DOWN} * {_MISSING}
-            or ({named(f"{q.DOWN} * group by (instance) (up == 0)", "7d")} unless on () {_MISSING}))
+        f"""sort({_UP_MEMBERS} or {q.DOWN} * {_MISSING} or {_DOWN_TARGETS})
         or on () label_replace({_NO_DATA}, "name", "Members", "", "")""",
         width=16,
         states=q.MEMBER_STATES,

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+NAME = "kvorum_member_start_time_seconds"
+
 
 def rate(counter: str) -> str:
     return f"rate({counter}[$__rate_interval])"
@@ -24,12 +26,12 @@ def copied(query: str, source: str, label: str) -> str:
 
 
 def names(remembered: str) -> str:
-    """One series for each target, with a `name`: the one that it reports, its label `member`, one that it has reported
-    within the time `remembered`, or its address. Members before 0.3.0 report none."""
+    """One series for each target, with a `name`: the one that it reports, its label `member`, the last one that it
+    reported within the time `remembered`, or its address. Members before 0.3.0 report none."""
     labelled = copied('up{member!=""}', "member", "name")
-    return f"""topk by (instance) (1, group by (instance, name) (kvorum_member_name
+    return f"""group by (instance, name) (topk by (instance) (1, {NAME}
         or on (instance) {labelled}
-        or on (instance) (last_over_time(kvorum_member_name[{remembered}]) and on (instance) up)
+        or on (instance) (last_over_time({NAME}[{remembered}]) and on (instance) up)
         or on (instance) {copied("up", "instance", "name")}))"""
 
 
@@ -40,7 +42,7 @@ def named(query: str, remembered: str = "10m") -> str:
 
 def hung(process: str = "") -> str:
     """The processes that are dead or hang. The gauges of a process that hangs keep their values."""
-    which = f'{{process="{process}"}}' if process else ""
+    which = f'{{process=~"{process}"}}' if process else ""
     return f"(kvorum_process_up{which} == 0 or idelta(kvorum_process_last_turn_timestamp_seconds{which}[5m]) == 0)"
 
 
@@ -56,6 +58,8 @@ LAG = """max by (instance) (
     or etcd_server_id * on (server_id) group_left ()
         max by (server_id) (kvorum_raft_peer_lag_entries{job="$cluster"}))"""
 """The larger of two figures, each from one scrape: the member's own backlog, and what the leader has yet to send it."""
+VOTING = f"(etcd_server_has_leader == 1 unless on (instance) ({hung('raft|apply')} or {CUT_OFF}))"
+"""The members that take part in consensus, which needs neither the watch process nor the gateway."""
 REJECTS = "rate(kvorum_apply_too_many_requests_total[5m]) > 0"
 READS_LATE = f"{quantile(0.9, 'kvorum_apply_read_delay_seconds_bucket', 'instance', '2m')} > 0.25"
 SLOW_DISK = f"""{quantile(0.99, "etcd_disk_wal_fsync_duration_seconds_bucket", "instance", "5m")} > 0.5

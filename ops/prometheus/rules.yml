@@ -16,10 +16,10 @@ groups:
       # The name that a member reports. While it is down: its target's label, or the name that it has last reported.
       - record: instance:kvorum_member_name
         expr: |
-          topk by (job, instance) (1, group by (job, instance, name) (
-            kvorum_member_name{job=~".*kvorum.*"}
+          group by (job, instance, name) (topk by (job, instance) (1,
+            kvorum_member_start_time_seconds{job=~".*kvorum.*"}
             or on (job, instance) label_replace(up{job=~".*kvorum.*", member!=""}, "name", "$1", "member", "(.*)")
-            or on (job, instance) last_over_time(kvorum_member_name{job=~".*kvorum.*"}[7d])
+            or on (job, instance) last_over_time(kvorum_member_start_time_seconds{job=~".*kvorum.*"}[7d])
           ))
       - record: server_id:kvorum_member_name
         expr: topk by (job, server_id) (1, group by (job, server_id, name) (kvorum_cluster_member{job=~".*kvorum.*"}))
@@ -143,14 +143,19 @@ groups:
             of cluster {{ $labels.job }} found a damaged file in its store
           runbook_url: docs/monitoring.md#kvorumstoredamaged
 
+      # The second part finds a member that is not a target. A target that is down may be that member.
       - alert: KvorumMemberDown
-        expr: up{job=~".*kvorum.*"} == 0
+        expr: |
+          up{job=~".*kvorum.*"} == 0
+          or group by (job, server_id, name) (
+            kvorum_cluster_member{job=~".*kvorum.*"} and on (job, instance) etcd_server_has_leader{job=~".*kvorum.*"} == 1
+          ) unless on (job, server_id) etcd_server_id{job=~".*kvorum.*"} unless on (job) up{job=~".*kvorum.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
-            of cluster {{ $labels.job }} is down
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ or $labels.instance $labels.name }}{{ end }}
+            of cluster {{ $labels.job }} is down{{ if $labels.server_id }} or is not a target of Prometheus{{ end }}
           runbook_url: docs/monitoring.md#kvorummemberdown
 
       - alert: KvorumMemberCutOff
@@ -178,6 +183,18 @@ groups:
             {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
             of cluster {{ $labels.job }} is {{ $value }} entries behind
           runbook_url: docs/monitoring.md#kvorummemberbehind
+
+      - alert: KvorumProcessHangs
+        expr: |
+          idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*"}[2m]) == 0
+            and kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: the {{ $labels.process }} process hangs
+          runbook_url: docs/monitoring.md#kvorumprocesshangs
 
       - alert: KvorumProcessRestarts
         expr: increase(kvorum_supervisor_restarts_total{job=~".*kvorum.*"}[15m]) > 2

@@ -193,7 +193,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="kvorum-etcd", instance="a"}', values: "1x2 0x30"}
-      - {series: 'kvorum_member_name{job="kvorum-etcd", instance="a", name="n1"}', values: "1x2 stale"}
+      - {series: 'kvorum_member_start_time_seconds{job="kvorum-etcd", instance="a", name="earlier"}', values: "100 stale"}
+      - {series: 'kvorum_member_start_time_seconds{job="kvorum-etcd", instance="a", name="n1"}', values: "_ 200x1 stale"}
       - {series: 'up{job="kvorum-etcd", instance="b", member="n2"}', values: "0x30"}
       - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="c", server_id="7f", name="n1", role="voter"}', values: "1x30"}
       - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="d", server_id="7f", name="n1", role="voter"}', values: "1x30"}
@@ -217,6 +218,33 @@ tests:
             exp_annotations:
               summary: "Cluster kvorum-etcd: member n1 is out of space, so writes are refused"
               runbook_url: docs/monitoring.md#kvorumnospace
+
+  - name: a member is not a target, and a process of another hangs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-etcd", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="a", server_id="1"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="a", server_id="1", name="n1", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="a", server_id="2", name="n2", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="a", process="raft"}', values: "1+60x20"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-etcd", instance="a", process="watch"}', values: "1+60x5 301x15"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: KvorumProcessHangs}
+      - eval_time: 15m
+        alertname: KvorumProcessHangs
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a, process: watch}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd: the watch process hangs"
+              runbook_url: docs/monitoring.md#kvorumprocesshangs
+      - eval_time: 15m
+        alertname: KvorumMemberDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, server_id: "2", name: n2}
+            exp_annotations:
+              summary: "n2 of cluster kvorum-etcd is down or is not a target of Prometheus"
+              runbook_url: docs/monitoring.md#kvorummemberdown
 
   - name: a process ends every two minutes, and with it the leadership
     interval: 1m

@@ -194,3 +194,11 @@ def test_every_kind_of_strain_names_its_member(cause: str) -> None:
 def test_the_failure_tolerance_counts_healthy_voters(voters: int, down: int, spare: int) -> None:
     members = [seen(id, error="late" * (id > voters - down)) for id in range(1, voters + 1)]
     assert spare_voters(Survey(1, [*members, seen(9, learner=True)])) == spare
+
+
+def test_a_process_that_hangs_or_keeps_crashing() -> None:
+    turn = 'kvorum_process_last_turn_timestamp_seconds{process="gateway"}'
+    assert found(seen(1, metrics={turn: 1e9 - 2})) == found(seen(1, metrics={turn: 0})) == []
+    assert only(seen(1, metrics={turn: 1e9 - 40}))[:2] == ("n1", "Its gateway process has hung for 40 s.")
+    crashing = {'kvorum_process_crash_looping{process="watch"}': 1}
+    assert only(seen(1, metrics=crashing)).what == "Its watch process keeps crashing."

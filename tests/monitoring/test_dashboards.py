@@ -91,7 +91,7 @@ def healthy() -> Samples:
             "etcd_server_quota_backend_bytes": 10,
         }.items():
             found[series(name, member)] = f"{value}x22"
-        found[series("kvorum_member_name", member, name=name_of(member))] = "1x22"
+        found[series("kvorum_member_start_time_seconds", member, name=name_of(member))] = "1x22"
         found[series("etcd_server_id", member, server_id=f"id{member}")] = "1x22"
         for process in ("raft", "apply", "gateway"):
             found[series("kvorum_process_up", member, process=process)] = "1x22"
@@ -175,7 +175,7 @@ def scraped_in_turn() -> Samples:
     }
 
 
-OLD_RELEASE = never("kvorum_member_name|kvorum_cluster_member")
+OLD_RELEASE = never("kvorum_member_start|kvorum_cluster_member")
 NEVER_UP = never(of("c")) | {series("up", "c"): "0x22"}
 LEARNER = never("role=", "idc") | {listed(one, "c", "learner"): "1x22" for one in "abc"}
 STATUS, TOLERANCE, CERTIFICATE = "Status", "Failure tolerance", "Certificate expires in"
@@ -196,7 +196,6 @@ WELL = {
 """What the tiles and the members show: the color if there is one, and the text or the value."""
 NO_DATA, DOWN, CUT_OFF, BROKEN = "red No data", "red Down", "red No leader", "red Process down"
 ONE_LESS = {STATUS: "red Member down", TOLERANCE: "orange 0"}
-NO_LEADER = {STATUS: "red No leader", TOLERANCE: "orange 0"}
 STOPPED = {STATUS: "red No leader", TOLERANCE: "red No quorum"}
 NO_STORE = dict.fromkeys(("Load", "Quota used"), NO_DATA)
 DEGRADED = {STATUS: "orange Degraded"}
@@ -218,13 +217,27 @@ OUTAGES: dict[str, tuple[Samples, dict[str, Any]]] = {
     "a follower takes no part": (becomes(0, "takes_part", of("c")), ONE_LESS | members("c", CUT_OFF)),
     "a learner is down": (down("c") | LEARNER | becomes(GONE, of("c"), "role="), ONE_LESS | members("c", DOWN)),
     "a learner": (LEARNER | becomes(1, "is_learner", of("c")), {TOLERANCE: "orange 0", "node-c": "blue Learner"}),
-    "the leader is down": (down("a"), NO_LEADER | members("a", DOWN)),
+    "the leader is down": (down("a"), ONE_LESS | members("a", DOWN)),
+    "only one member is a target": (becomes(GONE, of("bc")), ONE_LESS | members("bc", DOWN)),
+    "a member is scraped twice": (
+        {name.replace('instance="c"', 'instance="d"'): values for name, values in matching(of("c")).items()},
+        {},
+    ),
+    "a removed member is a target, and one is down": (
+        down("c") | {series("up", "d", member="removed"): "0x22"},
+        ONE_LESS | members("c", DOWN) | {"removed": DOWN},
+    ),
+    "all are down, and one had another name": (
+        down("abc") | {series("kvorum_member_start_time_seconds", "c", name="earlier"): "0 stale"},
+        STOPPED | BLIND | {STATUS: "red All down"} | members("abc", DOWN),
+    ),
+    "two gateways hang": (hung("bc", "gateway"), {STATUS: "red Member down"} | members("bc", BROKEN)),
     "the quorum is lost": (down("bc") | leaderless("a"), STOPPED | members("a", CUT_OFF) | members("bc", DOWN)),
     "all are partitioned": (leaderless("abc"), STOPPED | members("abc", CUT_OFF)),
     "all are down": (down("abc"), STOPPED | BLIND | {STATUS: "red All down"} | members("abc", DOWN)),
     "there are no targets": (becomes(GONE), dict.fromkeys([*WELL, "Members"], NO_DATA) | members("abc", None)),
-    "a gateway is dead": (dead("a", "gateway"), ONE_LESS | members("a", BROKEN)),
-    "the leader's raft is dead": (dead("a", "raft"), NO_LEADER | members("a", BROKEN)),
+    "a gateway is dead": (dead("a", "gateway"), {STATUS: "red Member down"} | members("a", BROKEN)),
+    "the leader's raft is dead": (dead("a", "raft"), ONE_LESS | members("a", BROKEN)),
     "every apply is dead": (
         dead("abc", "apply"),
         ONE_LESS | NO_STORE | {TOLERANCE: "red No quorum"} | members("abc", BROKEN),
