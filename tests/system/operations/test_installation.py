@@ -155,7 +155,8 @@ def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     setup = runpy.run_path(str(ROOT / "setup.py"))
     needs = [*setup["NEEDS"], *(need for extra in ("compile", "age", "s3") for need in setup["EXTRAS"][extra])]
     lowest = [need.replace(">=", "==") for need in needs if ">=" in need]
-    run(commands / "pip", "install", f"{clone}[test]", *lowest)
+    tools = [need for need in setup["EXTRAS"]["test"] if "ansible-lint" not in need]  # it needs newer libraries
+    run(commands / "pip", "install", clone, *tools, *lowest)
     check_node(commands)
     run(commands / "python", "-m", "native.build", cwd=clone, CFLAGS="-O0")
     run(commands / "python", "-m", "pytest", "-m", "not soak and not long", *USERS_OF_DEPENDENCIES, cwd=clone)
