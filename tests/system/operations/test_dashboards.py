@@ -41,7 +41,8 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
             follower = (cluster.leader() - 1) % 3  # one query shows a member only if it follows
 
             def without_data(queries: Iterable[str]) -> list[str]:
-                """Without the filter that shows a member only if it leads, or if calls fail."""
+                """Without the filter that shows a member only if it leads, if calls fail, or if watches had to wait."""
+                queries = [query.removesuffix(" >= 0") if "watch_queue" in query else query for query in queries]
                 return [query for query in queries if not server.query(re.sub(r" (==|>) \d+$", "", query), follower)]
 
             own = [target for file in DASHBOARDS for panel in panels(file) for target in panel["targets"]]
