@@ -4,8 +4,8 @@
 
 The rule is read from the members' state, not from their messages. A damaged store must be replaced if its own log is
 whole, or if a running member with an intact store has the entry before that log. A leader is not required. A store that
-cannot be replaced must stay, and the cluster must accept writes as long as no store is stalled. node.py checks at each
-replacement that the log continues the new store.
+cannot be replaced must stay, and the cluster must accept writes as long as no store is stalled and a majority needs
+no snapshot, which a damaged store cannot give. node.py checks at each replacement that the log continues the new store.
 """
 
 from __future__ import annotations
@@ -102,7 +102,9 @@ class DamageRounds:
             return
         self._seen["damaged store kept"] += 1
         run.let(3 * SECOND)
-        if run.leader and all(node.engine.unreadable in (None, ROWS[-1]) and node.kept is None for node in up):
+        if not run.leader or not all(node.engine.unreadable in (None, ROWS[-1]) and node.kept is None for node in up):
+            return
+        if len(damaged) < len(up) or 2 * sum(_continues(run.leader, node) for node in up) > len(self._nodes):
             self._seen["writes on damaged stores"] += 1
             self._expect_writes([run.leader.id])
 
@@ -122,6 +124,15 @@ class DamageRounds:
 
 def _is_running(node: Node) -> bool:
     return node.raftd is not None and node.applyd is not None
+
+
+def _continues(leader: Node, node: Node) -> bool:
+    """Whether the leader's log can bring this member up to date."""
+    assert leader.raftd is not None
+    assert node.raftd is not None
+    log, own = leader.raftd.core.log, node.raftd.core.log
+    start = log.first_index - 1
+    return own.first_index > start or own.matches(start, log.term(start))
 
 
 def _holds(node: Node, index: int, term: int) -> bool:
