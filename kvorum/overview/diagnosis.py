@@ -124,7 +124,7 @@ def _silent(survey: Survey) -> Iterator[Problem]:
 def _processes(survey: Survey) -> Iterator[Problem]:
     for one in survey.members:
         for _, labels, turned in setup.labelled(one, "kvorum_process_last_turn_timestamp_seconds"):
-            if turned and (seconds := one.metrics["kvorum_time_seconds"] - turned) > HANG_SECONDS:
+            if turned and (seconds := one.metrics.get("kvorum_time_seconds", 0.0) - turned) > HANG_SECONDS:
                 what = f"Its {labels['process']} process has hung for {seconds:,.0f} s."
                 yield Problem(one.name, what, "Check the machine's disk and memory, and restart the member.")
         for _, labels, _ in setup.labelled(one, "kvorum_process_crash_looping"):
