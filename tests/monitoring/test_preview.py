@@ -52,9 +52,8 @@ class FakePrometheus(BaseHTTPRequestHandler):
             points = [[time, value] for time in times]
             if (form["query"], instance) == ("gap", "b"):
                 del points[20:-20]
-            result.append(
-                {"metric": {"instance": instance, **(TARGET if form["query"] == preview.TARGETS else {})}} | ({"value": points[0]} if instant else {"values": points})
-            )
+            labels = {"instance": instance} | (TARGET if form["query"] == preview.TARGETS else {})
+            result.append({"metric": labels} | ({"value": points[0]} if instant else {"values": points}))
         self.respond(200, {"data": {"resultType": "vector" if instant else "matrix", "result": result}})
 
     def respond(self, status: int, body: object) -> None:
