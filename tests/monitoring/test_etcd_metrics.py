@@ -30,6 +30,7 @@ def scrape(run_dir: Path) -> str:
         wal_dir=str(run_dir),
         gateways=("gateway",),
         member_id=1,
+        name="n1",
         quota_backend_bytes=1 << 30,
         corrupt_check_seconds=0,
         initial_corrupt_check=True,
