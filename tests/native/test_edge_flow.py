@@ -322,13 +322,14 @@ def test_writes_wait_while_the_responses_to_earlier_ones_are_unread() -> None:
 
 
 def test_only_a_client_that_reads_nothing_is_closed() -> None:
-    with world(replace(LIMITS, stall_ms=20)) as w:
+    """A quarter of stall_ms must exceed any time for which a busy machine interrupts a poll."""
+    with world(replace(LIMITS, stall_ms=400)) as w:
         client = w.client()
         client.call(CHAT, [w.request(8, 200_000) for _ in range(20)])
         client.send()
         w.poll()
         for _ in range(4):
-            time.sleep(0.025)
+            time.sleep(0.42)
             client.receive(1 << 20)
             w.poll()
         assert w.edge.stats()["connections"] == 1
