@@ -19,7 +19,7 @@ help:
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make check   lint, types, and the tests that start no cluster"
-	@echo "make test    lint, types and the tests: about 10 minutes on two cores"
+	@echo "make test    lint, types and the tests: about 14 minutes on two cores, after the builds"
 	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
