@@ -56,6 +56,8 @@ class ClientPages:
         self._ticks = 0
         self._calls: dict[int, tuple[_Request, Callable[[str], Any]]] = {}  # pending calls, with error handlers
         self._last_call = 0
+        self._publication_ticks = max(1, int(pages.PUBLICATION_SECONDS / tick_seconds))
+        self._unpublished: list[tuple[_Request, int]] = []  # with the tick until which each waits
 
     def get(self, method: str, target: str, response: ResponseWriter) -> None:
         request = _Request(pages.page(method, target, self._checks), response, self._ticks + self._ticks_max)
@@ -81,7 +83,10 @@ class ClientPages:
                 else:  # a leader can have been elected since the last check
                     self._call(request, Method.STATUS, pb.StatusRequest(), _has_leader, lambda failure: False)
             case pages.UnpublishedQuery():
-                self._continue(request, self._checks.is_unpublished())
+                if self._checks.is_unpublished():
+                    self._unpublished.append((request, self._ticks + self._publication_ticks))
+                else:
+                    self._continue(request, False)
             case pages.VersionQuery():
                 self._continue(request, self._cluster_version())
             case pages.CrashLoopQuery():
@@ -114,6 +119,13 @@ class ClientPages:
         for number in [number for number, (request, _) in self._calls.items() if request.deadline <= self._ticks]:
             request, failed = self._calls.pop(number)
             self._continue(request, failed(DEADLINE_EXCEEDED))
+        waiting, self._unpublished = self._unpublished, []
+        unpublished = bool(waiting) and self._checks.is_unpublished()
+        for request, until in waiting:
+            if unpublished and self._ticks < until:
+                self._unpublished.append((request, until))
+            else:
+                self._continue(request, unpublished)
 
 
 def _has_leader(payload: bytes) -> bool:

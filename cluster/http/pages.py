@@ -23,6 +23,7 @@ from cluster import version
 from cluster.runtime.health_checks import PROBES, HealthChecks
 from kvorum import etcd_pb2 as pb
 
+PUBLICATION_SECONDS = 1.0
 CHECK_SECONDS_MAX = 5.0
 """The time limit for all queries of one page together."""
 QUERY_FIELDS_MAX = 64
@@ -49,7 +50,8 @@ class LeaderQuery(NamedTuple):
 
 
 class UnpublishedQuery(NamedTuple):
-    """The result is whether the replicated member list still lacks this member's present name and URLs."""
+    """The result is whether the replicated member list still lacks this member's present name and URLs, after
+    waiting for them for up to PUBLICATION_SECONDS. A new member serves its first requests a few ticks earlier."""
 
 
 class VersionQuery(NamedTuple):

@@ -69,7 +69,10 @@ class NodePages:
             case pages.LeaderQuery():
                 return self._has_leader()
             case pages.UnpublishedQuery():
-                return self._checks.is_unpublished()
+                end = time.monotonic() + pages.PUBLICATION_SECONDS
+                while (unpublished := self._checks.is_unpublished()) and time.monotonic() < end:
+                    time.sleep(0.05)
+                return unpublished
             case pages.ReadQuery(serializable):
                 return self._call_node().read(serializable, deadline)
             case pages.VersionQuery():

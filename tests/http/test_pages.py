@@ -136,8 +136,17 @@ def test_a_member_is_not_ready_before_the_member_list_has_it(
     for path, expected in (("/readyz/linearizable_read", 503), ("/livez", 200)):
         client.get(path)
         world.applied(world.link.apply[-1], b"")
+        for _ in range(10):
+            world.arrives(Tick())
         status, body = said(client.got())
         assert (status, b"member list" in body) == (expected, expected == 503)
+
+    client.get("/readyz/linearizable_read")
+    world.applied(world.link.apply[-1], b"")
+    world.arrives(Tick())
+    monkeypatch.setattr(HealthChecks, "is_unpublished", lambda self: False)
+    world.arrives(Tick())
+    assert said(client.got())[0] == 200, "a probe right after the first request waits for the list"
 
 
 def test_an_endpoint_may_be_written_with_a_slash_at_its_end(world: World, client: Client) -> None:
