@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 import importlib
+import inspect
 import sys
 import traceback
 import warnings
@@ -67,7 +68,12 @@ def renamed_argument(old: str, new: str) -> Callable[[F], F]:
                 kwargs[new] = kwargs.pop(old)
             return function(*args, **kwargs)
 
-        vars(call)["renamed_arguments"] = {old: new}  # the signature does not show them
+        signature = inspect.signature(function)
+        if (parameter := signature.parameters[new]).kind is parameter.KEYWORD_ONLY:  # for callers that inspect it
+            parameters = [*signature.parameters.values(), parameter.replace(name=old)]
+            vars(call)["__signature__"] = signature.replace(parameters=parameters)
+        else:
+            vars(call)["renamed_arguments"] = {old: new}  # a signature cannot have two names for one position
         return cast(F, call)
 
     return decorate
