@@ -89,11 +89,12 @@ class RaftReporter:
             self._cluster_log.peers(peers.urls, reachable, now)
 
     def _lag(self, peer: int) -> int:
-        """A new leader has no match index for a peer until it responds, but knows what the peer's store has."""
-        core = self._core
-        if core.role is not Role.LEADER:
+        """A new leader has no match index for a peer until the peer's log continues its own. The peer's store can be
+        far behind its log, so it counts only if the peer needs a snapshot."""
+        core, stored = self._core, self._retention.durable(peer)
+        if core.role is not Role.LEADER or (not core.match(peer) and stored >= core.log.first_index - 1):
             return 0
-        return max(core.commit - max(core.match(peer), self._retention.durable(peer)), 0)
+        return max(core.commit - max(core.match(peer), stored), 0)
 
     def _report_writes(self) -> None:
         metrics, before, stats = self._metrics, self._stats, self._wal.stats()
