@@ -19,6 +19,7 @@ from tests.monitoring.asked import DASHBOARDS, panels
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.prometheus import prometheus
 
+DROPPED = "kvorum_client_replies_dropped_total"
 SLOW = {"etcdHighFsyncDurations", "etcdHighCommitDurations", "etcdGRPCRequestsSlow", "etcdMemberCommunicationSlow"}
 SLOW |= {"KvorumSlowDisk", "KvorumSlowNetwork"}
 """Alerts that other tests on this machine may cause for a moment. They would fire after ten minutes."""
@@ -37,6 +38,8 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
         backup.restorable(1, time.time())
         with prometheus(cluster, agents=[f"127.0.0.1:{backup_port}"], more_rules=[tmp_path / "etcd.yml"]) as server:
             backup.restorable(1, time.time())
+            dropped = cluster.metric(0, DROPPED)
+            assert all(cluster.healthy(0) for _ in range(5))
             make_calls(cluster.places, 12)
             follower = (cluster.leader() - 1) % 3  # one query shows a member only if it follows
 
@@ -51,7 +54,7 @@ def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_p
             named = [target["expr"] for target in own if "{{name}}" in target["legendFormat"]]
             names = {result["metric"]["name"] for query in named for result in server.query(query)}
             assert names == {place.name for place in cluster.places}
-            assert server.query("kvorum_client_replies_dropped_total > 0") == [], "the health checks have lost nothing"
+            assert cluster.metric(0, DROPPED) == dropped, "the health checks have lost nothing"
             rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
             assert {rule["name"] for rule in rules if rule["health"] != "ok"} == set()
             assert {name for name, _ in server.alerts("pending", "firing")} <= SLOW
