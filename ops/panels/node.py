@@ -175,9 +175,9 @@ GRAPHS = (
     row("Clients"),
     graph(
         "Native request rate",
-        "Calls and streams that native clients start per second, by method.",
+        "Calls and streams that native clients start per second, for the eight busiest methods.",
         "reqps",
-        {"{{method}}": f"sum by (method) ({rate('kvorum_native_calls_started_total')}) > 0"},
+        {"{{method}}": q.busiest("kvorum_native_calls_started_total", "method")},
         stacked=True,
         many=True,
     ),
@@ -198,9 +198,9 @@ GRAPHS = (
     ),
     graph(
         "etcd API request rate",
-        "Requests per second, by method.",
+        "Requests per second, for the eight busiest methods.",
         "reqps",
-        {"{{grpc_method}}": f"sum by (grpc_method) ({rate('grpc_server_started_total')}) > 0"},
+        {"{{grpc_method}}": q.busiest("grpc_server_started_total", "grpc_method")},
         stacked=True,
         many=True,
     ),

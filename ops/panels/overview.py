@@ -169,9 +169,9 @@ GRAPHS = (
     row("Workload"),
     graph(
         "Native request rate",
-        "Calls and streams that native clients start per second, by method.",
+        "Calls and streams that native clients start per second, for the eight busiest methods.",
         "reqps",
-        {"{{method}}": f"sum by (method) ({rate('kvorum_native_calls_started_total')}) > 0"},
+        {"{{method}}": q.busiest("kvorum_native_calls_started_total", "method")},
         stacked=True,
         many=True,
     ),
@@ -191,9 +191,9 @@ GRAPHS = (
     ),
     graph(
         "etcd API request rate",
-        "gRPC and JSON requests per second, by method.",
+        "gRPC and JSON requests per second, for the eight busiest methods.",
         "reqps",
-        {"{{grpc_method}}": f"sum by (grpc_method) ({rate('grpc_server_started_total')}) > 0"},
+        {"{{grpc_method}}": q.busiest("grpc_server_started_total", "grpc_method")},
         stacked=True,
         many=True,
     ),

@@ -20,6 +20,12 @@ def quantile(share: float, histogram: str, by: str = "", window: str = "$__rate_
     return f"histogram_quantile({share}, sum by ({by}{', ' * bool(by)}le) (rate({histogram}[{window}]))) >= 0"
 
 
+def busiest(counter: str, label: str) -> str:
+    """The rates of the eight busiest values of `label` in the displayed time, which is what a legend has space for."""
+    top = f"topk(8, sum by ({label}) (rate({counter}[$__range] @ end())))"
+    return f"(sum by ({label}) ({rate(counter)}) and on ({label}) {top}) > 0"
+
+
 def copied(query: str, source: str, label: str) -> str:
     """The query, with the label `source` copied to `label`."""
     return f'label_replace({query}, "{label}", "$1", "{source}", "(.*)")'

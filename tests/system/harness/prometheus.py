@@ -33,7 +33,8 @@ class Prometheus:
 
     def query(self, query: str, node: int = 0) -> list[dict[str, Any]]:
         """The results of a query, which may have the dashboards' variables."""
-        for name, value in {"$__rate_interval": "15s", "$cluster": JOB, "$instance": self.targets[node]}.items():
+        variables = {"$__rate_interval": "15s", "$__range": "5m", "$cluster": JOB, "$instance": self.targets[node]}
+        for name, value in variables.items():
             query = query.replace(name, value)
         return list(self.ask("query", query=query)["result"])
 
