@@ -17,6 +17,8 @@ RELEASES = sorted(path.parent.name for path in HERE.glob("*/data.json"))
 BEFORE_SESSIONS = (FIRST, "89e0005")
 WITH_SESSIONS = [release for release in RELEASES if release not in BEFORE_SESSIONS]
 """The releases from 0.2.0 (c5716aa) on. They also have store format 5, backup archives, and Node and Java clients."""
+WITH_PLAYBOOK = [release for release in WITH_SESSIONS if release != "c5716aa"]
+"""The releases from 0.3.0 (0f06326) on."""
 LEFT_OUT = ("LOG", "LOG.old.*", "pids.json", "*.spare", "spare.tmp", "reserve", "high-water")
 """They name paths, processes or the boot of the machine, or are large and have no content."""
 _CAPACITY = slice(12, 16)

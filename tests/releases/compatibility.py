@@ -13,7 +13,7 @@ from tests.releases import listing
 HERE = Path(__file__).parent
 PRESENT = "present"
 """The folder with the lists of the working tree."""
-LISTS = ("python", "commands", "protocol", "routes", "metrics")
+LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
 _CALLABLE = re.compile(r"([\w.:]+)\((.*)\)( async)?")
 

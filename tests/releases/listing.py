@@ -301,6 +301,28 @@ def _unqualified(descriptor: typing.Any) -> str:
     return descriptor.full_name.removeprefix(f"{descriptor.file.package}.")
 
 
+def playbook() -> set[str]:
+    """The playbooks, the inventory's groups and variables, and the variables of `make deploy`. Empty before 0.3.0."""
+    root = Path(str(importlib.import_module("cluster").__file__)).parents[1]
+    if not (root / "ops/ansible").exists():
+        return set()
+    from cluster.deploy import inventory
+
+    script = (root / "ops/deploy.sh").read_text()
+    (recipe,) = re.findall(r"^deploy:.*\n((?:\t.*\n)+)", (root / "Makefile").read_text(), re.M)
+    passed_on = re.findall(r'"([A-Z_]+)"', "".join(line for line in script.splitlines() if "os.environ" in line))
+    collection = dict(re.findall(r"^(namespace|name): (\w+)$", (root / "ops/ansible/galaxy.yml").read_text(), re.M))
+    return {
+        *(
+            "playbook {namespace}.{name}.".format(**collection) + path.stem
+            for path in root.glob("ops/ansible/playbooks/*.yml")
+        ),
+        *(f"group {name}" for name in (inventory.MEMBERS, inventory.MONITORING)),
+        *(f"variable {name}" for name in (*inventory.OF_CLUSTER, *inventory.OF_HOST)),
+        *(f"make deploy {name}=" for name in (*passed_on, *re.findall(r"\$[$(](INVENTORY|ARGS)\b", recipe))),
+    }
+
+
 def json_paths() -> set[str]:
     """The paths of the JSON API that the server declares. tests/releases/probing.py tries them."""
     return set(server_module("cluster.http.json_gateway", "cluster.jsonway").PATHS)
@@ -308,4 +330,4 @@ def json_paths() -> set[str]:
 
 if __name__ == "__main__":
     lists = {"python": python(public_names(*sys.argv[1:])), "commands": commands(), "protocol": protocol()}
-    json.dump(lists | {"json_paths": json_paths()}, sys.stdout, default=sorted)
+    json.dump(lists | {"playbook": playbook(), "json_paths": json_paths()}, sys.stdout, default=sorted)

@@ -4,11 +4,12 @@
 
 It writes into tests/releases/COMMIT/, where the tests find it:
 
-    stopped.tar.xz   the only member of a cluster, with an alarm, stopped cleanly; and its snapshot
-    killed.tar.xz    three members that were killed, each at another applied index (`killed` below)
-    wals.tar.xz      WALs with released segments, cuts and a torn tail (record_wals.py)
-    backup.tar.xz    from 0.2.0 on: a plain and an encrypted backup archive, and a key that only tests use
-    data.json        what the release has reported about each
+    stopped.tar.xz      the only member of a cluster, with an alarm, stopped cleanly; and its snapshot
+    killed.tar.xz       three members that were killed, each at another applied index (`killed` below)
+    wals.tar.xz         WALs with released segments, cuts and a torn tail (record_wals.py)
+    backup.tar.xz       from 0.2.0 on: a plain and an encrypted backup archive, and a key that only tests use
+    deployment.tar.xz   from 0.3.0 on: a secrets directory, and the files of its hosts (record_deployment.py)
+    data.json           what the release has reported about each
 
 RocksDB writes the host name into its tables, so the script runs itself under another one, with unshare(1).
 """
@@ -228,9 +229,17 @@ def backup(directory: Path, tree: Path) -> dict[str, Any]:
     return found
 
 
-def wals(directory: Path, tree: Path) -> dict[str, Any]:
-    script = Path(__file__).with_name("record_wals.py")
+def run_script(name: str, directory: Path, tree: Path) -> dict[str, Any]:
+    script = Path(__file__).with_name(name)
     return json.loads(subprocess.check_output([*trees.python(tree), str(script), str(directory)]))
+
+
+def wals(directory: Path, tree: Path) -> dict[str, Any]:
+    return run_script("record_wals.py", directory, tree)
+
+
+def deployment(directory: Path, tree: Path) -> dict[str, Any]:
+    return run_script("record_deployment.py", directory, tree)
 
 
 def main(commit: str, real_host_name: str = "") -> None:
@@ -242,7 +251,8 @@ def main(commit: str, real_host_name: str = "") -> None:
     target = archives.HERE / commit[:7]
     target.mkdir(exist_ok=True)
     reports = {}
-    for record in [wals, stopped, killed] + [backup] * (target.name not in archives.BEFORE_SESSIONS):
+    records = [wals, stopped, killed] + [backup] * (target.name not in archives.BEFORE_SESSIONS)
+    for record in records + [deployment] * (trees.built(commit) / "ops/ansible").exists():
         with tempfile.TemporaryDirectory() as directory:
             reports[record.__name__] = record(Path(directory), trees.built(commit))
             forbidden = [directory.encode(), bytes(ROOT)] + [real_host_name.encode()] * (len(real_host_name) > 6)

@@ -17,6 +17,7 @@ from kvorum import errors, results
 from kvorum.sync.pipeline import Pending
 from tests.conftest import slowness
 from tests.releases import listing, probing
+from tests.releases.archives import WITH_PLAYBOOK
 from tests.releases.compatibility import LISTS, PRESENT, broken_python, folders, made_private, recorded, satisfies
 from tests.system.harness.cluster import Cluster
 
@@ -41,13 +42,14 @@ def present(cluster):
         "python": listing.python(listing.public_names()),
         "commands": listing.commands(),
         "protocol": listing.protocol(),
+        "playbook": listing.playbook(),
         "routes": routes,
         "metrics": metrics,
     }
 
 
 def test_every_release_has_its_lists() -> None:
-    assert {"03e358d", "89e0005", "c5716aa", PRESENT} <= set(folders())
+    assert {"03e358d", "89e0005", "c5716aa", "0f06326", PRESENT} <= set(folders())
 
 
 @each_list
@@ -65,6 +67,12 @@ def test_public_name_stays_in_all(monkeypatch) -> None:
 @pytest.mark.parametrize("name", ["commands", "protocol", "routes", "metrics"])
 def test_nothing_recorded_is_missing(present, folder, name) -> None:
     assert sorted(recorded(folder, name) - present[name]) == []
+
+
+@pytest.mark.parametrize("folder", [*WITH_PLAYBOOK, PRESENT])
+def test_nothing_of_the_playbook_is_missing(folder) -> None:
+    assert "variable kvorum_settings" in recorded(folder, "playbook")
+    assert sorted(recorded(folder, "playbook") - listing.playbook()) == []
 
 
 @pytest.mark.parametrize("name", LISTS)

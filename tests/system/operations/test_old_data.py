@@ -15,7 +15,7 @@ from cluster.cli import local, restore, restore_archive
 from cluster.config.node import resolve
 from cluster.runtime.exits import Exit
 from kvorum.wire import Method
-from tests.releases import archives, contents, format_5
+from tests.releases import archives, contents, format_5, trees
 from tests.releases.archives import FIRST, RELEASES, WITH_SESSIONS
 from tests.releases.contents import call
 from tests.system.harness.cluster import Cluster, eventually
@@ -55,7 +55,7 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.sample(*WITH_SESSIONS)
+@pytest.mark.sample(trees.NEWEST[:7])
 @pytest.mark.parametrize("release", RELEASES)
 def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
     with recorded(release, "killed", tmp_path) as cluster, cluster:
