@@ -91,7 +91,7 @@ def test_the_first_error_ends_it(running: Service, channel: grpc.Channel) -> Non
     running.until(lambda a: told_of_end(running))
     assert told(running) == [(edge.BEGUN, 0), (edge.CANCELLED, 5)]
     call = running.answering.later[0]
-    assert running.call(lambda e: e.deliver(record(edge.REPLY, call, b"late"))) in (0, 1)
+    assert running.call(lambda e: e.deliver(record(edge.REPLY, call, b"late"))) == 0
     outgoing.put(None)
 
 

@@ -123,6 +123,9 @@ def test_without_a_file_or_without_space_metrics_are_kept_in_memory(
         metrics.open(path)
         metrics.term.set(3)
         metrics.wal_fsync_seconds.observe(1)
+        assert metrics.path is None
+    assert str(tmp_path) not in Path("/proc/self/maps").read_text()
+    assert RaftMetrics().read(str(tmp_path / "raft")) is None
 
 
 def test_the_boards_of_a_node_name_each_series_once() -> None:
