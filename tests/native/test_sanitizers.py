@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from native.build import BUILDERS
 from tests.native import builds
 
 ROOT = Path(__file__).parents[2]
@@ -20,45 +21,32 @@ BUILDS = {
 }
 
 
-each_level = pytest.mark.parametrize("level", ["O0", pytest.param("O2", marks=pytest.mark.soak)])
-"""With the sanitizers, optimization makes a build several times slower."""
+LEVEL = "-O0"
+"""With the sanitizers, optimization makes a build several times slower, and removes accesses that they would check."""
 
 
 @pytest.mark.long
-@each_level
 @pytest.mark.parametrize("build", BUILDS)
-def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str, level: str) -> None:
+def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
     """The shipped code, with every warning an error: no sanitizer reports anything, and nothing is leaked."""
-    flags = ["-std=gnu11", f"-{level}", "-g1", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
+    flags = ["-std=gnu11", LEVEL, "-g1", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
     sources = ["tests/native/wal_test.c", *SOURCES]
 
     def make(folder: Path) -> None:
         subprocess.run(["gcc", *flags, "-o", folder / "wal_test", *sources, "-pthread"], cwd=ROOT, check=True)
 
-    program = builds.kept(f"sanitized-wal-{build}-{level}", __file__, make) / "wal_test"
+    program = builds.kept(f"sanitized-wal-{build}", __file__, make) / "wal_test"
     environment = os.environ | {"ASAN_OPTIONS": "detect_leaks=1", "TSAN_OPTIONS": "halt_on_error=1"}
     done = subprocess.run([program, tmp_path, "7"], capture_output=True, text=True, env=environment, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, "ok\n", "")
 
 
-EDGE_SUBJECTS = (
-    "",
-    "_calls",
-    "_connections",
-    "_flow",
-    "_gzip",
-    "_hostile",
-    "_http1",
-    "_json",
-    "_listeners",
-    "_memory",
-    "_room",
-    "_tls",
-    "_tracing",
-)
-EDGE_TESTS = [*(f"test_edge{subject}.py" for subject in EDGE_SUBJECTS), "test_relay.py"]
-ZMTP_TESTS = sorted(path.name for path in Path(__file__).parent.glob("test_zmtp*.py"))
-POLLER_TESTS = ["test_poller.py", "test_tls_trust.py", *ZMTP_TESTS]
+SUITES = {
+    "edge": ("edge", ["test_edge*.py", "test_relay.py", "test_tls_trust.py"]),
+    "zmtp": ("poller", ["test_zmtp*.py", "test_poller.py", "test_tls_trust.py"]),
+    "fast path": ("fast_path", ["test_fast_path.py", "test_scanner.py", "test_call_*.py"]),
+}
+"""The extensions that parse network input, and the patterns of their test files."""
 
 
 def runtime(name: str) -> str | None:
@@ -67,25 +55,25 @@ def runtime(name: str) -> str | None:
     return done.stdout.strip() if Path(done.stdout.strip()).is_absolute() else None
 
 
-def sanitized(part: str, level: str) -> Path:
+def sanitized(part: str) -> Path:
     """The file of the extension `part`, built with the sanitizers."""
 
     def make(folder: Path) -> None:
         shutil.copytree(ROOT / "native/src", folder / "native/src")
         for name in ("__init__.py", "build.py"):
             shutil.copy(ROOT / "native" / name, folder / "native")
-        flags = [f"-{level}", "-g1", "-Werror", "-fno-omit-frame-pointer", *BUILDS["memory"]]
+        flags = [LEVEL, "-g1", "-Werror", "-fno-omit-frame-pointer", *BUILDS["memory"]]
         build = f"from native import build; build.FLAGS += {flags}; build.BUILDERS = (build.{part}_ffi,); build.main()"
         # build.FLAGS override $CFLAGS, which only replaces Python's own flags here.
-        environment = os.environ | {"CFLAGS": f"-{level}", "LDFLAGS": "-fsanitize=address,undefined"}
+        environment = os.environ | {"CFLAGS": LEVEL, "LDFLAGS": "-fsanitize=address,undefined"}
         subprocess.run([sys.executable, "-c", build], cwd=folder, env=environment, check=True)
 
-    (module,) = builds.kept(f"sanitized-{part}-{level}", __file__, make).glob("native/*.so")
+    (module,) = builds.kept(f"sanitized-{part}", __file__, make).glob("native/*.so")
     assert all(name in module.read_bytes() for name in (b"__asan_report", b"__ubsan_handle"))
     return module
 
 
-def passes_its_tests(part: str, level: str, tests: list[str], tmp_path: Path) -> None:
+def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     """The extension `part` built with the sanitizers, and these tests once more, in a copy of what they need.
 
     Leaks are looked for by the fuzzer's target: Python has too many of its own.
@@ -105,7 +93,7 @@ def passes_its_tests(part: str, level: str, tests: list[str], tmp_path: Path) ->
     for module in (ROOT / "native").glob("_*.so"):
         if not module.name.startswith(f"_{part}"):
             shutil.copy(module, tmp_path / "native")
-    shutil.copy(sanitized(part, level), tmp_path / "native")
+    shutil.copy(sanitized(part), tmp_path / "native")
     loaded = runtime("libasan.so")
     assert loaded, "gcc has no libasan"
     # Freed memory waits in a quarantine, 256 MiB unless told, which the tests that measure memory would count.
@@ -123,18 +111,14 @@ def passes_its_tests(part: str, level: str, tests: list[str], tmp_path: Path) ->
 
 
 @pytest.mark.long
-@pytest.mark.sample("calls-O0")
-@each_level
-@pytest.mark.parametrize(
-    ("part", "files"),
-    [("edge", EDGE_TESTS[:4]), ("poller", POLLER_TESTS), ("edge", EDGE_TESTS[4:])],
-    ids=["calls", "sockets", "hostile clients"],
-)
-def test_the_sockets_pass_their_tests_under_sanitizers(tmp_path: Path, part: str, files: list[str], level: str) -> None:
-    passes_its_tests(part, level, files, tmp_path)
+@pytest.mark.parametrize("suite", SUITES)
+def test_the_extension_passes_its_tests_under_sanitizers(tmp_path: Path, suite: str) -> None:
+    part, patterns = SUITES[suite]
+    files = [sorted(path.name for path in Path(__file__).parent.glob(pattern)) for pattern in patterns]
+    assert all(files)
+    passes_its_tests(part, [name for names in files for name in names], tmp_path)
 
 
-@pytest.mark.long
-@each_level
-def test_the_fast_path_passes_its_tests_under_sanitizers(tmp_path: Path, level: str) -> None:
-    passes_its_tests("fast_path", level, ["test_fast_path.py", "test_call_meter.py", "test_call_tracker.py"], tmp_path)
+def test_every_extension_is_sanitized() -> None:
+    parts = {"wal", *(part for part, _ in SUITES.values())}
+    assert {builder.__name__ for builder in BUILDERS} == {f"{part}_ffi" for part in parts}
