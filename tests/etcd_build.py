@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import hashlib
 import subprocess
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Literal
+from urllib.parse import quote
 
 from tests.system.realclients import go_programs, installs
 
@@ -28,6 +30,18 @@ COMMON_TESTS = "go.etcd.io/etcd/tests/v3/common"
 def program(name: Literal["etcd", "etcdctl", "etcdutl"]) -> str:
     """The path of one of etcd's programs."""
     return _built(name, ["build", PACKAGES[name]])
+
+
+def programs() -> None:
+    for name in PACKAGES:
+        program(name)
+
+
+def check_once(name: str, inputs: Sequence[str], check: Callable[[], None]) -> None:
+    """Run a check of etcd's own behaviour, unless it has passed in this clone with the same version of etcd and the
+    same content of the files `inputs`."""
+    digest = hashlib.sha256(b"".join(Path(path).read_bytes() for path in (MODULE / "go.mod", *inputs))).hexdigest()
+    installs.kept(f"etcd-3.7/checks/{quote(name, safe='')}", digest, lambda _: check())
 
 
 def common_tests() -> tuple[str, Path]:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests import etcd_build
+from tests.config import etcd_configurations
 from tests.config.etcd_configurations import ROWS, Row, prepare, write_keys
 from tests.conftest import PortBlock, environment, slowness
 
@@ -65,9 +66,13 @@ def serves(program: list[str], row: Row, directory: Path, port: int) -> bool:
 @pytest.mark.parametrize("name", ROWS)
 def test_which_programs_serve(name: str, tmp_path_factory: pytest.TempPathFactory, ports: PortBlock) -> None:
     row, directory = ROWS[name], tmp_path_factory.mktemp("row")  # a short path, for Unix sockets
-    etcd = serves([etcd_build.program("etcd")], row, directory / "etcd", ports.base)
-    kvorum = serves(KVORUM, row, directory / "kvorum", ports.base + 10)
-    assert (etcd, kvorum) == row.serves.value
+    etcd_serves, kvorum_serves = row.serves.value
+
+    def check_etcd() -> None:
+        assert serves([etcd_build.program("etcd")], row, directory / "etcd", ports.base) == etcd_serves
+
+    etcd_build.check_once(f"start {name}", [__file__, etcd_configurations.__file__], check_etcd)
+    assert serves(KVORUM, row, directory / "kvorum", ports.base + 10) == kvorum_serves
     assert "Traceback" not in (directory / "kvorum" / "output").read_text(errors="replace")
 
 

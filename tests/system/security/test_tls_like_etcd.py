@@ -11,6 +11,7 @@ import pytest
 
 from tests import etcd_build
 from tests.conftest import PortBlock
+from tests.native import tls_cases, tls_files
 from tests.native.tls_cases import cases
 from tests.system.harness.cluster import eventually
 
@@ -32,6 +33,11 @@ def responds(connection: http.client.HTTPConnection) -> bool:
 
 @pytest.mark.parametrize("name", cases())
 def test_etcds_verdict(name: str, tmp_path: Path, ports: PortBlock) -> None:
+    inputs = [__file__, tls_cases.__file__, tls_files.__file__]
+    etcd_build.check_once(f"tls {name}", inputs, lambda: check_verdict(name, tmp_path, ports))
+
+
+def check_verdict(name: str, tmp_path: Path, ports: PortBlock) -> None:
     case = cases()[name]
     fields = case.write(tmp_path)
     client, peer, metrics = (f"127.0.0.1:{ports.base + offset}" for offset in range(3))
