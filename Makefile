@@ -10,8 +10,8 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak bench lock proto docs wheel deb deploy clean
-.PHONY: quick-build available-bindings collect test-tools lint-python lint-ansible
+.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs wheel deb deploy clean
+.PHONY: quick-build available-bindings collect test-tools soak-tools lint-python lint-ansible
 
 help:
 	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
@@ -19,8 +19,9 @@ help:
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make check   lint, types, and the tests that start no cluster"
-	@echo "make test    lint, types and the tests: about 14 minutes on two cores, after the builds"
-	@echo "make soak    the long tests; SOAK_MINUTES=10 is the length of those that could go on for ever"
+	@echo "make test    lint, types and the regular tests"
+	@echo "make soak    the long tests, in the parts that have not passed on this commit; PART=... selects, AGAIN=yes repeats"
+	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
 	@echo "make deb     a Debian package for servers, into build/packages/"
@@ -54,7 +55,7 @@ down: dashboards-down
 	@if [ -x $(PYTHON) ]; then $(PYTHON) ops/up.py down; else echo "nothing is installed, so nothing runs"; fi
 
 check: lint
-	$(PYTEST) --ignore=tests/system -m "not soak and not long"
+	$(PYTEST) --ignore=tests/system -m "not soak and not fuzz and not long"
 
 # These tools come first, because only one apt-get can run at a time.
 test: binding-tools
@@ -90,13 +91,20 @@ binding-tools:
 bindings: binding-tools
 	@ops/bindings.sh
 
-soak: export TEST_KVORUM_SEGMENT_BYTES =
-soak: bindings
-	@ops/develop.sh test
+soak fuzz: export TEST_KVORUM_SEGMENT_BYTES =
+
+# The names are checked before the builds, which take minutes.
+soak: test-tools
+	@$(PYTHON) -m tests.soak --check "$$PART"
+	@$(MAKE) --no-print-directory soak-tools
+	@$(PYTHON) -m tests.soak $(if $(filter-out no false 0,$(AGAIN)),--again) "$$PART"
+
+fuzz: soak-tools
+	@status=0; $(PYTEST) -m "fuzz and not alone" || status=1; $(PYTHON) -m pytest -m "fuzz and alone" && exit $$status
+
+soak-tools: bindings test-tools
 	@ops/develop.sh soak
 	@$(PYTHON) -m native.compile
-	$(PYTHON) -m pytest -m alone
-	$(PYTEST) -m "soak and not alone"
 
 bench: binding-tools
 	@ops/develop.sh test

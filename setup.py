@@ -86,6 +86,7 @@ EXTRAS = {
         "hypothesis>=6.100",
         "packaging>=24",
         "pytest>=8.2",
+        "pytest-timeout>=2.3",
         "pytest-xdist>=3.6",
         "ruff>=0.17,<0.18",  # a newer linter may have new complaints about the same code
         "sortedcontainers>=2.4",

@@ -13,13 +13,11 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import NamedTuple
 
-import pytest
-
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.relay import Relay
 from tests.bindings.test_recipes import await_queue
-from tests.soak_time import new_seeds
+from tests.seeds import fixed_or_new
 
 TTL = 2
 STATES = ("held", "cancelled", "timed out", "abandoned", "lost in an outage", "released in an outage", "slow link")
@@ -180,8 +178,8 @@ def test_the_checker_finds_two_holders():
     assert overlaps([first, second, Belief(1, 1.15, 1.2, "a")])
 
 
-@pytest.mark.soak
-def test_new_seeds(connect, cluster, prefix):
-    for seed, _ in zip(new_seeds(), range(20), strict=False):
+@fixed_or_new(range(100, 104))
+def test_further_seeds(connect, cluster, prefix, seeds):
+    for seed in seeds():
         print(f"seed {seed}")
         check_program(connect, cluster, prefix + b"%d/" % seed, seed)

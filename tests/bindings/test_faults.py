@@ -22,7 +22,7 @@ from tests.bindings.test_random_programs import check_against_model
 from tests.bindings.test_recipes import await_queue
 from tests.bindings.workload import Worker, Workload
 from tests.releases import trees
-from tests.soak_time import new_seeds
+from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.network import Network, PartitionedCluster
 
@@ -178,10 +178,10 @@ def test_without_exactly_once_a_write_in_doubt_is_ambiguous(cluster: Cluster, co
     assert [client("get", key=prefix)["pairs"][0]["version"] for client in clients] == [len(clients)] * len(clients)
 
 
-@pytest.mark.soak
-def test_random_faults(cluster: Cluster, connect: Connect, prefix: bytes) -> None:
+@fixed_or_new(range(3))
+def test_random_faults(cluster: Cluster, connect: Connect, prefix: bytes, seeds) -> None:
     faults = [kill, kill_after_commit, partition] if isinstance(cluster, PartitionedCluster) else [kill]
-    for seed, _ in zip(new_seeds(), range(10), strict=False):
+    for seed in seeds():
         print(f"seed {seed}")
         random = Random(seed)
         with Workload(cluster, connect, prefix + b"%d/" % seed, seed) as workload:

@@ -14,7 +14,7 @@ from tests.bindings.messages import OPERANDS, command_of, response_of
 from tests.bindings.programs import LANGUAGES
 from tests.checkers import model
 from tests.checkers.history import wrote
-from tests.soak_time import new_seeds
+from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import Cluster
 
 STEPS = 150
@@ -143,10 +143,11 @@ def test_all_bindings_give_the_same_results_and_errors(connect: Connect, cluster
     assert len({result for result in results if isinstance(result, tuple)}) >= 3, "too few kinds of errors"
 
 
-@pytest.mark.soak
-def test_new_seeds(connect: Connect, cluster: Cluster, prefix: bytes) -> None:
+@fixed_or_new(range(100, 110))
+def test_further_seeds(connect: Connect, cluster: Cluster, prefix: bytes, seeds) -> None:
     clients = [connect(language, cluster.endpoints) for language in LANGUAGES]
-    for seed, _ in zip(new_seeds(), range(50), strict=False):
+    for seed in seeds():
+        print(f"seed {seed}")
         for client in clients:
             check_against_model(client, prefix, seed)
         check_against_each_other(clients, prefix, seed)

@@ -1,4 +1,4 @@
-"""The fuzzer's own test: it finds what it is there to find. The long run belongs to `make soak`."""
+"""The fuzzer's own test: it finds what it is there to find. The long run belongs to `make fuzz`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from native.build import C_FILES, INCLUDE_DIRS
-from tests.soak_time import SOAK_SECONDS
+from tests.seeds import FUZZ_SECONDS, open_ended
 
 from . import fuzz
 
@@ -117,11 +117,11 @@ def test_the_target_reads_every_seed_and_notices_a_reader_that_errs(
     assert told in erring.stderr
 
 
-@pytest.mark.soak
+@open_ended
 @pytest.mark.parametrize("target", fuzz.TARGETS)
 def test_fuzzing_finds_nothing(target: str, record_property: Callable[[str, object], None]) -> None:
     """WAL records, batches, and the bytes of clients. The targets share one core's time."""
-    seconds = str(int(SOAK_SECONDS / len(fuzz.TARGETS)))
+    seconds = str(max(int(FUZZ_SECONDS / len(fuzz.TARGETS)), 1))
     command = [sys.executable, "-m", "tests.native.fuzz", target, "--seconds", seconds]
     done = subprocess.run(command, cwd=ROOT, stderr=subprocess.PIPE, text=True, check=False)
     print(done.stderr)

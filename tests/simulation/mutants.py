@@ -125,13 +125,6 @@ def _busy_leases(plan: Plan) -> None:
     plan.fault_plan = FaultPlan(3 * SECOND, {"transfer": 2, "depose": 2, "kill": 1}, at_election=0.0)
 
 
-def _slow_lessors(plan: Plan) -> None:
-    """Many lease requests, and slow disks."""
-    _busy_leases(plan)
-    plan.lease_habits.think_max = 100 * MILLISECOND
-    plan.fault_plan = FaultPlan(SECOND, {"slow_disk": 1}, at_election=0.0)
-
-
 def _lasting_leases(plan: Plan) -> None:
     """Leases are renewed during the whole run, under many leaders."""
     _busy_leases(plan)

@@ -26,6 +26,7 @@ from kvorum.wire import Kind, Method
 from tests.checkers.history import Operation
 from tests.checkers.linearizability import Undecided, check_linearizable
 from tests.checkers.replay import check_replay
+from tests.seeds import FIRST_NEW_SEED
 from tests.simulation.admin import Admin
 from tests.simulation.broadcast_watchers import BroadcastWatcher
 from tests.simulation.clients import MAINTENANCE, Client, Hub
@@ -45,7 +46,6 @@ from tests.simulation.session_clients import HOLD_MAX, NAP_MAX, SessionClient, S
 from tests.simulation.store_checks import unfinished
 from tests.simulation.stream_watchers import StreamWatcher
 from tests.simulation.world import MILLISECOND, SECOND, World
-from tests.soak_time import FIRST_NEW_SEED
 
 SECONDS = 30
 """The default simulated time with faults."""

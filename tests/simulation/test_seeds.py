@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from storage.state import journal
+from tests.seeds import FIRST_NEW_SEED, new_seeds, open_ended
 from tests.simulation.__main__ import attempt, main, replay_command
 from tests.simulation.faults import Faults
 from tests.simulation.plan import Focus
 from tests.simulation.run import Report, Run
-from tests.soak_time import FIRST_NEW_SEED, new_seeds
 
 FIRST = (121, 110, 155, 230, 210, 221, 200, 115, 240, 235, 201, 127, 133, 138, 124, 106, 166, 176, 359, 119)
 """Seeds that together reach all rare states. They run first. An outdated entry only makes the test slower."""
@@ -187,8 +187,10 @@ def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focu
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("first", SEEDS[::10])
-def test_all_fixed_seeds_keep_the_promises(first: int) -> None:
+@pytest.mark.parametrize("first", [199, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + 60, 10)])
+def test_further_fixed_seeds_keep_the_promises(first: int) -> None:
+    """In seed 199, the majority needs a snapshot while no store is intact. From FIRST_NEW_SEED on, the stores also
+    record the clocks' steps back."""
     for seed in range(first, first + 10):
         keeps_its_promises(seed)
 
@@ -240,7 +242,7 @@ def test_a_failing_seed_prints_the_command_that_repeats_it(capsys: pytest.Captur
     assert "is LEADER in term" in trace
 
 
-@pytest.mark.soak
+@open_ended
 @pytest.mark.parametrize("core", range(2))
 def test_new_seeds_keep_them_too(core: int, record_property: Callable[[str, object], None]) -> None:
     """Each is half a minute of a cluster with faults."""

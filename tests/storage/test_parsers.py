@@ -21,7 +21,7 @@ from storage.protobuf import field
 from storage.state import auth, methods, normalizer
 from storage.state.normalizer import normalize
 from storage.state.requests import Limits
-from tests.soak_time import SOAK_SECONDS
+from tests.seeds import FUZZ_SECONDS, open_ended
 from tests.storage.encodings import WAYS, Encoder, padded
 from tests.storage.parser_trial import (
     IN_LOG,
@@ -214,11 +214,11 @@ def test_a_password_hash_does_not_depend_on_the_version_of_python(monkeypatch: p
         store.write(pb.AuthUserAddRequest(name="bob", hashedPassword="ø"))
 
 
-@pytest.mark.soak
+@open_ended
 def test_coverage_guided_fuzzing_finds_no_disagreement(record_property) -> None:
     if importlib.util.find_spec("atheris") is None:
         pytest.skip("atheris has no build for this processor or Python")
-    command = [sys.executable, "-m", "tests.storage.fuzz_parsers", f"-max_total_time={max(int(SOAK_SECONDS), 1)}"]
+    command = [sys.executable, "-m", "tests.storage.fuzz_parsers", f"-max_total_time={max(int(FUZZ_SECONDS), 1)}"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
     executed = int(re.search(r"number_of_executed_units: (\d+)", done.stderr)[1])

@@ -20,7 +20,8 @@ from pathlib import Path
 
 from tests import skips
 from tests.conftest import slowness
-from tests.releases.trees import NEWEST
+from tests.releases.trees import PACKAGED
+from tests.soak import results
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.network import Network
 from tests.system.realclients.installs import kept
@@ -54,7 +55,7 @@ exec env -i container=test PATH="$PATH" /lib/systemd/systemd
 """
 
 
-def _debian() -> Path:
+def debian() -> Path:
     """The files of a machine that has never booted."""
     if os.geteuid() != 0:
         skips.lacking("root")
@@ -72,24 +73,32 @@ def built_package() -> Path:
     """The Debian package of this clone, with the wheels beside it. $KVORUM_TEST_DEB names one that is built already."""
     if prebuilt := os.environ.get("KVORUM_TEST_DEB"):
         return Path(prebuilt).resolve(strict=True)
-    subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
-    (found,) = (ROOT / "build/packages").glob("*.deb")
+
+    def build(home: Path) -> None:
+        subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
+        shutil.rmtree(home / "packages", ignore_errors=True)
+        shutil.copytree(ROOT / "build/packages", home / "packages")
+
+    (found,) = kept("tested-package", results.version(ROOT), build).glob("packages/*.deb")
     return found
 
 
-def released_package() -> Path:
-    """The Debian package of the newest release, which is built once. $KVORUM_TEST_OLD_DEB names one instead."""
-    if prebuilt := os.environ.get("KVORUM_TEST_OLD_DEB"):
-        return Path(prebuilt).resolve(strict=True)
+def released_package(commit: str) -> Path:
+    """The Debian package of a release, which is built once."""
 
     def build(home: Path) -> None:
         shutil.rmtree(home / "tree", ignore_errors=True)
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
-        subprocess.run(["git", "checkout", "--quiet", NEWEST], cwd=home / "tree", check=True)
+        subprocess.run(["git", "checkout", "--quiet", commit], cwd=home / "tree", check=True)
         subprocess.run(["make", "deb"], cwd=home / "tree", env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
 
-    (found,) = kept("released-package", NEWEST, build).glob("tree/build/packages/*.deb")
+    (found,) = kept(f"released-packages/{commit[:7]}", commit, build).glob("tree/build/packages/*.deb")
     return found
+
+
+def released_packages() -> None:
+    for commit in PACKAGED:
+        released_package(commit)
 
 
 class Machine:
@@ -101,7 +110,7 @@ class Machine:
 
     def power_on(self) -> None:
         """Boot the machine. Its services may still be starting when this returns."""
-        environment = {"PATH": PATH, "own": str(self._disk), "base": str(_debian()), "name": self.name}
+        environment = {"PATH": PATH, "own": str(self._disk), "base": str(debian()), "name": self.name}
         self._cgroup.mkdir()
         enter = ["sh", "-c", f'echo $$ > "{self._cgroup}/cgroup.procs" && exec "$@"', "sh"]
         spaces = ["unshare", "--mount", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "--kill-child"]

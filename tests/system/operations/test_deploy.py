@@ -11,6 +11,7 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing, reading
+from tests.releases.trees import BEFORE_FORMAT_6
 from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, offer_prometheus, writing
 from tests.system.harness.machines import booted, built_package, released_package
@@ -198,6 +199,7 @@ def replaces_a_disk(operator):
     operator.check_healthy()
 
 
+@pytest.mark.timeout(1800)
 def test_the_life_of_a_cluster(tmp_path):
     with booted(5) as machines:
         operator = Operator(machines, tmp_path, built_package())
@@ -317,9 +319,9 @@ def grows(operator):
     operator.members[3].run("grep -x 'max-txn-ops = 200' /etc/kvorum/kvorum.toml; ls /etc/kvorum/clients/ada.key")
 
 
-def test_the_takeover_of_a_cluster_of_the_last_release(tmp_path):
+def test_the_takeover_of_a_cluster_that_was_set_up_by_hand(tmp_path):
     with booted(4) as machines:
         operator = Operator(machines, tmp_path, built_package())
-        with writing(set_up_by_hand(operator, released_package())):
+        with writing(set_up_by_hand(operator, released_package(BEFORE_FORMAT_6))):
             takes_over_and_upgrades(operator)
             grows(operator)

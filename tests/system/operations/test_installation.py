@@ -159,4 +159,12 @@ def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     run(commands / "pip", "install", clone, *tools, *lowest)
     check_node(commands)
     run(commands / "python", "-m", "native.build", cwd=clone, CFLAGS="-O0")
-    run(commands / "python", "-m", "pytest", "-m", "not soak and not long", *USERS_OF_DEPENDENCIES, cwd=clone)
+    run(
+        commands / "python",
+        "-m",
+        "pytest",
+        "-m",
+        "not soak and not fuzz and not long",
+        *USERS_OF_DEPENDENCIES,
+        cwd=clone,
+    )

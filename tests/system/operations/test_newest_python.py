@@ -89,7 +89,7 @@ with kvorum.client(sys.argv[1]) as client:
 def test_a_sample_of_the_tests_passes(installation: Installation, request: pytest.FixtureRequest) -> None:
     """A deprecation in kvorum's own code is an error: it is what the next version of Python will break."""
     own_code = r"error::DeprecationWarning:(kvorum|cluster|storage|native)\b"
-    command = [installation.bin / "python", "-m", "pytest", "-m", "not soak and not long"]
+    command = [installation.bin / "python", "-m", "pytest", "-m", "not soak and not fuzz and not long"]
     command += ["-o", f"filterwarnings={own_code}"]
     passed = 0
     for arguments in (SAMPLE, ["-p", "tests.compiled", *COMPILED_SAMPLE]):

@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import kvorum
+from tests.releases.trees import NEWEST, PACKAGED
 from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted, built_package, released_package
 
@@ -16,11 +18,11 @@ CONFIG, UPGRADE = "/etc/kvorum/kvorum.toml", "dpkg -i /var/tmp/kvorum.deb"
 SEEN_VERSION = "grep ^__version__ /proc/$(systemctl show -P MainPID kvorum)/root/opt/kvorum/lib/*/*/kvorum/__init__.py"
 
 
-def set_up(machines):
-    """Members of 0.2.0, whose native ports are on loopback, as by default."""
+def set_up(machines, release):
+    """Members of a release, whose native ports are on loopback, as by default."""
     members = ",".join(f"{one.name}=http://{one.address}:2380" for one in machines)
     for one in machines:
-        one.copy(released_package(), "/var/tmp/old.deb")
+        one.copy(released_package(release), "/var/tmp/old.deb")
         one.run("dpkg -i /var/tmp/old.deb; rm /var/tmp/old.deb")
         own = f'name = "{one.name}"\nlisten-peer-urls = "http://{one.address}:2380"\n'
         one.write(CONFIG, f'{own}initial-cluster = "{members}"\n')
@@ -38,9 +40,10 @@ def refused(machine, command, reason):
     return done.returncode
 
 
-def test_a_cluster_keeps_its_quorum():
+@pytest.mark.parametrize("release", PACKAGED, ids=PACKAGED.get)
+def test_a_cluster_keeps_its_quorum(release):
     with booted(3) as machines:
-        set_up(machines)
+        set_up(machines, release)
         first, second, third = machines
         first.run("kvorumctl put k v; kvorumctl user add root:secret; kvorumctl auth enable")
         settings, node = first.run(f"cat {CONFIG}"), first.pid("kvorum")
@@ -48,14 +51,14 @@ def test_a_cluster_keeps_its_quorum():
         third.run("systemctl stop kvorum")
         refused(first, UPGRADE, "the member was not restarted")
         assert first.pid("kvorum") == node
-        assert "0.2.0" in first.run(SEEN_VERSION), "it keeps its own files"
+        assert PACKAGED[release] in first.run(SEEN_VERSION), "it keeps its own files"
         first.run("test -e /run/kvorum/restart-needed; kvorumctl --user root:secret put k w")
         third.run(UPGRADE)
         assert third.state("kvorum") == "inactive", "a member that was stopped stays so"
         assert "down already" in third.run("kvorum can-stop")
         third.run("systemctl start kvorum")
         first.run("dpkg --configure -a; test ! -e /run/kvorum/restart-needed; test ! -e /opt/kvorum.previous")
-        assert "0.2.0" not in first.run(SEEN_VERSION)
+        assert kvorum.__version__ in first.run(SEEN_VERSION)
         assert first.run(f"cat {CONFIG}") == settings
         assert "can stop" in second.run(UPGRADE)
 
@@ -70,7 +73,7 @@ def test_a_cluster_keeps_its_quorum():
 
 def test_a_single_member_and_its_failures():
     with booted(1) as (machine,):
-        set_up([machine])
+        set_up([machine], NEWEST)
         machine.run("kvorumctl put k v")
         settings, node = machine.run(f"cat {CONFIG}"), machine.pid("kvorum")
 
@@ -81,7 +84,7 @@ def test_a_single_member_and_its_failures():
         refused(machine, UPGRADE, "refuses its settings")
         refused(machine, "KVORUM_RESTART=never dpkg --configure -a", "must be no or force")
         assert machine.pid("kvorum") == node
-        assert "0.2.0" in machine.run(SEEN_VERSION), "also after a second upgrade"
+        assert PACKAGED[NEWEST] in machine.run(SEEN_VERSION), "also after a second upgrade"
 
         machine.write(CONFIG, settings)
         machine.write("/etc/systemd/system/kvorum.service.d/a.conf", "[Service]\nEnvironment=KVORUM_NONSENSE=1\n")

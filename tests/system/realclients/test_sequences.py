@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from tests.soak_time import new_seeds
+from tests.seeds import new_seeds, open_ended
 from tests.storage.comparable import tamed_for_all
 from tests.storage.requests_at_random import LEASES, Dice
 from tests.system.realclients.calls import Members, WatchStream, events_of
@@ -261,6 +261,6 @@ def test_a_compaction_right_after_a_watch_of_the_past_without_events(tmp_path: P
             both.compare()
 
 
-@pytest.mark.soak
+@open_ended
 def test_new_sequences(tmp_path: Path, record_property: Callable[[str, object], None]) -> None:
     record_property("requests", play_all(chosen(new_seeds()), [tmp_path / str(i) for i in range(PAIRS)]))

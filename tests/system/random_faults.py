@@ -1,12 +1,12 @@
-"""`python -m tests.system.soak --minutes N`: a long test of real clusters with clients, watchers and random faults.
+"""`python -m tests.system.random_faults --seed N`: a real cluster with clients, watchers and random faults.
 
     round:  clients write, watchers watch │ faults, one after the other, some at once │ quiet │ check everything
 
 A round takes half a minute and combines the faults of test_kill, test_failpoints and test_watch: processes are killed
 and paused, alone and together, all processes are killed at once, nodes are stopped cleanly, leadership is moved,
-failpoints are hit. Clusters have one, three or five nodes and live for a few rounds. In between there are clusters with
+failpoints are hit. Clusters have one, three or five nodes and live for a few rounds. One more shape of cluster has
 many watchers and a network that can be cut (many_watchers.py). After an error the program prints the faults before it
-and exits with 1. The same seed gives the same faults, but not at the same moments.
+and fails. The same seed gives the same faults, but not at the same moments.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ CHILDREN = ("raft", "apply", "watch")
 ROUND_SECONDS = 25.0
 ROUNDS = 5
 """How many rounds a cluster lives."""
+SHAPES = {"1 member": 1, "3 members": 3, "5 members": 5, "many watchers": None}
 RSS_BYTES_MAX = 384 << 20
 
 
@@ -139,55 +140,51 @@ class Round:
         return ""
 
 
-class Soak:
-    """The whole run for a seed. `report` gets a line for each round."""
+class RandomFaults:
+    """The run for a seed. It prints a line for each round."""
 
-    def __init__(self, seed: int, report: Callable[[str], None] = print) -> None:
-        self.seed, self.report = seed, report
-        self.calls = self.events = self.rounds = self.clusters = 0
+    def __init__(self, seed: int) -> None:
+        self.seed = seed
+        self.calls = self.events = self.rounds = 0
         self.faults: Counter[str] = Counter()
 
-    def run(self, minutes: float) -> None:
-        """Run for some minutes. Raises the first error, after a report of the faults before it."""
-        until = time.monotonic() + 60 * minutes
-        while time.monotonic() < until:
-            nodes = (3, 0, 1, 3, 0, 5)[self.clusters % 6]
-            self.clusters += 1
-            with tempfile.TemporaryDirectory(prefix="kvorum.soak-") as directory:
-                if nodes:
-                    with FailpointCluster(Path(directory) / "cluster", nodes=nodes, settings=SETTINGS) as cluster:
-                        self._cluster(cluster, until)
-                else:
-                    self._many_watchers(Path(directory) / "cluster", until)
+    @staticmethod
+    def shape_of(seed: int) -> str:
+        return list(SHAPES)[seed % len(SHAPES)]
 
-    def _many_watchers(self, directory: Path, until: float) -> None:
+    def cluster(self, shape: str, rounds: int = ROUNDS) -> None:
+        """Raises the first error, after a report of the faults before it."""
+        with tempfile.TemporaryDirectory(prefix="kvorum.faults-") as directory:
+            if nodes := SHAPES[shape]:
+                with FailpointCluster(Path(directory) / "cluster", nodes=nodes, settings=SETTINGS) as cluster:
+                    self._cluster(cluster, rounds)
+            else:
+                self._many_watchers(Path(directory) / "cluster", rounds)
+
+    def _many_watchers(self, directory: Path, rounds: int) -> None:
         try:
             made: Cluster = PartitionedCluster(directory, Network(3), settings=MANY_WATCHERS)
         except NoNamespaces as reason:
-            self.report(f"no partitions: {reason}")
+            print(f"no partitions: {reason}")
             made = Cluster(directory, settings=MANY_WATCHERS)
         with made as cluster:
             judge = Judge(cluster)
-            for _ in range(ROUNDS):
-                if time.monotonic() > until:
-                    return
+            for _ in range(rounds):
                 self.rounds += 1
                 summary = run_with_faults(cluster, judge, name=f"{self.seed}.{self.rounds}", seconds=40.0)
-                self.report(f"round {self.rounds}: {summary}")
+                print(f"round {self.rounds}: {summary}")
 
-    def _cluster(self, cluster: FailpointCluster, until: float) -> None:
+    def _cluster(self, cluster: FailpointCluster, rounds: int) -> None:
         judge = Judge(cluster)
         biggest: Counter[str] = Counter()
-        for _ in range(ROUNDS):
-            if time.monotonic() > until:
-                return
+        for _ in range(rounds):
             self.rounds += 1
             self._round(cluster, judge)
             for node in range(len(cluster.places)):
                 for name, pid in cluster.pids(node).items():
                     biggest[name] = max(biggest[name], rss_bytes(pid) if pid else 0)
             sizes = ", ".join(f"{name} {size >> 20}" for name, size in biggest.items())
-            self.report(
+            print(
                 f"round {self.rounds}: {len(cluster.places)} nodes, {self.calls} calls, {self.events} events, "
                 f"{sum(self.faults.values())} faults so far; MiB: {sizes}"
             )
@@ -215,7 +212,7 @@ class Soak:
             for node in range(len(cluster.places)):
                 assert "Traceback" not in cluster.log(node)
         except BaseException:
-            self.report(
+            print(
                 f"round {name}, {len(cluster.places)} nodes, failed after these faults:\n  " + "\n  ".join(round.done)
             )
             raise
@@ -232,21 +229,14 @@ class Soak:
         assert watcher.received()[: len(expected)] == expected, "a watcher received other events"
 
 
-def main(argv: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.system.soak", description=(__doc__ or "").split("\n")[0])
-    parser.add_argument("--minutes", type=float, default=10.0, help="how long (%(default)g)")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 20), help="chooses the faults")
+def main(argv: Sequence[str]) -> None:
+    parser = argparse.ArgumentParser(prog="python -m tests.system.random_faults", description=__doc__.split("\n")[0])
+    parser.add_argument("--seed", type=int, required=True, help="chooses the faults, and the shape unless it is given")
+    parser.add_argument("--shape", choices=SHAPES)
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
     options = parser.parse_args(argv)
-    soak = Soak(options.seed, lambda line: print(line, flush=True))
-    print(f"seed {options.seed}", flush=True)
-    try:
-        soak.run(options.minutes)
-    except Exception as error:
-        print(f"{type(error).__name__}: {error}")
-        return 1
-    print(f"{soak.rounds} rounds, {soak.clusters} clusters, {soak.calls} calls, {soak.events} events, {soak.faults}")
-    return 0
+    RandomFaults(options.seed).cluster(options.shape or RandomFaults.shape_of(options.seed), options.rounds)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main(sys.argv[1:])

@@ -1,0 +1,46 @@
+"""The parts of `make soak`. A test file belongs to the part that lists its longest prefix, so none is left out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Part(NamedTuple):
+    """`prefixes` are paths below tests/. `builds` are functions, as "module:name", that run before the tests and keep
+    their results in build/. A test would call them too, but their minutes would count against its timeout."""
+
+    name: str
+    prefixes: tuple[str, ...]
+    builds: tuple[str, ...] = ()
+
+
+ETCD = "tests.etcd_build:programs"
+PACKAGES = tuple(f"tests.system.harness.machines:{name}" for name in ("debian", "built_package", "released_packages"))
+
+PARTS = (
+    Part("units", ("",), ("tests.backup.seaweed:program",)),
+    Part("simulation", ("simulation/",)),
+    Part("clients", ("bindings/", "client/", "system/client/")),
+    Part("api", ("system/api/", "system/security/"), (ETCD,)),
+    Part("faults", ("system/faults/",)),
+    Part("members", ("system/members/",)),
+    Part("operations", ("system/",), (ETCD, "tests.backup.seaweed:program")),
+    Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards")),
+    Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
+    Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests")),
+    Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python")),
+    Part(
+        "hosts",
+        tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
+        PACKAGES,
+    ),
+)
+
+
+def files_of(part: Part, parts: Sequence[Part], root: Path) -> list[str]:
+    """Its test files, relative to `root`."""
+    owners = {f"tests/{prefix}": one for one in parts for prefix in one.prefixes}
+    files = sorted(path.relative_to(root).as_posix() for path in root.glob("tests/**/test_*.py"))
+    return [file for file in files if owners[max(filter(file.startswith, owners), key=len)] == part]

@@ -1,0 +1,127 @@
+"""Runs parts one after the other: their builds, their tests in parallel, and then those marked `alone` in series.
+
+No failure stops another step. A part's old result is removed before it starts and the new one is written at its end, so
+an interrupted part has not passed. A part with a skipped test is incomplete, and has not passed either.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from tests.soak import results
+from tests.soak.parts import Part, files_of
+from tests.soak.results import Result
+
+PYTEST = [sys.executable, "-m", "pytest"]
+STAGES = {
+    "parallel": ["-m", "soak and not alone", "-n", "auto", "--dist", "loadgroup", "--no-loadscope-reorder"],
+    "alone": ["-m", "soak and alone"],
+}
+BUILD = """
+import pkgutil, sys, pytest
+try:
+    pkgutil.resolve_name(sys.argv[1])()
+except pytest.skip.Exception as reason:  # the tests that need it are skipped, and say why
+    print(reason)
+"""
+STEP_SECONDS_MAX = 3600.0
+"""For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""
+CLEAN_UP_SECONDS = 30.0
+
+
+class Runner:
+    def __init__(self, root: Path, parts: Sequence[Part]) -> None:
+        self._root, self._parts = root, parts
+        self._version = results.version(root)
+        self.folder = root / "build" / "soak" / self._version
+        self.folder.mkdir(parents=True, exist_ok=True)
+
+    def run(self, chosen: Sequence[Part], *, again: bool = False) -> bool:
+        """Run the chosen parts that have not passed, and print the table of all. Returns whether they have passed."""
+        try:
+            for part in chosen:
+                if self._has_passed(part) and not again:
+                    print(f"{part.name}: has passed on {self._version}; AGAIN=yes repeats it", flush=True)
+                else:
+                    self._run_part(part)
+        finally:
+            table = results.table({part.name: results.load(self._file(part, ".json")) for part in self._parts})
+            (self.folder / "table.txt").write_text(f"{table}\n")
+            print(f"\nThe logs are in {self.folder.relative_to(self._root)}/.\n{table}", flush=True)
+        return all(map(self._has_passed, chosen))
+
+    def _file(self, part: Part, suffix: str) -> Path:
+        return self.folder / f"{part.name}{suffix}"
+
+    def _has_passed(self, part: Part) -> bool:
+        result = results.load(self._file(part, ".json"))
+        return result is not None and result.verdict == "passed"
+
+    def _run_part(self, part: Part) -> None:
+        for old in self.folder.glob(f"{part.name}.*"):
+            old.unlink()
+        log, result, began = self._file(part, ".log"), Result(), time.monotonic()
+        print(f"{part.name}: running; its output goes to {log.relative_to(self._root)}", flush=True)
+        for build in part.builds:
+            if code := self._execute([sys.executable, "-c", BUILD, build], log):
+                result.errors.append(f"the build {build} {_ending(code)}")
+        result.build_seconds = time.monotonic() - began
+        files = files_of(part, self._parts, self._root)
+        for stage, options in STAGES.items() if files else ():
+            junit, failures = self._file(part, f".{stage}.xml"), len(result.failed)
+            command = [*PYTEST, *options, "--continue-on-collection-errors", f"--junitxml={junit}", *files]
+            code = self._execute(command, log)
+            if junit.exists():
+                result.add_report(junit)
+            explained = code == pytest.ExitCode.TESTS_FAILED and len(result.failed) > failures
+            if code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not explained:
+                result.errors.append(f"pytest ({stage}) {_ending(code)}")
+        result.test_seconds = time.monotonic() - began - result.build_seconds
+        if not (result.passed or result.failed or result.skipped):
+            result.errors.append("no test has run")
+        if not self._version.startswith("unversioned") and results.version(self._root) != self._version:
+            result.errors.append("the sources have changed during the run")
+        result.save(self._file(part, ".json"))
+        print(f"{part.name}: {result.verdict} after {results.clock(time.monotonic() - began)}", flush=True)
+
+    def _execute(self, command: list[str], log: Path) -> int:
+        """Returns the exit code, or -SIGALRM after STEP_SECONDS_MAX. Leaves nothing of its process group running."""
+        environment = os.environ | {"PYTHONUNBUFFERED": "1", "PYTEST_ADDOPTS": ""}  # an option could deselect tests
+        with log.open("ab") as output:
+            process = subprocess.Popen(
+                command,
+                cwd=self._root,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
+        try:
+            return process.wait(STEP_SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            return -signal.SIGALRM
+        finally:
+            try:
+                with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
+                    os.killpg(process.pid, signal.SIGINT)  # fixtures remove their mounts and namespaces
+                    process.wait(CLEAN_UP_SECONDS)
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+
+
+def _ending(code: int) -> str:
+    if code == -signal.SIGALRM:
+        return f"was stopped after {results.clock(STEP_SECONDS_MAX)}"
+    return f"has ended with exit code {code}"
