@@ -216,7 +216,7 @@ class Client:
             if op is None:
                 continue
             op.returned = self.world.now
-            assert record.kind == Kind.REPLY, record
+            assert record.kind == Kind.REPLY, f"a call got another record than a reply: {record}"
             if record.status:
                 op.error = errors.from_wire(record.status, record.payload.decode())
             else:

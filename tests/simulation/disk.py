@@ -137,7 +137,8 @@ class Disk:
         return None if self.full else self.peer_logs.setdefault(peer, log_id)
 
     def release(self, index: int) -> None:
-        assert index <= self.synced.last_index, (index, self.synced.last_index)
+        last = self.synced.last_index
+        assert index <= last, f"the log is released up to {index}, but ends at {last} on disk"
         self.released = max(self.released, index)
         self._give_back()
 

@@ -1,4 +1,4 @@
-"""The simulator must find each known bug within the mutant's number of seeds."""
+"""The simulator must find each known bug with the check that the mutant names."""
 
 from __future__ import annotations
 
@@ -12,26 +12,6 @@ from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_
 from tests.simulation.__main__ import attempt
 from tests.simulation.mutants import MUTANTS, Mutant
 
-_CANNOT_RUN = ("AttributeError", "NameError", "TypeError", "ImportError")
-"""Errors of a mutant that no longer fits the code that it overrides."""
-
-
-KNOWN = {
-    "DropsTheIndexOfAnEarlierLease": 3,
-    "FeedsAnySession": 16,
-    "FoundsWithoutListening": 1,
-    "InstallsBeforeTheLogBeginsThere": 27,
-    "PassesOnLateReplies": 3,
-    "ReadsBeforeItsFirstCommit": 1,
-    "RepairsOnlyUnderALeader": 3,
-    "SkipsTheLogCheck": 3,
-    "StaysAlone": 4,
-    "TakesAnyCompletion": 1,
-    "TakesEveryAnswerToItsAttach": 5,
-    "TakesEveryNoForFinal": 12,
-    "WaitsForLearners": 3,
-}
-"""Seeds that find bugs which others rarely find. The search begins there. A wrong entry only makes it slower."""
 FIXED = (
     "SkipsTheLogCheck",
     "CountsItselfBeforeTheSync",
@@ -73,16 +53,18 @@ FIXED = (
 )
 def test_the_mutant_is_caught(mutant: Mutant) -> None:
     """A simulator that no longer finds an old bug is broken."""
-    for seed in dict.fromkeys((KNOWN.get(mutant.name, 0), *range(mutant.seeds))):
+    others = {}
+    for seed in mutant.seeds:
         wrong = attempt(seed, mutant=mutant).wrong
-        if wrong:
-            assert not wrong[0].startswith(_CANNOT_RUN), f"{mutant.name} does not run any more: {wrong[0]}"
+        if any(map(mutant.check.reports, wrong)):
             return
-    pytest.fail(f"{mutant.name} was not caught within {mutant.seeds} seeds: no check found its bug")
+        if wrong:
+            others[seed] = wrong[0][:200]
+    pytest.fail(f"{mutant.check.name} has not found the bug of {mutant.name}. Other failures, by seed: {others}")
 
 
-def test_the_lists_name_only_mutants_that_exist() -> None:
-    assert {*FIXED, *KNOWN} <= {mutant.name for mutant in MUTANTS}
+def test_the_list_names_only_mutants_that_exist() -> None:
+    assert set(FIXED) <= {mutant.name for mutant in MUTANTS}
 
 
 @pytest.mark.parametrize(

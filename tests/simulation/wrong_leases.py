@@ -102,9 +102,10 @@ class BelievesTheClockOnTheWall(_OtherLessor):
 
     kind = _OnTheWall
 
-    def __init__(self, *args: Any, **options: Any) -> None:
-        clock = options["clock"]
-        super().__init__(*args, **options | {"clock": lambda: clock.now})
+    def __init__(self, *args: Any) -> None:
+        *others, options = args
+        clock = options.session.clock
+        super().__init__(*others, options._replace(session=options.session._replace(clock=lambda: clock.now)))
         assert isinstance(self._lessor._timer, _OnTheWall)
         self._lessor._timer.ends = _agreed.setdefault(clock.world, {})
 
