@@ -78,18 +78,14 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
 
     Leaks are looked for by the fuzzer's target: Python has too many of its own.
     """
-    leave_out = shutil.ignore_patterns("*.so", "*.c", "*.pyc.*")
+    leave_out = shutil.ignore_patterns("*.so", "src", "compiled", "*.pyc.*")
     for name in ("native", "tests/native"):
         shutil.copytree(ROOT / name, tmp_path / name, ignore=leave_out)
-    (tmp_path / "tests/system/harness").mkdir(parents=True)
-    needed = ("tests/__init__.py", "tests/conftest.py", "tests/skips.py", "tests/native/resolver.c")
-    for name in (
-        *needed,
-        "tests/system/__init__.py",
-        "tests/system/harness/__init__.py",
-        "tests/system/harness/zmtp.py",
-    ):
-        shutil.copy(ROOT / name, tmp_path / name)
+    for path in (ROOT / "tests").iterdir():
+        if path.is_file():
+            shutil.copy(path, tmp_path / "tests")
+        elif path.name not in ("native", "__pycache__"):
+            (tmp_path / "tests" / path.name).symlink_to(path)
     for module in (ROOT / "native").glob("_*.so"):
         if not module.name.startswith(f"_{part}"):
             shutil.copy(module, tmp_path / "native")
@@ -101,12 +97,13 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     environment = os.environ | {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     paths = [f"tests/native/{name}" for name in tests]
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not soak", "-p", "no:cacheprovider"]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not soak", "-p", "no:cacheprovider", "--durations=8"]
     command += ["--rootdir", str(tmp_path), *paths]
     check = f"import native._{part} as module; print(module.__file__)"
     found = subprocess.run([sys.executable, "-c", check], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert found.stdout.startswith(str(tmp_path)), found
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    print(done.stdout[-2000:])
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
 
 
