@@ -44,6 +44,7 @@ def test_the_package_has_the_version_of_the_release() -> None:
     assert versions == {kvorum.__version__}
 
 
+@pytest.mark.soak
 def test_the_package_has_the_license(project: Path) -> None:
     assert (project / "node_modules/kvorum/LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 

@@ -387,7 +387,7 @@ MUTANTS = [
     _of(wrong_leases.DoesNotExtend, Check.LEASE_LASTS, _busy_leases, first=1),
     _of(wrong_leases.EndsTooEarly, Check.LEASE_LASTS, _busy_leases),
     _of(wrong_leases.CountsOnlyItsOwn, Check.LEASE_ENDS, _busy_leases),
-    _of(wrong_leases.BelievesTheClockOnTheWall, Check.LEASE_LASTS, _drifting_clocks),
+    _of(wrong_leases.BelievesTheClockOnTheWall, Check.LEASE_LASTS, _drifting_clocks, first=1),
     _of(wrong_leases.RenewsWhatItIsEnding, Check.LEASE_LASTS, _slow_lessors, first=7),
     _of(wrong_leases.LeavesTheCheckpoint, Check.LEASE_LASTS, _busy_leases, first=3),
     _of(wrong_leases.RenewsUnconfirmed, Check.RENEWED_LEASE_EXISTS, _cut_off_lessors),

@@ -26,6 +26,7 @@ def spawned(cluster: Cluster, *words: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT)
 
 
+@pytest.mark.soak
 def test_a_lock_is_held_until_it_is_interrupted(cluster: Cluster) -> None:
     with spawned(cluster, "lock", "mutex") as first, spawned(cluster, "lock", "mutex") as second:
         pair = {process.stdout: process for process in (first, second)}

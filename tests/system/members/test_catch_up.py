@@ -237,6 +237,7 @@ POINTS = (
 
 
 @pytest.mark.long
+@pytest.mark.sample("fetcher.piece", "journalAfterRestore", "replacement.install")
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared
@@ -249,6 +250,7 @@ def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointC
     expect_same_contents(cluster)
 
 
+@pytest.mark.soak
 def test_a_source_that_dies_while_it_copies_its_store_leaves_no_copy(shared: FailpointCluster) -> None:
     cluster = shared
     away = leave_behind(cluster, count=15)

@@ -203,6 +203,7 @@ def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
                 client.put("users/1", "two")
 
 
+@pytest.mark.soak
 def test_a_user_whose_password_was_taken_away_gets_none(tmp_path: Path, cluster: Cluster) -> None:
     """An empty hash is no hash of an empty password."""
     snapshot = tmp_path / "snapshot.db"

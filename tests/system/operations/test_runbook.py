@@ -216,6 +216,7 @@ def members(machines: list[Machine]) -> Members:
     return Members(machines)
 
 
+@pytest.mark.soak
 def test_a_working_member_is_replaced(members: Members) -> None:
     members.replace_working("n3")
     with kvorum.client(f"{members.new.address}:2381", timeout=30) as client:

@@ -20,6 +20,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> str:
     return go_programs.build(go_programs.SOURCE, tmp_path_factory.mktemp("goclient"))
 
 
+@pytest.mark.soak
 @pytest.mark.long
 def test_the_go_client_gets_the_same_results(program: str, both: Pair) -> None:
     """`program` comes first, so that the clusters do not run during its build."""

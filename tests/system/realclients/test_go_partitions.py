@@ -158,6 +158,7 @@ def check(program: str, cluster: PartitionedCluster, partitions: list[Partition]
     assert len(late) >= 30, "too few writes were applied after their timeout, so a resend could go unnoticed"
 
 
+@pytest.mark.soak
 def test_the_history_is_linearizable(program: str, cluster: PartitionedCluster) -> None:
     check(program, cluster, PARTITIONS, seed=1)
 

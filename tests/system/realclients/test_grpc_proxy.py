@@ -47,6 +47,7 @@ def proxy(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         block.release()
 
 
+@pytest.mark.soak
 def test_a_namespace_is_a_prefix(cluster: Cluster, proxy: str) -> None:
     assert etcdctl(proxy, "put", "a", "1").out == "OK\n"
     assert etcdctl(proxy, "get", "a").out == "a\n1\n"

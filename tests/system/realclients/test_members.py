@@ -234,6 +234,7 @@ def nameless(answer: dict[str, Any]) -> dict[str, Any]:
     return {**answer, "members": unstarted}
 
 
+@pytest.mark.soak
 def test_started_members_are_removed(clusters: Clusters) -> None:
     """All but the last one. This must be the last test here."""
     ctls = clusters.ctls("3.5")

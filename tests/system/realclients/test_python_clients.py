@@ -25,7 +25,7 @@ NEEDS = {
 SECONDS = 240.0
 
 
-@pytest.mark.sample("python_etcd3-1")
+@pytest.mark.soak
 @pytest.mark.parametrize(("client", "nodes"), [("python_etcd3", 1), *((client, 3) for client in NEEDS)])
 def test_the_client_gets_the_same_results(tmp_path: Path, client: str, nodes: int) -> None:
     python, program = installs.python_with(client, NEEDS[client]), Path(__file__).parent / f"{client}.py"
