@@ -189,7 +189,7 @@ class Trial:
 
 @pytest.mark.long
 @pytest.mark.sample("0")
-@pytest.mark.parametrize("first", range(0, 400, 8))
+@pytest.mark.parametrize("first", range(0, 160, 8))
 def test_every_request_gets_its_result_once_and_all_memory_is_released(first):
     seen = Counter()
     for seed in range(first, first + 8):

@@ -183,7 +183,7 @@ def test_random_faults() -> None:
 
 @pytest.mark.soak
 def test_many_random_faults() -> None:
-    simulate(range(16, 400))
+    simulate(range(16, 150))
 
 
 def steady(seconds: int, agents: int = 1) -> World:

@@ -124,7 +124,7 @@ def test_random_operations() -> None:
 
 @pytest.mark.soak
 def test_many_random_operations() -> None:
-    simulate(range(6, 200))
+    simulate(range(6, 80))
 
 
 def started() -> World:

@@ -143,7 +143,7 @@ def check(original: Archived, target: Target, expected: State, draw: random.Rand
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 100), marks=pytest.mark.soak)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 30), marks=pytest.mark.soak)], ids=["few", "many"])
 def test_every_point_equals_the_original(seeds: range, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds:

@@ -12,6 +12,7 @@ from cluster.deploy.keyring import Keyring
 from cluster.deploy.steps import Refusal
 from cluster.deploy.trust import parsed
 from tests.deploy.world import DAY, Interrupted, World
+from tests.seeds import new_seeds, open_ended
 
 
 def live(seed, events):
@@ -79,8 +80,15 @@ def test_a_life():
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("first", range(0, 300, 50))
+@pytest.mark.parametrize("first", range(0, 100, 50))
 def test_many_lives(first):
     counts = sum((live(seed, 30) for seed in range(first, first + 50)), Counter())
     interrupted = ("Keep", "Write", "Configure", "Start", "Restart", "AddLearner", "Promote", "Remove")
     assert {"SetAside", "refused", *(f"interrupted {kind}" for kind in interrupted)} <= counts.keys()
+
+
+@open_ended
+def test_new_lives():
+    for seed in new_seeds():
+        print("seed", seed)
+        live(seed, 30)

@@ -15,6 +15,7 @@ from kvorum.migration.finish import Report, finish
 from kvorum.wire import Method
 from storage.state.requests import Limits
 from tests.migration.memory import Clock, Cluster
+from tests.seeds import fixed_or_new
 from tests.storage.support import delete_op, put_op
 
 
@@ -114,10 +115,10 @@ def test_a_copier_may_die_at_any_time(seed: int) -> None:
     assert (report.keys, report.leases) == (len(source.contents()), len(source.leases))
 
 
-@pytest.mark.soak
+@fixed_or_new(range(50, 400))
 @pytest.mark.usefixtures("small")
-def test_a_copier_may_die_at_any_time_with_more_seeds() -> None:
-    for seed in range(50, 2000):
+def test_a_copier_may_die_at_any_time_with_more_seeds(seeds) -> None:
+    for seed in seeds():
         print("seed", seed)  # shown if it fails
         test_a_copier_may_die_at_any_time(seed)
 

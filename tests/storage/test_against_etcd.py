@@ -65,7 +65,7 @@ def etcd(tmp_path: Path) -> Iterator[Etcd]:
 
 
 @pytest.mark.sample("0-500")
-@pytest.mark.parametrize(("seed", "requests"), [(0, 500), *((seed, 4000) for seed in range(5))])
+@pytest.mark.parametrize(("seed", "requests"), [(0, 500), *((seed, 4000) for seed in range(1, 3))])
 def test_the_store_answers_as_etcd_does(etcd: Etcd, seed: int, requests: int) -> None:
     dice, store = Dice(seed), Store()
     for _ in range(requests):

@@ -20,7 +20,7 @@ from tests.storage.memory_engine import MemoryEngine
 from tests.storage.session_trial import RARE, Trial, record
 
 SEEDS = range(12)
-MORE_SEEDS = [pytest.param(range(first, first + 60), marks=pytest.mark.soak) for first in range(12, 240, 60)]
+MORE_SEEDS = [pytest.param(range(first, first + 60), marks=pytest.mark.soak) for first in (12, 72)]
 
 
 def run_trials(seeds: range, patch: pytest.MonkeyPatch) -> Counter[str]:

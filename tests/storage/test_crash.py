@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from storage.engine import rocks_options
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
+from tests.seeds import fixed_or_new
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import contents, entry
 
@@ -142,18 +144,16 @@ def cycles(path: Path, count: int, seed: int) -> list[int]:
     return found
 
 
-@pytest.mark.soak
 @pytest.mark.long
-def test_kill_leaves_an_exact_prefix(tmp_path: Path) -> None:
-    found = cycles(tmp_path / "store", 15, seed=5)
-    assert found == sorted(found)
-    assert found[-1] > 50, "the children got nowhere"
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("seed", range(5))
-def test_kill_leaves_an_exact_prefix_again_and_again(tmp_path: Path, seed: int) -> None:
-    cycles(tmp_path / "store", 100, seed)
+@fixed_or_new(range(3))
+def test_kill_leaves_an_exact_prefix(tmp_path: Path, seeds) -> None:
+    """Each check reads the whole store, so several short lives cost less than one long one."""
+    for seed in seeds():
+        print("seed", seed)
+        found = cycles(tmp_path / "store", 25, seed)
+        assert found == sorted(found)
+        assert found[-1] > 50, "the children got nowhere"
+        shutil.rmtree(tmp_path / "store")
 
 
 @pytest.mark.parametrize("damage", ["none", "an event gone", "a value changed", "the index moved", "less than durable"])

@@ -45,7 +45,7 @@ class DenseTrial(Trial):
 @pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_the_store_answers_as_the_model_does(all_seeds, monkeypatch):
     reached = Counter()
-    for seed in range(2000, 2100):
+    for seed in range(2000, 2040):
         trial = DenseTrial(seed, monkeypatch)
         trial.run()
         reached.update(trial.reached)

@@ -5,6 +5,7 @@ Each seed draws its own mix of operations, thresholds and paces (tests/storage/t
 
 from __future__ import annotations
 
+import tempfile
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
@@ -15,6 +16,7 @@ import pytest
 from storage.engine.base import Engine
 from storage.engine.rocks import RocksEngine
 from storage.engine.write_buffer import WriteBuffer
+from tests.seeds import new_seeds, open_ended
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.trial import RARE, Trial
 
@@ -29,7 +31,7 @@ SEEDS = 32
 
 @pytest.mark.long
 @pytest.mark.sample("0-False")
-@pytest.mark.parametrize(("group", "all_seeds"), [(0, False), *((group, True) for group in range(7))])
+@pytest.mark.parametrize(("group", "all_seeds"), [(0, False), *((group, True) for group in range(3))])
 def test_the_store_answers_as_the_model_does(
     group: int, all_seeds: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -44,3 +46,15 @@ def test_the_store_answers_as_the_model_does(
         if not all_seeds and seed + 1 >= len(ENGINES) and all(seen[state] for state in RARE):
             break
     assert [state for state in RARE if not seen[state]] == []
+
+
+@open_ended
+def test_new_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    for seed in new_seeds():
+        print("seed", seed)
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            closing(ENGINES[seed % len(ENGINES)](Path(folder, "store"))) as engine,
+        ):
+            Trial(engine, seed, monkeypatch).run()
+        monkeypatch.undo()

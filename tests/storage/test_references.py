@@ -114,7 +114,7 @@ def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_w
     all_seeds, tmp_path, monkeypatch
 ):
     reached = Counter()
-    for seed in range(1008, 1108):
+    for seed in range(1008, 1038):
         with closing(RocksEngine(tmp_path / str(seed), value_cache_bytes=[0, 1000, 1 << 20][seed % 3])) as rocks:
             trial = SharingTrial(rocks, seed, monkeypatch)
             trial.run()

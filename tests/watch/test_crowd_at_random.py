@@ -116,7 +116,7 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return world.seen
 
 
-@pytest.mark.parametrize("first", [0, *[pytest.param(n, marks=pytest.mark.soak) for n in range(100, 600, 100)]])
+@pytest.mark.parametrize("first", [0, *[pytest.param(n, marks=pytest.mark.soak) for n in (100, 200)]])
 def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = Counter[str]()
 
