@@ -116,12 +116,14 @@ class Participation:
 
     def on_outsider(self, sender: int) -> None:
         """Handle a message from an unknown member that has this address in its cluster. It matters only if the log is
-        empty. Raises LogLost."""
-        if self.participates or not self._is_empty or self._bootstrap.cluster_exists:
+        empty, for a single founder also between its admission and its first campaign. Raises LogLost."""
+        if not self._is_empty or self._bootstrap.cluster_exists:
             return
         evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
         if not self._bootstrap.peers:
             raise already_bootstrapped(self._core.id, evidence, has_served=False)
+        if self.participates:
+            return
         if not self._outsider_ticks:
             self._logger.warn(f"the log is empty, and {evidence}: no new cluster begins while that member runs")
         self._outsider_ticks = PATIENCE_ELECTIONS * self._election_ticks

@@ -87,6 +87,16 @@ def test_wiped_single_founder_stops_before_it_writes(message: object) -> None:
     assert harness.wal.position == 0
 
 
+@pytest.mark.parametrize("message", [FromOutsider(2), Members(2, 9, membership((1, 2, 3)))], ids=["any", "members"])
+def test_wiped_founder_is_refused_until_its_first_write(message) -> None:
+    harness = founder()
+    while not harness.raft.participates:
+        harness.tick()
+    assert harness.wal.position == 0
+    with pytest.raises(LogLost, match="member 1 has already been bootstrapped: member 2"):
+        harness.turn(message)
+
+
 def test_founder_with_a_log_is_not_refused_for_an_outsider_before_apply_attaches() -> None:
     harness = RaftdHarness(1, [1], HardState(1), listens=True)
     harness.turn(FromOutsider(2))
