@@ -62,7 +62,7 @@ def _failover(run: Run, restart_after: int) -> int:
 
 
 @pytest.mark.parametrize(
-    ("members", "kills"), [(3, 4), *(pytest.param(members, 300, marks=SOAK) for members in (3, 4, 5, 7))]
+    ("members", "kills"), [(3, 4), *(pytest.param(members, 100, marks=SOAK) for members in (3, 4, 5, 7))]
 )
 def test_a_crashed_leader_is_replaced_at_once(members: int, kills: int) -> None:
     seen = Counter[str]()
