@@ -157,11 +157,12 @@ SESSION: list[str | tuple[str, bytes]] = [
 ]
 
 
+TWO_WORDS = b"pw more\n"
 USERS: list[str | tuple[str, bytes]] = [
     ("user add x", b"a\na\n"),
     ("user add y", b"a\nb\n"),
     ("user add y", b""),
-    ("user add y --interactive=false", b"pw more\n"),
+    ("user add y --interactive=false", TWO_WORDS),
     "user add z:pw:1",
     "user add x --new-user-password=pw",
     "user add n --no-password",
@@ -232,6 +233,9 @@ def test_the_same_commands_print_the_same_and_exit_alike(
         ours = kvorumctl(cluster.endpoint(0), *words, stdin=stdin)
         if command.endswith("protobuf"):  # the header's ids are in the bytes
             theirs, ours = (printed._replace(out=str("\x01" in printed.out)) for printed in (theirs, ours))
+        if stdin == TWO_WORDS:  # etcdctl cuts the password silently
+            assert ours.err.startswith("Warning: the password is only the FIRST WORD"), ours
+            ours = ours._replace(err=ours.err.partition("\n")[2])
         if ours != theirs:
             differences.append((command, theirs, ours))
     assert differences == [], "\n".join(map(str, differences))
@@ -325,8 +329,6 @@ def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd
     steps = INTERACTIVE if not flags or flags == "--hex" else [Typed(INTERACTIVE[0].line, 1), Typed("progress", 2)]
     if flags == "-w json":
         steps.append(Typed("watch b a", 1))
-    if flags == "-w fields":
-        steps = [Typed(INTERACTIVE[0].line, 18), Typed("progress", 5), Typed("watch b a", 4)]
     printed = []
     for run, endpoint, program in (
         (kvorumctl, cluster.endpoint(0), kvorumctl_command),
@@ -336,10 +338,18 @@ def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd
         start = f"--rev={1 + revision_of(run, endpoint)}"
         for change in ("put i/a 1", "put i/a 2", "del i/nothing", 'put "i/with space" x'):
             assert run(endpoint, *shlex.split(change)).code == 0
+        if flags == "-w fields":
+            steps = [Typed(INTERACTIVE[0].line, 18), Typed("progress", 5), Typed("watch b a", 3 + (run is etcdctl))]
         since = [Typed(re.sub("--rev[= ]1", start, line), lines) for line, lines in steps]
         done = typed(program(endpoint, "watch", "-i", *flags.split()), since)
+        done = as_in_3_7(done) if run is etcdctl else done
         printed.append(done._replace(out=re.sub(r'(evision"? ?: ?)\d+', r"\1R", done.out)))
     assert printed[0] == printed[1]
+
+
+def as_in_3_7(printed: Printed) -> Printed:
+    """The tests' etcdctl is 3.5. In the format `fields`, 3.7 omits a revision of 0, and so does kvorumctl."""
+    return printed._replace(out=printed.out.replace('"Revision" : 0\n', ""))
 
 
 def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
@@ -386,7 +396,7 @@ def test_watches_end_as_those_of_etcdctl(cluster: Cluster, etcd: str, words: str
         these = words if "gone" in words else words.replace("--rev 1", f"--rev {start}")
         end = process(endpoint, *these.split(), stdin=stdin)
         ends.append(end._replace(out=re.sub(r'(CompactRevision"):\d+', r"\1:R", end.out)))
-    assert ends[0] == ends[1]
+    assert ends[0] == as_in_3_7(ends[1])
 
 
 @pytest.mark.sample(every=3)

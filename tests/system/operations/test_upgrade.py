@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -123,8 +124,10 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -
 def test_a_member_of_the_earlier_release_is_kept_out_once_sessions_are_in_use(tmp_path: Path) -> None:
     earlier = trees.built(trees.BEFORE_SESSIONS)
     cluster = trees.Versions(tmp_path / "cluster")
-    with cluster, kvorum.client(cluster.endpoints[:2], timeout=30, discover=False) as client:
-        assert cluster.stop(2) == 0  # before the first session, so the earlier release can open its store
+    with closing(cluster), kvorum.client(cluster.endpoints[:2], timeout=30, discover=False) as client:
+        for node in range(2):  # the third member starts late, so the earlier release can open its store
+            cluster.start(node, wait=False)
+        cluster.await_ready()
         client.put("k", "in a session")
         cluster.source = earlier
         cluster.start(2, wait=False)
