@@ -6,6 +6,8 @@ ones are removed.
 kvorum intentionally differs in these cases, which are left out here:
 
 - A learner can be added while a voter is unreachable, because it may have to replace that voter.
+- A voter can be added while another is unreachable, if the reachable ones are a quorum afterwards. etcd 3.7 does the
+  same, but 3.5 refuses. tests/raft/test_peers.py has the cases.
 - A peer URL has a host and a port.
 - After `member update`, a learner is still a learner. etcd 3.5 lists it as a voter.
 - MemberUpdate refuses malformed URLs. etcd 3.5 takes them, and all of its members crash.
@@ -80,7 +82,6 @@ CHANGES = [
     Step("member add l --learner --peer-urls={url} -w json"),
     Step("member remove {new} -w json"),
     Step("member add v --peer-urls={url}"),
-    no("member add w --peer-urls={other}"),
     Step("member update {new} --peer-urls={other}"),
     Step("member update {new} -w json --peer-urls={url}"),
     Step("member list"),
@@ -169,7 +170,9 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             mine, real = pool.map(lambda ctl: told(ctl, step.command), ctls)  # noqa: B023
             if "member list" in step.command:
                 mine, real = (received._replace(lines=sorted(received.lines)) for received in (mine, real))
-            assert mine == real
+            if isinstance(ctls[0], KvorumCtl):  # it omits a revision of 0, as etcdctl 3.7 does
+                real = real._replace(lines=[line for line in real.lines if line != '"Revision" : 0'])
+            assert mine == real, (mine, real)
             assert bool(real.code) == step.refused, real
 
 
@@ -203,7 +206,6 @@ JSON = [
     ("promote", {"ID": "77"}),
     ("update", {"ID": "77", "peerURLs": ["http://127.0.0.1:901"]}),
     ("add", {"peerURLs": ["http://127.0.0.1:902"]}),
-    ("add", {"peerURLs": ["http://127.0.0.1:903"]}),
     ("update", {"ID": "NEW", "peerURLs": ["http://127.0.0.1:901"]}),
     ("remove", {"ID": "NEW"}),
 ]
