@@ -93,13 +93,17 @@ bindings: binding-tools
 
 soak fuzz: export TEST_KVORUM_SEGMENT_BYTES =
 
-# The names are checked before the builds, which take minutes.
-soak: test-tools
-	@$(PYTHON) -m tests.soak --check "$$PART"
-	@$(MAKE) --no-print-directory soak-tools
-	@$(PYTHON) -m tests.soak $(if $(filter-out no false 0,$(AGAIN)),--again) "$$PART"
+SOAK_OPTIONS := --again="$${AGAIN:-no}" -- "$$PART"
 
-fuzz: soak-tools
+# The options are checked before the builds, which take minutes.
+soak: test-tools
+	@$(PYTHON) -m tests.soak --check $(SOAK_OPTIONS)
+	@$(MAKE) --no-print-directory soak-tools
+	@exec $(PYTHON) -m tests.soak $(SOAK_OPTIONS)
+
+fuzz: test-tools
+	@$(PYTHON) -m tests.seeds
+	@$(MAKE) --no-print-directory soak-tools
 	@status=0; $(PYTEST) -m "fuzz and not alone" || status=1; $(PYTHON) -m pytest -m "fuzz and alone" && exit $$status
 
 soak-tools: bindings test-tools

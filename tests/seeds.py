@@ -5,12 +5,16 @@ from __future__ import annotations
 import itertools
 import os
 import random
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 
 import pytest
 
-FUZZ_SECONDS = 60 * float(os.environ.get("FUZZ_MINUTES") or "10")
+_MINUTES = os.environ.get("FUZZ_MINUTES") or "10"
+if not re.fullmatch(r"[0-9]{0,5}\.?[0-9]+", _MINUTES) or not float(_MINUTES):
+    raise SystemExit(f"FUZZ_MINUTES is {_MINUTES!r}: expected a positive number, such as 10 or 0.5")
+FUZZ_SECONDS = 60 * float(_MINUTES)
 FIRST_NEW_SEED = 10**6
 FUZZ = (pytest.mark.fuzz, pytest.mark.timeout(FUZZ_SECONDS + 900))
 """The marks of a test that searches for FUZZ_SECONDS."""

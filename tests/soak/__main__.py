@@ -18,7 +18,7 @@ def main(arguments: list[str]) -> int:
     by_name = {part.name: part for part in PARTS}
     parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(by_name)} (default: all)")
-    parser.add_argument("--again", action="store_true", help="also run the parts that have passed")
+    parser.add_argument("--again", type=str.lower, choices=("yes", "no"), help="also run the parts that have passed")
     parser.add_argument("--check", action="store_true", help="only check the names")
     options = parser.parse_args(arguments)
     names = dict.fromkeys(" ".join(options.parts).replace(",", " ").lower().split() or by_name)
@@ -26,7 +26,7 @@ def main(arguments: list[str]) -> int:
         parser.error(f"there is no part {unknown[0]!r}; the parts are {', '.join(by_name)}")
     if options.check:
         return 0
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP):
         if number == signal.SIGINT or signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
             signal.signal(number, signal.default_int_handler)
     runner = Runner(ROOT, PARTS)
@@ -36,7 +36,7 @@ def main(arguments: list[str]) -> int:
         except BlockingIOError:
             parser.error("another `make soak` is running in this clone")
         try:
-            return 0 if runner.run([by_name[name] for name in names], again=options.again) else 1
+            return 0 if runner.run([by_name[name] for name in names], again=options.again == "yes") else 1
         except KeyboardInterrupt:
             print("Interrupted. The same command continues with the parts that have not passed.", file=sys.stderr)
             return 130

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-import shutil
+import os
 import subprocess
 import time
 from collections.abc import Mapping
@@ -15,21 +15,36 @@ from xml.etree import ElementTree
 FAILURES_SHOWN = 20
 
 
+def _git(root: Path, *arguments: str) -> bytes:
+    return subprocess.check_output(["git", *arguments], cwd=root, stderr=subprocess.DEVNULL)
+
+
+def _files(root: Path, *kinds: str) -> list[Path]:
+    names = _git(root, "ls-files", *kinds, "--exclude-standard", "-z").split(b"\0")[:-1]
+    return [path for name in names if (path := root / os.fsdecode(name)).is_file()]
+
+
+def _commit(root: Path) -> str:
+    """Empty unless `root` is a clone that git can read."""
+    try:
+        return _git(root, "rev-parse", "--short=12", "HEAD").decode().strip() if (root / ".git").exists() else ""
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return ""
+
+
 def version(root: Path) -> str:
     """The commit, with a checksum of the uncommitted changes if there are any. Without git, each call gives a new
     version, so no earlier result is trusted."""
-
-    def git(*arguments: str) -> bytes:
-        return subprocess.check_output(["git", *arguments], cwd=root)
-
-    if not shutil.which("git") or not (root / ".git").exists():
+    if not (commit := _commit(root)):
         return f"unversioned-{time.time_ns()}"
-    commit = git("rev-parse", "--short=12", "HEAD").decode().strip()
-    changes = git("diff-index", "--patch", "--binary", "HEAD")
-    for name in git("ls-files", "--others", "--exclude-standard", "-z").split(b"\0")[:-1]:
-        path = root / name.decode(errors="surrogateescape")
-        changes += name + (path.read_bytes() if path.is_file() else b"")
+    changes = _git(root, "diff-index", "--patch", "--binary", "HEAD")
+    changes += b"".join(bytes(path.relative_to(root)) + path.read_bytes() for path in _files(root, "--others"))
     return f"{commit}-{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
+
+
+def modification_times(root: Path) -> dict[Path, int]:
+    """Of the sources. Unlike the version, they also show an edit that was undone."""
+    return {path: path.stat().st_mtime_ns for path in _files(root, "--cached", "--others")} if _commit(root) else {}
 
 
 @dataclass
@@ -45,16 +60,17 @@ class Result:
 
     @property
     def verdict(self) -> str:
-        if self.failed or self.errors:
+        if self.failed or self.errors or not (self.passed or self.skipped):
             return "FAILED"
         return "incomplete" if self.skipped else "passed"
 
     def add_report(self, junit: Path) -> None:
         for case in ElementTree.parse(junit).iter("testcase"):
-            name = f"{case.get('classname')}::{case.get('name')}".removeprefix("::")
+            name = f"{case.get('file')}::{case.get('name')}" if case.get("classname") else case.get("name")
+            skipped = case.find("skipped")
             if case.find("failure") is not None or case.find("error") is not None:
                 self.failed += [name] * (name not in self.failed)  # a failed teardown is reported separately
-            elif (skipped := case.find("skipped[@type!='pytest.xfail']")) is not None:
+            elif skipped is not None and skipped.get("type") != "pytest.xfail":
                 self.skipped.append(f"{name}: {skipped.get('message')}")
             else:
                 self.passed += 1
@@ -69,7 +85,7 @@ def load(path: Path) -> Result | None:
     """None if the part has no result, also if a power loss has damaged the file."""
     try:
         return Result(**json.loads(path.read_text()))
-    except (FileNotFoundError, ValueError):
+    except (FileNotFoundError, TypeError, ValueError):
         return None
 
 
@@ -93,7 +109,7 @@ def table(results: Mapping[str, Result | None]) -> str:
         if len(notes) > FAILURES_SHOWN:
             lines.append(f"{name}: and {len(notes) - FAILURES_SHOWN} more")
     lines += ["", row("part", "result", "passed", "failed", "skipped", "builds", "tests")]
-    lines += [row(name, one.verdict, *totals(one)) if one else row(name, "not run") for name, one in results.items()]
+    lines += [row(name, one.verdict, *totals(one)) if one else row(name, "no result") for name, one in results.items()]
     passed = sum(result.verdict == "passed" for result in finished.values())
     lines.append(row("all", f"{passed} of {len(results)}", *totals(*finished.values())))
     return "\n".join(lines)

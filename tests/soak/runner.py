@@ -33,6 +33,8 @@ try:
 except pytest.skip.Exception as reason:  # the tests that need it are skipped, and say why
     print(reason)
 """
+OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_DEB", "KUBE_APISERVER", "INTERPRET_KVORUM")
+"""Variables that change what is tested. They are cleared, because a result stands for the commit."""
 STEP_SECONDS_MAX = 3600.0
 """For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""
 CLEAN_UP_SECONDS = 30.0
@@ -41,7 +43,7 @@ CLEAN_UP_SECONDS = 30.0
 class Runner:
     def __init__(self, root: Path, parts: Sequence[Part]) -> None:
         self._root, self._parts = root, parts
-        self._version = results.version(root)
+        self._times, self._version = results.modification_times(root), results.version(root)
         self.folder = root / "build" / "soak" / self._version
         self.folder.mkdir(parents=True, exist_ok=True)
 
@@ -77,25 +79,33 @@ class Runner:
         result.build_seconds = time.monotonic() - began
         files = files_of(part, self._parts, self._root)
         for stage, options in STAGES.items() if files else ():
-            junit, failures = self._file(part, f".{stage}.xml"), len(result.failed)
-            command = [*PYTEST, *options, "--continue-on-collection-errors", f"--junitxml={junit}", *files]
-            code = self._execute(command, log)
+            junit = self._file(part, f".{stage}.xml")
+            command = [
+                *PYTEST,
+                *options,
+                "--continue-on-collection-errors",
+                f"--junitxml={junit}",
+                "-ojunit_family=xunit1",
+            ]
+            code = self._execute([*command, *files], log)
             if junit.exists():
                 result.add_report(junit)
-            explained = code == pytest.ExitCode.TESTS_FAILED and len(result.failed) > failures
-            if code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not explained:
+            explained = code in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) or (
+                code == pytest.ExitCode.TESTS_FAILED and result.failed
+            )
+            if not explained or not junit.exists():
                 result.errors.append(f"pytest ({stage}) {_ending(code)}")
         result.test_seconds = time.monotonic() - began - result.build_seconds
         if not (result.passed or result.failed or result.skipped):
             result.errors.append("no test has run")
-        if not self._version.startswith("unversioned") and results.version(self._root) != self._version:
+        if results.modification_times(self._root) != self._times:
             result.errors.append("the sources have changed during the run")
         result.save(self._file(part, ".json"))
         print(f"{part.name}: {result.verdict} after {results.clock(time.monotonic() - began)}", flush=True)
 
     def _execute(self, command: list[str], log: Path) -> int:
         """Returns the exit code, or -SIGALRM after STEP_SECONDS_MAX. Leaves nothing of its process group running."""
-        environment = os.environ | {"PYTHONUNBUFFERED": "1", "PYTEST_ADDOPTS": ""}  # an option could deselect tests
+        environment = os.environ | {"PYTHONUNBUFFERED": "1"} | dict.fromkeys(OVERRIDES, "")
         with log.open("ab") as output:
             process = subprocess.Popen(
                 command,

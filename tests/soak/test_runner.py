@@ -84,7 +84,7 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     )
     assert project.run(*BOTH) == (False, ["after", "alone", "b"])
     output = capsys.readouterr().out
-    assert "first: failed tests.test_a::test_hangs\n" in output
+    assert "first: failed tests/test_a.py::test_hangs\n" in output
     rows = [line.split()[:5] for line in output.splitlines()[-3:-1]]
     assert rows == [["first", "FAILED", "2", "2", "0"], ["second", "passed", "1", "0", "0"]]
 
@@ -113,13 +113,15 @@ def test_the_version_changes_with_each_commit_edit_and_new_file(project: Project
 @pytest.mark.parametrize(
     ("tests", "builds", "told"),
     [
-        ("def test_it(): pytest.skip('no root')", (), "skipped tests.test_a::test_it: no root"),
+        ("def test_it(): pytest.skip('no root')", (), "skipped tests/test_a.py::test_it: no root"),
+        ("pytest.importorskip('nothing')", (), "skipped tests.test_a: collection skipped"),
+        ("def test_it(): __import__('os')._exit(0)", (), "pytest (parallel) has ended with exit code 0"),
         ("", (), "no test has run"),
         ("def test_it(): pass", ("os:nothing",), "the build os:nothing has ended with exit code 1"),
         ("def test_it(): signal.raise_signal(9)", (), "pytest (parallel) has ended with exit code -9"),
-        ("def test_it(): pathlib.Path('new').touch()", (), "the sources have changed"),
+        ("def test_it(): pathlib.Path('pytest.ini').touch()", (), "the sources have changed"),
     ],
-    ids=["skip", "empty", "build", "crash", "edit"],
+    ids=["skip", "skipped file", "early exit", "empty", "build", "crash", "edit"],
 )
 def test_a_part_without_a_failed_test_may_still_not_have_passed(project: Project, capsys, tests, builds, told) -> None:
     project.write("test_a", tests)
@@ -144,7 +146,14 @@ def test_an_interrupted_repetition_leaves_no_result(project: Project, monkeypatc
     monkeypatch.setattr(Runner, "_execute", interrupt)
     with pytest.raises(KeyboardInterrupt):
         project.run(SECOND, again=True)
-    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "not", "run"]
+    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "no", "result"]
+
+
+@pytest.mark.parametrize("content", ["", "null", "{}", '{"passed": 1, "other": 2}'])
+def test_a_damaged_result_has_not_passed(tmp_path: Path, content: str) -> None:
+    (tmp_path / "part.json").write_text(content)
+    result = results.load(tmp_path / "part.json")
+    assert result is None or result.verdict == "FAILED"
 
 
 def test_an_unknown_part_is_refused_with_the_names(capsys) -> None:
