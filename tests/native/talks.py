@@ -145,7 +145,7 @@ def heard(connection: socket.socket, end: Lone, size: int) -> bytes:
 
     def enough() -> bool:
         try:
-            part = connection.recv(size - len(found))
+            part = connection.recv(min(size - len(found), 1 << 18))  # recv allocates all of it, which ASan makes slow
         except BlockingIOError:
             return len(found) == size
         except ConnectionResetError:
