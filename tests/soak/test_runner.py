@@ -19,6 +19,7 @@ def ran(name):
     with open("build/ran", "a") as file:
         print(name, file=file)
 """
+FILE_A = Path("tests", "test_a.py")
 FIRST, SECOND = BOTH = Part("first", ("",)), Part("second", ("b/",))
 
 
@@ -84,7 +85,7 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     )
     assert project.run(*BOTH) == (False, ["after", "alone", "b"])
     output = capsys.readouterr().out
-    assert "first: failed tests/test_a.py::test_hangs\n" in output
+    assert f"first: failed {FILE_A}::test_hangs\n" in output
     rows = [line.split()[:5] for line in output.splitlines()[-3:-1]]
     assert rows == [["first", "FAILED", "2", "2", "0"], ["second", "passed", "1", "0", "0"]]
 
@@ -113,7 +114,7 @@ def test_the_version_changes_with_each_commit_edit_and_new_file(project: Project
 @pytest.mark.parametrize(
     ("tests", "builds", "told"),
     [
-        ("def test_it(): pytest.skip('no root')", (), "skipped tests/test_a.py::test_it: no root"),
+        ("def test_it(): pytest.skip('no root')", (), f"skipped {FILE_A}::test_it: no root"),
         ("pytest.importorskip('nothing')", (), "skipped tests.test_a: collection skipped"),
         ("def test_it(): __import__('os')._exit(0)", (), "pytest (parallel) has ended with exit code 0"),
         ("", (), "no test has run"),
