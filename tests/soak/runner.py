@@ -34,7 +34,7 @@ except pytest.skip.Exception as reason:  # the tests that need it are skipped, a
     print(reason)
 """
 OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_DEB", "KUBE_APISERVER", "INTERPRET_KVORUM")
-"""Variables that change what is tested. They are cleared, because a result stands for the commit."""
+"""Variables that change what is tested. They are removed, because a result stands for the commit."""
 STEP_SECONDS_MAX = 3600.0
 """For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""
 CLEAN_UP_SECONDS = 30.0
@@ -105,12 +105,12 @@ class Runner:
 
     def _execute(self, command: list[str], log: Path) -> int:
         """Returns the exit code, or -SIGALRM after STEP_SECONDS_MAX. Leaves nothing of its process group running."""
-        environment = os.environ | {"PYTHONUNBUFFERED": "1"} | dict.fromkeys(OVERRIDES, "")
+        environment = {name: text for name, text in os.environ.items() if name not in OVERRIDES}
         with log.open("ab") as output:
             process = subprocess.Popen(
                 command,
                 cwd=self._root,
-                env=environment,
+                env=environment | {"PYTHONUNBUFFERED": "1"},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

@@ -95,6 +95,12 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     assert project.run(SECOND, again=True) == (True, ["b"])
 
 
+def test_variables_that_change_what_is_tested_are_removed(project: Project, monkeypatch) -> None:
+    monkeypatch.setenv("KVORUM_SEQUENCES", "1:2")
+    project.write("test_a", "import os\ndef test_it(): assert 'KVORUM_SEQUENCES' not in os.environ")
+    assert project.run(FIRST)[0]
+
+
 def test_the_version_changes_with_each_commit_edit_and_new_file(project: Project) -> None:
     versions = [results.version(project.root)]
     for change in (
