@@ -1,13 +1,15 @@
 """The driver (DRIVER.md) of the synchronous Python client. Each call of the client runs in a thread of its own.
 
 `cancel` raises an asynchronous exception in that thread. Python delivers it when the thread next runs, so a call that
-waits for a response may get it only after the driver has answered.
+waits for a response may get it only after the driver has answered. Python discards an exception that it delivers in a
+finalizer, so the driver then raises it again.
 """
 
 from __future__ import annotations
 
 import asyncio
 import ctypes
+import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable
@@ -52,8 +54,19 @@ class Interruptible:
     def interrupt(self) -> None:
         self._ready.wait()
         if self._armed.acquire(False):
-            thread, error = ctypes.c_ulong(self._thread.ident or 0), ctypes.py_object(asyncio.CancelledError)
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, error)
+            cancel_thread(self._thread.ident or 0)
+
+
+def cancel_thread(ident: int) -> None:
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident), ctypes.py_object(asyncio.CancelledError))
+
+
+def repeat_discarded_cancellation(discarded: Any) -> None:
+    """For sys.unraisablehook, which runs in the thread of the finalizer."""
+    if discarded.exc_type is asyncio.CancelledError:
+        threading.Timer(0.01, cancel_thread, [threading.get_ident()]).start()
+    else:
+        sys.__unraisablehook__(discarded)
 
 
 class Commands(shared.Commands):
@@ -110,4 +123,5 @@ class Commands(shared.Commands):
 
 
 if __name__ == "__main__":
+    sys.unraisablehook = repeat_discarded_cancellation
     asyncio.run(shared.main(Commands()))
