@@ -12,13 +12,17 @@ Each operation is a generator. It yields steps, and cluster/gateway/concurrency_
     Reply        the response, always the last step
 
 When the client disconnects, Cancelled is raised once, at any step except an ApplyCall that is `needed`. The operation
-can still make calls afterwards: it deletes the key that it has put, as it does after an error. The delete compares the
-create revision, so it never removes the key of a later call. The key remains until its lease expires in three cases:
-the outcome of the put is unknown (apply exited before responding), the key already existed and held the lock, or this
-process dies.
+can still make calls afterwards: it withdraws its key, as it does after an error.
 
-There are two deliberate differences from etcd 3.5. A campaign whose key is gone when it would win (its lease has
-expired) fails instead of reporting leadership. Observe and waiting calls survive a compaction. Pure.
+Calls with the same name and lease share a key, and may run at different members. Each call therefore writes the key,
+even if it exists, and withdraws it only while its mod revision shows that no other call has written it since. A call
+that found the key also leaves it if it is the oldest, because another call may have reported that it holds the lock.
+So no clean-up takes a lock from its holder. The key remains until it is released or its lease expires if the outcome of
+the put is unknown, if this process dies, or if the call found the key and it is the oldest.
+
+There are three deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone when
+it would win (its lease has expired) fails instead of reporting leadership. Observe and waiting calls survive a
+compaction. Pure.
 """
 
 from __future__ import annotations
@@ -36,6 +40,7 @@ from kvorum.wire import Method
 
 LEASE_SECONDS = 60
 """The TTL of the lease that is granted for a request without one. It is not kept alive."""
+NOT_LEADER = "election: not leader"
 
 
 class ApplyCall(NamedTuple):
@@ -85,24 +90,12 @@ def failure(text: str) -> errors.KvorumError:
 
 def lock(request: pb.LockRequest) -> Steps[None]:
     lease = yield from _lease_or_new(request.lease)
-    prefix = request.name + b"/"
-    key = _key(prefix, lease)
-    put: pb.TxnResponse = yield ApplyCall(Method.TXN, _put_if_absent(key, b"", lease, also=_oldest(prefix)))
-    created = _create_revision(put)
-    owner = put.responses[1].response_range.kvs
-    held = not owner or owner[0].create_revision == created
-    header = put.header
+    entry = yield from _join(request.name, lease, None)
     try:
-        if not held:
-            yield from _wait_for_older(prefix, created)
-            found: pb.RangeResponse = yield _read(pb.RangeRequest(key=key))
-            if not found.kvs or found.kvs[0].create_revision != created:
-                raise failure("mutex: session is expired")
-            header = found.header
-        yield Reply(pb.LockResponse(header=header, key=key))
+        header = yield from _wait_for_turn(entry, "mutex: session is expired")
+        yield Reply(pb.LockResponse(header=header, key=entry.key))
     except (Cancelled, errors.KvorumError):
-        if put.succeeded or not held:
-            yield from _delete_own(key, created)
+        yield _withdrawal(entry)
         raise
 
 
@@ -116,39 +109,30 @@ def unlock(request: pb.UnlockRequest) -> Steps[None]:
 
 def campaign(request: pb.CampaignRequest) -> Steps[None]:
     lease = yield from _lease_or_new(request.lease)
-    prefix = request.name + b"/"
-    key = _key(prefix, lease)
-    put: pb.TxnResponse = yield ApplyCall(Method.TXN, _put_if_absent(key, request.value, lease))
-    created = _create_revision(put)
-    led = False
+    entry = yield from _join(request.name, lease, request.value)
     try:
-        if not put.succeeded and put.responses[0].response_range.kvs[0].value != request.value:
-            yield from _put_own(key, created, request.value, lease)
-        waited = yield from _wait_for_older(prefix, created, may_lead=not put.succeeded)
-        if waited:
-            found: pb.RangeResponse = yield _read(pb.RangeRequest(key=key))
-            if not found.kvs or found.kvs[0].create_revision != created:
-                raise _not_leader()
-        led = not (put.succeeded or waited)
-        leader = pb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
-        yield Reply(pb.CampaignResponse(header=put.header, leader=leader))
+        yield from _wait_for_turn(entry, NOT_LEADER)
+        leader = pb.LeaderKey(name=request.name, key=entry.key, rev=entry.created, lease=lease)
+        yield Reply(pb.CampaignResponse(header=entry.header, leader=leader))
     except (Cancelled, errors.KvorumError):
-        if not led:
-            yield from _delete_own(key, created)
+        yield _withdrawal(entry)
         raise
 
 
 def proclaim(request: pb.ProclaimRequest) -> Steps[None]:
     leader = _leader_of(request)
     lease = yield from _lease_or_new(leader.lease)
-    done = yield from _put_own(leader.key, leader.rev, request.value, lease)
+    put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=request.value, lease=lease))
+    done = yield from _as_leader(leader, put)
+    if not done.succeeded:
+        raise failure(NOT_LEADER)
     yield Reply(pb.ProclaimResponse(header=done.header))
 
 
 def resign(request: pb.ResignRequest) -> Steps[None]:
     leader = _leader_of(request)
     yield from _lease_or_new(leader.lease)
-    done = yield from _delete_own(leader.key, leader.rev)
+    done = yield from _as_leader(leader, _delete(leader.key))
     yield Reply(pb.ResignResponse(header=done.header))
 
 
@@ -198,6 +182,71 @@ def _follow(key: bytes, start: int) -> Steps[None]:
         response = yield NextEvents()
 
 
+# ---- the queue
+
+
+class _Entry(NamedTuple):
+    """A call's key in the queue under `prefix`. `header` is that of the call's write."""
+
+    prefix: bytes
+    key: bytes
+    created: int
+    header: pb.ResponseHeader
+    is_first: bool
+
+
+def _join(name: bytes, lease: int, value: bytes | None) -> Steps[_Entry]:
+    """Write the key. Without a `value`, an existing key keeps its own."""
+    prefix = name + b"/"
+    key = _key(prefix, lease)
+    create = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
+    update = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease, ignore_value=value is None))
+    oldest, own = pb.RequestOp(request_range=_oldest(prefix)), pb.RequestOp(request_range=pb.RangeRequest(key=key))
+    oldest.request_range.keys_only = own.request_range.keys_only = True
+    request = pb.TxnRequest(compare=[_created_at(key, 0)], success=[create, oldest], failure=[update, oldest, own])
+    done: pb.TxnResponse = yield ApplyCall(Method.TXN, request)
+    created = done.header.revision if done.succeeded else done.responses[2].response_range.kvs[0].create_revision
+    is_first = done.responses[1].response_range.kvs[0].create_revision == created
+    return _Entry(prefix, key, created, done.header, is_first)
+
+
+def _wait_for_turn(entry: _Entry, if_gone: str) -> Steps[pb.ResponseHeader]:
+    """Wait until no key in the queue is older. Fails with the text `if_gone` if the entry's key is deleted by then."""
+    if entry.is_first:
+        return entry.header
+    previous = pb.RangeRequest(
+        key=entry.prefix,
+        range_end=prefix_end(entry.prefix),
+        limit=1,
+        sort_order=pb.RangeRequest.DESCEND,
+        sort_target=pb.RangeRequest.CREATE,
+        max_create_revision=entry.created - 1,
+    )
+    found: pb.RangeResponse
+    while (found := (yield _read(previous))).kvs:
+        yield from _wait_for_delete(found.kvs[0].key, found.header.revision + 1)
+    found = yield _read(pb.RangeRequest(key=entry.key))
+    if not found.kvs or found.kvs[0].create_revision != entry.created:
+        raise failure(if_gone)
+    return found.header
+
+
+def _withdrawal(entry: _Entry) -> ApplyCall:
+    written = entry.header.revision
+    delete = _delete(entry.key)
+    if entry.created != written:
+        none_older = pb.Compare(
+            key=entry.prefix,
+            range_end=prefix_end(entry.prefix),
+            target=pb.Compare.CREATE,
+            result=pb.Compare.GREATER,
+            create_revision=entry.created - 1,
+        )
+        delete = pb.RequestOp(request_txn=pb.TxnRequest(compare=[none_older], failure=[delete]))
+    unchanged = pb.Compare(key=entry.key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=written)
+    return ApplyCall(Method.TXN, pb.TxnRequest(compare=[unchanged], success=[delete]))
+
+
 # ---- helpers
 
 
@@ -226,42 +275,6 @@ def _created_at(key: bytes, create_revision: int) -> pb.Compare:
     return pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=create_revision)
 
 
-def _put_if_absent(key: bytes, value: bytes, lease: int, also: pb.RangeRequest | None = None) -> pb.TxnRequest:
-    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
-    get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
-    more = [pb.RequestOp(request_range=also)] if also is not None else []
-    return pb.TxnRequest(compare=[_created_at(key, 0)], success=[put, *more], failure=[get, *more])
-
-
-def _create_revision(put: pb.TxnResponse) -> int:
-    """The create revision of the key, whether it was put now or existed before."""
-    if put.succeeded:
-        return int(put.header.revision)
-    return int(put.responses[0].response_range.kvs[0].create_revision)
-
-
-def _wait_for_older(prefix: bytes, created: int, *, may_lead: bool = False) -> Steps[bool]:
-    """Wait until no key under `prefix` is older than `created`. Returns whether there was one.
-
-    may_lead: the key existed before this call. The first read then decides whether a cancellation deletes it.
-    """
-    waited = False
-    newest = pb.RangeRequest(
-        key=prefix,
-        range_end=prefix_end(prefix),
-        limit=1,
-        sort_order=pb.RangeRequest.DESCEND,
-        sort_target=pb.RangeRequest.CREATE,
-        max_create_revision=created - 1,
-    )
-    while True:
-        found: pb.RangeResponse = yield ApplyCall(Method.RANGE, newest, needed=may_lead and not waited)
-        if not found.kvs:
-            return waited
-        waited = True
-        yield from _wait_for_delete(found.kvs[0].key, found.header.revision + 1)
-
-
 def _wait_for_delete(key: bytes, start: int) -> Steps[None]:
     """Wait until `key` is deleted, or until its events are compacted."""
     response: pb.WatchResponse = yield WatchRange(key, b"", start)
@@ -269,21 +282,13 @@ def _wait_for_delete(key: bytes, start: int) -> Steps[None]:
         response = yield NextEvents()
 
 
-def _put_own(key: bytes, created: int, value: bytes, lease: int) -> Steps[pb.TxnResponse]:
-    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
-    done: pb.TxnResponse = yield ApplyCall(
-        Method.TXN, pb.TxnRequest(compare=[_created_at(key, created)], success=[put])
-    )
-    if not done.succeeded:
-        raise _not_leader()
-    return done
+def _delete(key: bytes) -> pb.RequestOp:
+    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
 
 
-def _delete_own(key: bytes, created: int) -> Steps[pb.TxnResponse]:
-    delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-    done: pb.TxnResponse = yield ApplyCall(
-        Method.TXN, pb.TxnRequest(compare=[_created_at(key, created)], success=[delete])
-    )
+def _as_leader(leader: pb.LeaderKey, operation: pb.RequestOp) -> Steps[pb.TxnResponse]:
+    request = pb.TxnRequest(compare=[_created_at(leader.key, leader.rev)], success=[operation])
+    done: pb.TxnResponse = yield ApplyCall(Method.TXN, request)
     return done
 
 
@@ -291,7 +296,3 @@ def _leader_of(request: pb.ProclaimRequest | pb.ResignRequest) -> pb.LeaderKey:
     if not request.HasField("leader"):
         raise failure('"leader" field must be provided')
     return request.leader
-
-
-def _not_leader() -> errors.KvorumError:
-    return failure("election: not leader")

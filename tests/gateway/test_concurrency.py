@@ -1,5 +1,6 @@
 """Locks and elections when something is lost, late or cancelled: what the client gets, and that nothing of the call is
-left. The test gives every answer. The normal course is compared with etcd in tests/system/api/test_locks.py."""
+left. The test gives every answer. The normal course is compared with etcd in tests/system/api/test_locks.py,
+and tests/gateway/test_one_holder.py has calls that overlap."""
 
 from __future__ import annotations
 
@@ -85,11 +86,11 @@ class Backend:
         ((_, then),) = self.watches.values()
         then(0, pb.WatchResponse(header=HEADER, **response).SerializeToString())
 
-    def deletes(self, key: bytes, created: int) -> None:
+    def deletes(self, key: bytes, written: int) -> None:
         """The only open call deletes that key. Answer it."""
         ((method, txn, _),) = self.calls_to_apply
         assert method == Method.TXN
-        assert [(c.key, c.create_revision) for c in txn.compare] == [(key, created)]
+        assert [(c.key, c.mod_revision) for c in txn.compare] == [(key, written)]
         assert [op.request_delete_range.key for op in txn.success] == [key]
         self.answer(pb.TxnResponse(header=HEADER, succeeded=True))
 
@@ -102,17 +103,12 @@ def backend() -> Backend:
     return Backend()
 
 
-def put_response(created: int, owner: int | None, *, existed: bool = False, value: bytes = b"") -> pb.TxnResponse:
+def put_response(created: int, owner: int) -> pb.TxnResponse:
     """The answer to the first transaction: the create revision of the own key, and the smallest one."""
-    found = pb.TxnResponse(header=HEADER, succeeded=not existed)
-    found.header.revision = 20 if existed else created
-    first = found.responses.add()
-    if existed:
-        first.response_range.kvs.add(key=b"n/a", create_revision=created, value=value)
-    else:
-        first.response_put.SetInParent()
-    if owner is not None:
-        found.responses.add().response_range.kvs.add(key=b"n/1", create_revision=owner)
+    found = pb.TxnResponse(header=HEADER, succeeded=True)
+    found.header.revision = created
+    found.responses.add().response_put.SetInParent()
+    found.responses.add().response_range.kvs.add(key=b"n/1", create_revision=owner)
     return found
 
 
@@ -227,14 +223,6 @@ def test_a_call_cancelled_before_its_put_is_answered_deletes_the_key(backend: Ba
     assert backend.clean()
 
 
-def test_a_cancelled_repeated_call_keeps_the_lock_that_its_client_holds(backend: Backend) -> None:
-    backend.begin(concurrency.lock(LOCK))
-    backend.calls.cancel(CLIENT)
-    backend.answer(put_response(9, 9, existed=True))
-    assert not backend.answers
-    assert backend.clean()
-
-
 @pytest.mark.parametrize("answered", [0, 1])
 def test_a_call_cancelled_during_a_read_drops_it_and_deletes_its_key(backend: Backend, answered: int) -> None:
     waiting(backend)
@@ -268,21 +256,13 @@ def test_a_call_cancelled_before_it_has_a_lease_deletes_its_key(backend: Backend
 def test_a_campaign_whose_key_is_gone_when_its_turn_comes_does_not_lead(backend: Backend) -> None:
     """etcd 3.5.1 says that it leads."""
     backend.begin(concurrency.campaign(CAMPAIGN))
-    backend.answer(put_response(9, None))
+    backend.answer(put_response(9, 4))
     backend.answer(ranged((b"n/1", 4)))
     backend.watch_response(events=deletion())
     backend.answer(ranged())
     backend.answer(ranged())
     backend.deletes(b"n/a", 9)
     assert backend.answers == [(Code.UNKNOWN, "election: not leader")]
-    assert backend.clean()
-
-
-def test_a_leader_that_campaigns_again_and_goes_away_still_leads(backend: Backend) -> None:
-    backend.begin(concurrency.campaign(CAMPAIGN))
-    backend.answer(put_response(9, None, existed=True, value=b"v"))
-    backend.answer(ranged())
-    assert [answers.header.revision for answers in backend.answers] == [20]
     assert backend.clean()
 
 

@@ -6,7 +6,10 @@ is better than etcd.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from random import Random
 from typing import Any
 
 import grpc
@@ -51,8 +54,9 @@ class Client:
     def unlock(self, key: bytes) -> Any:
         return self.begin("v3lockpb.Lock", "Unlock", pb.UnlockRequest(key=key))
 
-    def campaign(self, name: bytes, lease: int, value: bytes) -> Any:
-        return self._election("Campaign", pb.CampaignRequest(name=name, lease=lease, value=value))
+    def campaign(self, name: bytes, lease: int, value: bytes = b"v", seconds: float = SECONDS) -> Any:
+        request = pb.CampaignRequest(name=name, lease=lease, value=value)
+        return self.begin("v3electionpb.Election", "Campaign", request, seconds)
 
     def proclaim(self, value: bytes, **leader: Any) -> Any:
         request = pb.ProclaimRequest(value=value)
@@ -418,3 +422,49 @@ def test_one_holder_at_a_time_although_some_clients_give_up(three: list[Client])
         three[number % 3].unlock(key).result()
     assert entered == 20
     waits(three[0], b"many/", 0)
+
+
+@pytest.mark.parametrize("contend", [Client.lock, Client.campaign])
+def test_one_holder_at_a_time_although_calls_time_out_and_are_repeated(
+    cluster: Cluster, three: list[Client], contend: Any
+) -> None:
+    """Commits pause for longer than the calls' deadlines. Each retry has the same lease, and goes to any member."""
+    name, holders, tokens, timeouts = b"retried " + contend.__name__.encode(), [], [], []
+    first_lease = 0x200 if contend is Client.lock else 0x300
+
+    def hold_in_turn(lease: int) -> None:
+        random, key = Random(lease), name + b"/%x" % lease
+        while True:
+            is_last = pauses.done()
+            error = contend(random.choice(three), name, lease, seconds=SECONDS if is_last else 0.08).exception()
+            if error is not None:
+                timeouts.append(error)
+                continue
+            holders.append(lease)
+            for _ in range(2):
+                oldest = min(three[0].get(name + b"/"), key=lambda kv: kv.create_revision, default=pb.KeyValue())
+                assert (oldest.key, holders) == (key, [lease])
+            tokens.append(oldest.create_revision)
+            holders.remove(lease)
+            three[0].unlock(key).result()
+            if is_last:
+                return
+
+    def pause_commits() -> None:
+        for _ in range(6):
+            for node in {0, 1, 2} - {cluster.leader()}:
+                cluster.pause(node, "raft")
+            time.sleep(0.2)
+            cluster.resume()
+            time.sleep(0.1)
+
+    leases = [three[0].grant(first_lease + number) for number in range(3)]
+    with ThreadPoolExecutor(4) as threads:
+        pauses = threads.submit(pause_commits)
+        contenders = [threads.submit(hold_in_turn, lease) for lease in leases]
+        for lease, contender in zip(leases, contenders, strict=True):
+            contender.add_done_callback(lambda _, lease=lease: three[0].revoke(lease))
+    for thread in (pauses, *contenders):
+        thread.result()
+    assert len(timeouts) >= 6
+    assert tokens == sorted(set(tokens))
