@@ -318,11 +318,19 @@ class WatchCancelRequest(_message.Message):
     def __init__(self, watch_id: _Optional[int] = ...) -> None: ...
 
 class WatchProgressRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("all_streams",)
+    ALL_STREAMS_FIELD_NUMBER: _ClassVar[int]
+    all_streams: bool
+    def __init__(self, all_streams: bool = ...) -> None: ...
+
+class AllStreams(_message.Message):
+    __slots__ = ("except_streams",)
+    EXCEPT_STREAMS_FIELD_NUMBER: _ClassVar[int]
+    except_streams: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, except_streams: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class WatchResponse(_message.Message):
-    __slots__ = ("header", "watch_id", "created", "canceled", "compact_revision", "cancel_reason", "fragment", "events", "topic", "broadcast")
+    __slots__ = ("header", "watch_id", "created", "canceled", "compact_revision", "cancel_reason", "fragment", "events", "topic", "broadcast", "all_streams")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
@@ -333,6 +341,7 @@ class WatchResponse(_message.Message):
     EVENTS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     BROADCAST_FIELD_NUMBER: _ClassVar[int]
+    ALL_STREAMS_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     watch_id: int
     created: bool
@@ -343,7 +352,8 @@ class WatchResponse(_message.Message):
     events: _containers.RepeatedCompositeFieldContainer[Event]
     topic: bytes
     broadcast: str
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: bool = ..., canceled: bool = ..., compact_revision: _Optional[int] = ..., cancel_reason: _Optional[str] = ..., fragment: bool = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., topic: _Optional[bytes] = ..., broadcast: _Optional[str] = ...) -> None: ...
+    all_streams: AllStreams
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., watch_id: _Optional[int] = ..., created: bool = ..., canceled: bool = ..., compact_revision: _Optional[int] = ..., cancel_reason: _Optional[str] = ..., fragment: bool = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., topic: _Optional[bytes] = ..., broadcast: _Optional[str] = ..., all_streams: _Optional[_Union[AllStreams, _Mapping]] = ...) -> None: ...
 
 class LeaseGrantRequest(_message.Message):
     __slots__ = ("TTL", "ID")

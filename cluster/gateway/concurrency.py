@@ -20,8 +20,8 @@ that found the key also leaves it if it is the oldest, because another call may 
 So no clean-up takes a lock from its holder. The key remains until it is released or its lease expires if the outcome of
 the put is unknown, if this process dies, or if the call found the key and it is the oldest.
 
-There are three deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone when
-it would win (its lease has expired) fails instead of reporting leadership. Observe and waiting calls survive a
+There are three deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone
+when it would win (its lease has expired) fails instead of reporting leadership. Observe and waiting calls survive a
 compaction. Pure.
 """
 
@@ -222,10 +222,9 @@ def _wait_for_turn(entry: _Entry, if_gone: str) -> Steps[pb.ResponseHeader]:
         sort_target=pb.RangeRequest.CREATE,
         max_create_revision=entry.created - 1,
     )
-    found: pb.RangeResponse
-    while (found := (yield _read(previous))).kvs:
-        yield from _wait_for_delete(found.kvs[0].key, found.header.revision + 1)
-    found = yield _read(pb.RangeRequest(key=entry.key))
+    while (older := (yield _read(previous))).kvs:
+        yield from _wait_for_delete(older.kvs[0].key, older.header.revision + 1)
+    found: pb.RangeResponse = yield _read(pb.RangeRequest(key=entry.key))
     if not found.kvs or found.kvs[0].create_revision != entry.created:
         raise failure(if_gone)
     return found.header

@@ -386,20 +386,37 @@ class Delivery:
 
         self.clients.add_task(watcher.stream.client, Task({watcher: None}, action))
 
-    def respond_with_progress(self, stream: Stream) -> None:
+    def respond_with_progress(self, stream: Stream, all_streams: bool) -> None:
         """Respond to a progress request after the queued events, if all watchers of the stream are then up to date. The
-        stream's later requests wait, so that it gets no new watcher meanwhile."""
+        stream's later requests wait, so that it gets no new watcher meanwhile. With `all_streams`, the response also
+        covers the connection's other streams, or names them."""
         revision, response = self.head, pb.WatchResponse(header=self.header(), watch_id=-1)
 
         def done() -> None:
             self.clients.work += len(stream.watchers) // 16
             if all(self.is_at(watcher, revision) for watcher in stream.watchers.values()):
+                if all_streams:
+                    response.all_streams.SetInParent()
+                    response.all_streams.except_streams.extend(self._streams_not_at(stream.client, revision))
                 self.clients.respond(stream, response)
             stream.awaits_progress = False
             self.clients.scheduler.wake(stream.job)
 
         stream.awaits_progress = True
         self.clients.add_task(stream.client, Task({}, lambda watcher: True, None, done))
+
+    def _streams_not_at(self, client: Client, revision: int) -> list[int]:
+        """The streams of the client's connection that may not have been sent everything up to `revision`. The caller
+        is a task of `client`, which is ordered with the events of that client only."""
+        found = []
+        for stream in client.connection.streams.values():
+            is_behind = stream.client is not client or bool(stream.unsent)
+            for watcher in stream.watchers.values():
+                is_behind = is_behind or not self.is_at(watcher, revision)
+            if is_behind:
+                found.append(stream.id)
+        self.clients.work += len(client.connection.streams) // 16
+        return found
 
     def progress_of(self, stream: Stream) -> list[Response]:
         """A progress notification for each watcher of the stream that has been sent everything up to `head`."""

@@ -129,7 +129,11 @@ class RequestHandler:
                 if watcher is not None:  # an unknown id gets no response, as in etcd
                     self._delivery.cancel(watcher, pb.WatchResponse(header=self._delivery.header()))
             case "progress_request":
-                self._delivery.respond_with_progress(stream)
+                # A gateway's connection has the streams of many clients.
+                all_streams = request.progress_request.all_streams and bool(stream.connection.address)
+                if all_streams:
+                    self._clients.assign_to_user(stream)
+                self._delivery.respond_with_progress(stream, all_streams)
         self._metrics.control_seconds.observe(self._clock() - began)
         return True
 

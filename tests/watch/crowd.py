@@ -19,6 +19,7 @@ GATEWAY = b"gateway"
 TURN_STEPS = 4
 Place = tuple[bytes, int]
 """A connection and the id of a stream."""
+PROBE_STREAM = 9
 
 
 @dataclass
@@ -41,6 +42,8 @@ class Crowd(World):
     def __init__(self, response_bytes_max: int = 1 << 20) -> None:
         self.watches: dict[Place, dict[int, Watch]] = {}
         self.room: dict[bytes, int] = {}
+        self.probes: dict[Place, list[dict[int, list[Watch]]]] = {}
+        self.opened: set[Place] = set()
         self.closed: dict[Place, int] = {}
         self.seen: Counter[str] = Counter()
         self._truth: dict[int, list[pb.Event]] = {}
@@ -63,6 +66,10 @@ class Crowd(World):
         return place
 
     def tell(self, place: Place, kind: Kind, payload: bytes = b"") -> None:
+        if kind == Kind.STREAM_OPEN:
+            self.opened.add(place)
+        elif kind == Kind.STREAM_CLOSE:
+            self.opened.remove(place)
         self.to_watch.append(ClientFrame(place[0], wire.encode(Method.WATCH, kind, 0, place[1], payload)))
 
     def request(self, place: Place, **fields) -> None:
@@ -73,6 +80,17 @@ class Crowd(World):
         watch = self.watches[place][id] = Watch(pb.WatchCreateRequest(watch_id=id, **fields))
         self.request(place, create_request=watch.request)
         return watch
+
+    def request_progress_of_all(self, identity: bytes) -> None:
+        """On a stream without watches. The response applies to the watches that are created by now."""
+        place = identity, PROBE_STREAM
+        if place not in self.watches:
+            self.watches[place] = {}
+            self.tell(place, Kind.STREAM_OPEN)
+        streams = {id: watches for (owner, id), watches in self.watches.items() if owner == identity}
+        created = {id: [one for one in watches.values() if one.next] for id, watches in streams.items()}
+        self.probes.setdefault(place, []).append(created)
+        self.request(place, progress_request=pb.WatchProgressRequest(all_streams=True))
 
     def put_all(self, keys: list[bytes], value: bytes = b"v") -> None:
         """A revision for each key."""
@@ -126,6 +144,13 @@ class Crowd(World):
     def _receive(self, place: Place, response: pb.WatchResponse) -> None:
         watches, revision = self.watches[place], response.header.revision
         assert place not in self.closed
+        if response.HasField("all_streams"):
+            for id, created in self.probes[place].pop(0).items():
+                is_covered = id not in response.all_streams.except_streams and (place[0], id) in self.opened
+                self.seen["covered streams" if is_covered else "streams left out"] += bool(created)
+                for one in created if is_covered else ():
+                    assert one.is_canceled or not self.missing(one, revision)
+            return
         if response.watch_id == -1:
             self.seen["requested progress"] += 1
             for one in watches.values():

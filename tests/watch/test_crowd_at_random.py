@@ -14,7 +14,7 @@ from cluster.watch.delivery import Delivery
 from cluster.watch.streams import Parcel
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
-from tests.watch.crowd import Crowd, Place
+from tests.watch.crowd import GATEWAY, Crowd, Place
 
 LIMITS = {
     "cluster.apply.feed.HISTORY_CHANGES": (1, 5, 400),
@@ -62,6 +62,8 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         world.create(place, key=key, range_end=end, start_revision=start, filters=filters, **flags)
     elif what < 0.44:
         world.request(place, cancel_request=pb.WatchCancelRequest(watch_id=rng.randint(1, 5)))
+    elif what < 0.48 and place[0] != GATEWAY and rng.random() < 0.7:
+        world.request_progress_of_all(place[0])
     elif what < 0.48:
         world.request(place, progress_request=pb.WatchProgressRequest())
     elif what < 0.54:
@@ -106,7 +108,7 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         assert watch.is_canceled or (watch.next and not world.missing(watch)), (seed, watch)
     watchd = world.watchd
     assert not watchd._clients.behind_count
-    for place in places:
+    for place in list(world.opened):
         world.tell(place, Kind.STREAM_CLOSE)
     world.run()
     clients = watchd._clients
@@ -128,4 +130,5 @@ def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.Mon
     for seed in range(first, first + (100 if first else 10)):
         seen += run(seed, monkeypatch)
     rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
+    rare += ["covered streams", "streams left out"]
     assert [name for name in [*rare, *[name for _, name in COUNTED]] if seen[name] < 3] == []
