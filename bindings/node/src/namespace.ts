@@ -9,6 +9,7 @@ import { type Method, methods } from "./transport/methods";
 export type AbsoluteCompare = pb.Compare & { absolute?: boolean };
 
 const ZERO = Buffer.of(0);
+const ONE = Buffer.of(1);
 
 export class Namespace implements Caller {
   readonly #end: Buffer;
@@ -35,8 +36,15 @@ export class Namespace implements Caller {
   enter<T extends { key: Buffer; rangeEnd?: Buffer }>(request: T): T {
     const { key, rangeEnd } = request;
     if (!rangeEnd?.length) return key.length ? { ...request, key: this.#prefixed(key) } : request;
-    if (!rangeEnd.equals(ZERO)) return { ...request, key: this.#prefixed(key), rangeEnd: this.#prefixed(rangeEnd) };
-    return { ...request, key: key.equals(ZERO) ? this.start : this.#prefixed(key), rangeEnd: this.#end };
+    // A range from one zero byte starts at the empty key, unless it is the range of that byte as a prefix.
+    const start = key.equals(ZERO) && !rangeEnd.equals(ONE) ? this.start : this.#prefixed(key);
+    return { ...request, key: start, rangeEnd: rangeEnd.equals(ZERO) ? this.#end : this.#prefixed(rangeEnd) };
+  }
+
+  /** A watch accepts a single empty key, which is the prefix itself. */
+  enterWatch<T extends { key: Buffer; rangeEnd: Buffer }>(request: T): T {
+    const entered = this.enter(request);
+    return entered.key.length ? entered : { ...entered, key: this.start };
   }
 
   /** Removes the prefix from pairs, in place. */

@@ -43,6 +43,8 @@ export const QUEUE_OPTIONS = ["ttl", "lease", "signal"] as const;
 
 const DEFAULT_TTL = 60;
 const CLEANUP_MILLISECONDS = 1000;
+/** Even a short wait should outlast a change of leader. */
+const LIMIT_MILLISECONDS_MIN = 3000;
 const POLL_MILLISECONDS = 1000;
 const TIME_UP = Symbol("time is up");
 
@@ -104,10 +106,11 @@ export class QueueEntry {
     const waiting = linkedController(options.signal);
     let entry: QueueEntry | undefined;
     let timer: NodeJS.Timeout | undefined;
-    // An outage must not turn a limited wait into one that lasts as long as the lease.
+    // An outage must not prolong a limited wait. A wait of 0 asks for the present state, which is then unknown.
     const giveUp = () =>
-      waiting.abort(new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"));
-    const limit = wait + scope.timeout <= MAX_TIMER ? setTimeout(giveUp, wait + scope.timeout) : undefined;
+      waiting.abort(wait ? TIME_UP : new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"));
+    const longest = Math.max(wait, Math.min(wait + scope.timeout, LIMIT_MILLISECONDS_MIN));
+    const limit = longest <= MAX_TIMER ? setTimeout(giveUp, longest) : undefined;
     try {
       const { signal } = waiting;
       signal.throwIfAborted();
@@ -220,7 +223,10 @@ export class QueueEntry {
     entries.set(this.#id, this);
   }
 
-  /** A key that exists already belongs to another process with the same lease, unless an earlier attempt made it. */
+  /**
+   * A key that exists already belongs to another process with the same lease, unless an earlier attempt made it. The
+   * call has no timeout, so that its session resends it until the outcome is known.
+   */
   async #join(value: Buffer): Promise<void> {
     const { signal } = this.lease;
     const join = this.client
@@ -229,7 +235,7 @@ export class QueueEntry {
       .do(op.put(this.key, value, { lease: this.lease }), op.range(this.key))
       .else(op.range(this.key));
     const { succeeded, results } = await persist(signal, () =>
-      join.commit({ signal }).catch((error) => {
+      join.commit({ signal, timeout: Infinity }).catch((error) => {
         this.#inDoubt ||= error instanceof AmbiguousError;
         throw hasText(error, Text.leaseNotFound) ? this.lose() : error;
       }),

@@ -46,11 +46,8 @@ export type WatchConnections = Failover<WatchLink>;
 const BUFFER_BYTES = 4 << 20;
 /** Roughly the memory of an event's objects. */
 const EVENT_BYTES = 400;
-/** Progress keeps the resume point of an idle watch ahead of compactions. */
-const PROGRESS_MILLISECONDS = 1500;
 const FILTERS: Record<string, pb.WatchCreateRequest_FilterType[]> = { put: [1], delete: [0] };
 const STREAM_OPTIONS = pb.WatchStreamOptions.encode({ requireLeader: true, chunks: true }).finish();
-const PROGRESS_REQUEST = pb.WatchRequest.encode({ progressRequest: {} }).finish();
 const CLOSED = Symbol("closed");
 
 interface Batch {
@@ -93,7 +90,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     const selected = selection(keys);
     this.#namespace = namespace;
     this.#request = pb.WatchCreateRequest.create({
-      ...(namespace?.enter(selected) ?? selected),
+      ...(namespace?.enterWatch(selected) ?? selected),
       filters,
       prevKv: !!options.prevKv,
       fragment: true,
@@ -198,7 +195,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** Buffers the events of one stream. Resolves when the buffer is full. */
   async #follow(link: WatchLink, token: string, deadline: Deadline): Promise<void> {
-    const { connection } = link;
+    const { connection, progress } = link;
     let checking: AbortController | undefined;
     const createRequest = { ...this.#request, startRevision: BigInt(this.#next) };
     let close: (() => void) | undefined;
@@ -222,19 +219,16 @@ export class Watch implements AsyncIterable<WatchEvent> {
             }
             // Progress from before the creation is that of an empty stream, and would skip the history.
             created ||= response.created;
+            if (response.created) progress.add(exchange, (empty) => this.#accept(empty, 0, fragments));
             if (response.canceled) reject(cancellation(response));
             else if (created) this.#accept(response, payload.length, fragments);
-            if (response.canceled || this.#buffered > BUFFER_BYTES) resolve(connection.cancel(exchange));
+            if (response.canceled || this.#buffered > BUFFER_BYTES) resolve(close?.());
           },
           finish: () => reject(new UnavailableError(Code.Unavailable, "the node closed the watch stream")),
           fail: reject,
         };
-        const timer = setInterval(
-          () => connection.continue(exchange, Kind.StreamMessage, PROGRESS_REQUEST),
-          PROGRESS_MILLISECONDS,
-        );
         close = () => {
-          clearInterval(timer);
+          progress.remove(exchange);
           connection.cancel(exchange);
         };
         connection.start(exchange);

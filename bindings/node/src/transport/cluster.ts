@@ -24,7 +24,11 @@ export class Cluster {
   readonly #memberIds = new Map<string, bigint>();
   /** The endpoints whose port is not the one that their member advertises. */
   readonly forwarded = new Set<string>();
-  /** Where a new connection goes, unless it has failed there: at first to a given endpoint, then to the last one used. */
+  /** The endpoints that were given or have worked. */
+  readonly proven: Set<string>;
+  /** The endpoints that are their members' own addresses. */
+  readonly #advertised = new Set<string>();
+  /** Where a new connection goes, unless it has failed there: first to a given endpoint, then to the last one used. */
   preferred: Address & { ip?: string };
 
   constructor(
@@ -35,6 +39,7 @@ export class Cluster {
     readonly closed: AbortSignal,
   ) {
     [this.preferred] = spread ? shuffled(seeds) : seeds;
+    this.proven = new Set(seeds.map(formatAddress));
   }
 
   /** The request ports by name, the configured ones first. */
@@ -46,6 +51,11 @@ export class Cluster {
   aliases(name: string): string[] {
     const identity = (each: string) => this.#memberIds.get(each) ?? each;
     return [...this.addresses.keys()].filter((each) => identity(each) === identity(name));
+  }
+
+  /** Whether a member advertises this address, which then is no load balancer's. */
+  isAdvertised(name: string): boolean {
+    return this.#advertised.has(name);
   }
 
   nextId(): number {
@@ -74,9 +84,9 @@ export class Cluster {
   }
 
   /** Connects to a request port. With `watches`, it asks the node to pass the connection to its watch process. */
-  link(target: Target, watches = false): Promise<Link> {
+  link(target: Target, handshake: number, watches = false): Promise<Link> {
     return this.within(CONNECT_MILLISECONDS, async (deadline) => {
-      const connection = await this.connect(target, deadline);
+      const connection = await this.within(handshake, (first) => this.connect(target, first));
       try {
         return { connection, address: target, hello: await this.greet(connection, target, "", deadline, watches) };
       } catch (error) {
@@ -135,6 +145,7 @@ export class Cluster {
     for (const member of hello.members.filter((each) => each.native && each.watch)) {
       const address = reachable(member.native, source);
       this.#memberIds.set(formatAddress(address), member.memberId);
+      this.#advertised.add(formatAddress(parseAddress(member.native)));
       members.push(address);
     }
     const own = ownEndpoints(hello);

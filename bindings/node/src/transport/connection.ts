@@ -41,8 +41,8 @@ export interface Exchange extends Outgoing {
 export class Connection {
   /** Whether to start new exchanges here. */
   usable = true;
-  /** Called once if the connection ends or its member fails. */
-  onFailure?: (error: KvorumError) => void;
+  /** Called once if the connection ends (`wasLost`) or its member fails. */
+  onFailure?: (error: KvorumError, wasLost: boolean) => void;
   readonly #dealer;
   readonly #exchanges = new Map<number, Exchange>();
   #queue: Outgoing[] = [];
@@ -116,7 +116,7 @@ export class Connection {
   #retire(error: KvorumError): void {
     if (!this.usable) return;
     this.usable = false;
-    this.onFailure?.(error);
+    this.onFailure?.(error, this.#dealer.closed);
     this.#closeIfDrained();
   }
 

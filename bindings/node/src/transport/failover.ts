@@ -1,4 +1,4 @@
-/** Keeps one connection to some member, and chooses the next member when it fails. */
+/** Keeps one connection to some member, and chooses the next when it fails: docs/protocol.md, "Reconnecting". */
 import { backoff, type Deadline, shared, sleep } from "../deadline";
 import { Code, type KvorumError, RefusedError } from "../errors";
 import { type Address, formatAddress, shuffled, type Target } from "./addresses";
@@ -6,6 +6,8 @@ import { type Cluster, CONNECT_MILLISECONDS } from "./cluster";
 import type { Connection } from "./connection";
 
 const HEALTHY_MILLISECONDS = 5000;
+const REDIAL_MILLISECONDS = 300;
+const BACKOFF_MILLISECONDS_MAX = 1000;
 
 interface Failure {
   error: unknown;
@@ -22,13 +24,18 @@ export class Failover<T extends { connection: Connection }> {
   #current?: T;
   #currentName = "";
   lastError: unknown;
+  /** The endpoint to try next, unless it is backing off. */
+  #preferred?: string;
+  /** When the first and the latest dial since a connection has worked began. */
+  #reconnectAt = 0;
+  #dialedAt = -Infinity;
   readonly #failures = new Map<string, Failure>();
   /** For each endpoint, when its IP addresses were last tried. */
   readonly #tried = new Map<string, Map<string, number>>();
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly open: (target: Target) => Promise<T>,
+    private readonly open: (target: Target, handshake: number) => Promise<T>,
   ) {}
 
   get current(): T | undefined {
@@ -59,9 +66,15 @@ export class Failover<T extends { connection: Connection }> {
     try {
       const opened = await this.#openAny(name, address);
       const since = performance.now();
-      opened.connection.onFailure = (error) => {
+      this.#dialedAt = -Infinity;
+      this.cluster.proven.add(name);
+      opened.connection.onFailure = (error, wasLost) => {
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
-        this.#fail(name, error);
+        const isFirst = performance.now() - (this.#failures.get(name)?.at ?? -Infinity) >= BACKOFF_MILLISECONDS_MAX;
+        const again = wasLost && isFirst && !this.cluster.isAdvertised(name);
+        for (const alias of this.cluster.aliases(name)) if (alias !== name) this.#fail(alias, error);
+        const failure = this.#fail(name, error);
+        if (again) [this.#preferred, failure.retryAt] = [name, 0];
         this.onFailure?.(name, error);
       };
       if (!opened.connection.usable) this.#fail(name, this.lastError);
@@ -74,11 +87,28 @@ export class Failover<T extends { connection: Connection }> {
     }
   });
 
-  /** An endpoint that has not failed, or else the one whose failure is oldest. */
   #choose(): [string, Address] {
-    const { addresses, preferred, spread } = this.cluster;
+    const { addresses } = this.cluster;
+    const preferred = this.#preferred ?? "";
+    const isUsable = addresses.has(preferred) && (this.#failures.get(preferred)?.retryAt ?? 0) <= performance.now();
+    const name = isUsable ? preferred : this.#best([...addresses.keys()]);
+    return [name, addresses.get(name)!];
+  }
+
+  /** An endpoint that has not failed, or else the one whose failure is oldest. */
+  #best(names: string[]): string {
+    const { preferred, spread } = this.cluster;
     const rank = (name: string) => this.#failures.get(name)?.at ?? (name === formatAddress(preferred) ? -1 : 0);
-    return (spread ? shuffled([...addresses]) : [...addresses]).reduce((a, b) => (rank(b[0]) < rank(a[0]) ? b : a));
+    return (spread ? shuffled(names) : names).reduce((a, b) => (rank(b) < rank(a) ? b : a));
+  }
+
+  /** The time that a dial which begins now has for the ZeroMQ handshake. */
+  #handshakeMilliseconds(): number {
+    if (!this.#current || this.cluster.addresses.size === 1) return CONNECT_MILLISECONDS;
+    const now = performance.now();
+    if (now > this.#dialedAt + CONNECT_MILLISECONDS + BACKOFF_MILLISECONDS_MAX) this.#reconnectAt = now;
+    this.#dialedAt = now;
+    return Math.min(CONNECT_MILLISECONDS, Math.max(REDIAL_MILLISECONDS, (now - this.#reconnectAt) / 2));
   }
 
   /** Tries each IP address of an endpoint. The one that was used last, and so has failed, comes last. */
@@ -93,7 +123,7 @@ export class Failover<T extends { connection: Connection }> {
     for (const target of targets.sort((a, b) => rank(a) - rank(b))) {
       tried.set(target.ip, performance.now());
       try {
-        const opened = await this.open(target);
+        const opened = await this.open(target, this.#handshakeMilliseconds());
         cluster.preferred = target;
         return opened;
       } catch (error) {
@@ -117,10 +147,14 @@ export class Failover<T extends { connection: Connection }> {
       .find((error): error is RefusedError => error instanceof RefusedError && error.code === Code.FailedPrecondition);
   }
 
-  #fail(name: string, error: unknown, unreached = false): void {
+  #fail(name: string, error: unknown, unreached = false): Failure {
     const count = (this.#failures.get(name)?.count ?? 0) + 1;
     const at = performance.now();
-    this.#failures.set(name, { error, unreached, count, at, retryAt: at + backoff(count) });
+    const failure = { error, unreached, count, at, retryAt: at + backoff(count) };
+    this.#failures.set(name, failure);
     this.lastError = error;
+    const { addresses, proven } = this.cluster;
+    this.#preferred = proven.has(name) ? undefined : this.#best([...proven].filter((each) => addresses.has(each)));
+    return failure;
   }
 }

@@ -5,6 +5,7 @@ import type * as pb from "../generated/etcd";
 import { formatAddress, reachable, type Target } from "./addresses";
 import { type Cluster, CONNECT_MILLISECONDS, ownEndpoints } from "./cluster";
 import type { Connection } from "./connection";
+import { Progress } from "./progress";
 
 const WATCH_PORT_MILLISECONDS = 1000;
 /** A watch port that is unreachable for less than this may belong to a node that is starting. */
@@ -12,6 +13,7 @@ const GRACE_MILLISECONDS = 5000;
 
 export interface WatchLink {
   connection: Connection;
+  progress: Progress;
   /** Throws if a response comes from another cluster. A watch port has no Hello that would show it earlier. */
   checkId(header: pb.ResponseHeader | undefined): void;
 }
@@ -21,25 +23,30 @@ export class WatchPorts {
   readonly #misleading = new Map<string, unknown>();
   /** For an endpoint without the hand-over: since when each attempt has failed at its watch port. */
   readonly #unreachableSince = new Map<string, number>();
+  /** The endpoints through which watches have worked, so that they need not try the watch port. */
+  readonly #serving = new Set<string>();
 
   constructor(private readonly cluster: Cluster) {}
 
   /** Asks for the watch address every time, because a balancer can lead to another member every time. */
-  async connect(target: Target): Promise<WatchLink> {
+  async connect(target: Target, handshake: number): Promise<WatchLink> {
     const { cluster } = this;
     const name = formatAddress(target);
     const unreachableSince = this.#unreachableSince.get(name);
     this.#unreachableSince.delete(name);
-    if (!cluster.forwarded.has(name)) {
-      const { connection, hello } = await cluster.link(target);
+    if (!cluster.forwarded.has(name) && !this.#serving.has(name)) {
+      const { connection, hello } = await cluster.link(target, handshake);
       connection.close("done");
       if (!cluster.forwarded.has(name)) {
         const direct = await this.#watchPort(target, hello, WATCH_PORT_MILLISECONDS).catch(ignore);
         if (direct) return direct;
       }
     }
-    const { connection, hello } = await cluster.link(target, true);
-    if (hello.watches) return { connection, checkId: ignore };
+    const { connection, hello } = await cluster.link(target, handshake, true);
+    if (hello.watches) {
+      this.#serving.add(name);
+      return this.#link(connection, ignore);
+    }
     connection.close("done");
     try {
       return await this.#watchPort(target, hello, CONNECT_MILLISECONDS);
@@ -50,6 +57,10 @@ export class WatchPorts {
       if (performance.now() - since < GRACE_MILLISECONDS) throw new UnavailableError(Code.Unavailable, message);
       throw new RefusedError(Code.FailedPrecondition, message);
     }
+  }
+
+  #link(connection: Connection, checkId: WatchLink["checkId"]): WatchLink {
+    return { connection, checkId, progress: new Progress(connection, () => this.cluster.nextId()) };
   }
 
   async #watchPort(source: Target, hello: pb.HelloResponse, timeout: number): Promise<WatchLink> {
@@ -73,7 +84,7 @@ export class WatchPorts {
       let failure: unknown;
       for (const target of targets) {
         try {
-          return { connection: await cluster.connect(target, deadline), checkId };
+          return this.#link(await cluster.connect(target, deadline), checkId);
         } catch (error) {
           failure = error;
         }

@@ -114,14 +114,14 @@ final class Calls implements Connection.Handler {
     /** The link for new requests. Returns null and connects if there is none yet. */
     Link link() {
         if (current == null && !backingOff && !closed) {
-            Members.Member member = members.next();
+            Members.Member member = members.next(loop.now());
             long wait = member.notBefore - loop.now();
             if (wait > 0) {
                 backingOff = true;
                 loop.after(wait, () -> backingOff = false);
             } else {
-                Connection connection = new Connection(loop, member.address, member.turn, Connection.GREETING_NANOS,
-                        options.curve(), this);
+                Connection connection = new Connection(loop, member.address, member.turn,
+                        members.greetingNanos(loop.now()), options.curve(), this);
                 current = new Link(member, connection, ++lastId);
                 links.put(connection, current);
             }
@@ -315,10 +315,16 @@ final class Calls implements Connection.Handler {
 
     /** Sends no more requests to the member, until the others have failed too. */
     void leave(Members.Member member) {
-        Link link = current;
-        if (link != null && link.member == member) {
+        if (current != null && current.member == member) {
+            leave(current, false);
+        }
+    }
+
+    /** Leaves a link, unless the client has already. {@code wasLost}: a working connection to its member has ended. */
+    void leave(Link link, boolean wasLost) {
+        if (link == current) {
             current = null;
-            members.failed(member, link.turn, loop.now());
+            members.failed(link.member, link.turn, loop.now(), wasLost && link.hello != null && !link.isAdvertised());
             closeIfDrained(link);
         }
     }
@@ -327,9 +333,7 @@ final class Calls implements Connection.Handler {
     public void ended(Connection connection, KvorumException reason) {
         Link link = links.remove(connection);
         obstacle = reason;
-        if (link == current) {
-            leave(link.member);
-        }
+        leave(link, connection.wasLost);
         for (Call<?> call : List.copyOf(link.inFlight.values())) {
             if (call.link == link) {
                 interrupted(call, reason);

@@ -12,9 +12,11 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.zeromq.SocketType;
 import org.zeromq.ZMQ;
 import org.zeromq.ZMQException;
+import zmq.Msg;
 
 /**
  * One DEALER socket, for one TCP connection. It collects records into batches, and joins chunks.
@@ -28,6 +30,9 @@ final class Connection {
     private static final int FRAMES_PER_TURN = 64;
     private static final int TOKEN_SLOT = 1;
     private static final long FIRST_RESPONSE_NANOS = 5 * Loop.SECOND;
+    private static final int HEARTBEAT_MILLIS = 500;
+    /** Heartbeats are counted instead of timed, so that a pause of this process is not held against the node. */
+    private static final int SILENT_HEARTBEATS_MAX = 4;
     /** With -1, JeroMQ repeats a failed connect without any pause. The socket is closed long before this time. */
     private static final int NEVER_MILLIS = 1_000_000_000;
 
@@ -41,6 +46,8 @@ final class Connection {
     final Address address;
     /** When the last batch or chunk arrived. */
     long heardAt;
+    /** Whether the connection has worked, and then broken or become silent. */
+    boolean wasLost;
 
     private final Loop loop;
     private final CurveKeys curve;
@@ -48,6 +55,7 @@ final class Connection {
     private final List<byte[]> unsent = new ArrayList<>();
     private final List<ByteBuffer> chunks = new ArrayList<>();
     private final ByteBuffer batch = ByteBuffer.allocate(BATCH_BYTES).order(ByteOrder.LITTLE_ENDIAN);
+    private final AtomicInteger silentHeartbeats = new AtomicInteger();
     private ZMQ.Socket socket;
     private SelectionKey key;
     private Loop.Timer patience;
@@ -85,8 +93,9 @@ final class Connection {
             socket.setReconnectIVL(NEVER_MILLIS);
             socket.setSndHWM(0);
             socket.setRcvHWM(0);
-            socket.setHeartbeatIvl(500);
-            socket.setHeartbeatTimeout(2000);
+            socket.setHeartbeatIvl(HEARTBEAT_MILLIS);
+            socket.setHeartbeatTimeout(0);
+            socket.setMsgAllocator(this::frameArrives);
             socket.setHeartbeatTtl(10_000);
             socket.setIPv6(host instanceof Inet6Address);
             if (curve != null) {
@@ -105,6 +114,24 @@ final class Connection {
         patience = loop.after(greetingNanos, () -> end("no ZeroMQ greeting"));
     }
 
+    /** On JeroMQ's thread, for each frame. No other call shows the PONGs. */
+    private Msg frameArrives(int bytes) {
+        silentHeartbeats.set(0);
+        return new Msg(bytes);
+    }
+
+    /** Replaces JeroMQ's heartbeat timeout, which rarely fires if it is longer than the interval. */
+    private void checkSilence() {
+        loop.after(HEARTBEAT_MILLIS * Loop.MILLISECOND, () -> {
+            if (silentHeartbeats.incrementAndGet() > SILENT_HEARTBEATS_MAX) {
+                wasLost = heardAt > 0;
+                end("the node is silent");
+            } else if (!closed) {
+                checkSilence();
+            }
+        });
+    }
+
     private void monitor(int event) {
         if (closed) {
             return;
@@ -113,6 +140,7 @@ final class Connection {
             unstall(4 * Loop.MILLISECOND);
         } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL && heardAt == 0) {
             greeted = true;
+            checkSilence();
             patience.cancel();
             patience = loop.after(FIRST_RESPONSE_NANOS, () -> end("no response"));
         } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_FAILED_AUTH) {
@@ -124,7 +152,8 @@ final class Connection {
             while (more) {
                 more = read();
             }
-            end(heardAt > 0 ? "the connection was lost" : "the connection ended in the handshake"
+            wasLost = heardAt > 0;
+            end(wasLost ? "the connection was lost" : "the connection ended in the handshake"
                     + (greeted ? ": check the CURVE keys" : ": check the port, and whether the node uses CURVE"));
         }
     }

@@ -39,6 +39,11 @@ final class Link {
         return advertised(Endpoint::getNative).filter(address -> address.port() == member.address.port()).isPresent();
     }
 
+    /** Whether the member advertises the link's address, which then is no load balancer's. */
+    boolean isAdvertised() {
+        return advertised(Endpoint::getNative).filter(member.address::equals).isPresent();
+    }
+
     private Optional<Address> advertised(Function<Endpoint, String> port) {
         return hello.getMembersList().stream()
                 .filter(endpoint -> endpoint.getMemberId() == hello.getHeader().getMemberId())

@@ -4,6 +4,7 @@ import io.kvorum.proto.Endpoint;
 import io.kvorum.proto.HelloResponse;
 import io.kvorum.proto.ResponseHeader;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
@@ -12,14 +13,26 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. */
+/**
+ * The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. The
+ * exceptions are for a firewall that hides the discovered addresses (docs/protocol.md, "Reconnecting").
+ */
 final class Members {
+    private static final long REDIAL_NANOS = 300 * Loop.MILLISECOND;
+    private static final Comparator<Member> ORDER =
+            Comparator.<Member>comparingLong(member -> member.notBefore).thenComparing(member -> member.rank);
+
     /** One request endpoint. A member can have several, such as a configured name and an advertised address. */
     static final class Member {
         final Address address;
         long id;
         int failures;
         long notBefore;
+        long failedAt = -Loop.SECOND;
+        /** Whether it was configured or has worked. */
+        boolean proven;
+        /** Whether watches have worked through this endpoint, so that they need not try the watch port. */
+        boolean servesWatches;
         /** Selects one of the host's IP addresses. It advances with each failure. */
         int turn;
         /** Decides between members with the same back-off: the lowest is next. */
@@ -37,13 +50,18 @@ final class Members {
     private final Map<Address, Member> known = new LinkedHashMap<>();
     private final boolean spread;
     private Member working;
+    /** The one to try next, unless it is backing off. */
+    private Member preferred;
     private long clusterId;
+    /** When the first and the latest dial since a member has worked began. */
+    private long reconnectAt;
+    private long dialedAt = Long.MIN_VALUE;
 
     Members(List<Address> configured, boolean discover, boolean spread) {
         this.configured = configured;
         this.discover = discover;
         this.spread = spread;
-        configured.forEach(address -> known.computeIfAbsent(address, this::create));
+        configured.forEach(address -> known.computeIfAbsent(address, this::create).proven = true);
     }
 
     private Member create(Address address) {
@@ -61,14 +79,31 @@ final class Members {
         return known.values();
     }
 
-    Member next() {
-        return working != null ? working : known.values().stream()
-                .min(Comparator.<Member>comparingLong(member -> member.notBefore).thenComparing(member -> member.rank))
-                .orElseThrow();
+    Member next(long now) {
+        if (working != null) {
+            return working;
+        }
+        return preferred != null && preferred.notBefore <= now ? preferred : Collections.min(known.values(), ORDER);
     }
 
-    /** Several connections can report one failure. It counts once, so that no address is skipped. */
-    void failed(Member failed, int turn, long now) {
+    /** The time that a dial which begins now has for the ZeroMQ greeting. */
+    long greetingNanos(long now) {
+        if (clusterId == 0 || working != null || known.size() == 1) {
+            return Connection.GREETING_NANOS;
+        }
+        if (now > dialedAt + Connection.GREETING_NANOS + Loop.SECOND) {
+            reconnectAt = now;
+        }
+        dialedAt = now;
+        return Math.min(Connection.GREETING_NANOS, Math.max(REDIAL_NANOS, (now - reconnectAt) / 2));
+    }
+
+    /**
+     * Several connections can report one failure. It counts once, so that no address is skipped.
+     *
+     * @param again the endpoint has worked until now, and a new connection may lead to another member
+     */
+    void failed(Member failed, int turn, long now, boolean again) {
         if (turn != failed.turn) {
             return;
         }
@@ -83,6 +118,14 @@ final class Members {
         if (working == failed || working != null && working.id == failed.id) {
             working = null;
         }
+        if (again && now - failed.failedAt >= Loop.SECOND) {
+            preferred = failed;
+            failed.notBefore = now;
+        } else {
+            preferred = failed.proven ? null
+                    : known.values().stream().filter(member -> member.proven).min(ORDER).orElseThrow();
+        }
+        failed.failedAt = now;
     }
 
     /** Whether a response is from the cluster that the first one came from. */
@@ -96,7 +139,9 @@ final class Members {
     void learn(Member from, int turn, HelloResponse hello) {
         if (turn == from.turn) {
             working = from;
+            dialedAt = Long.MIN_VALUE;
         }
+        from.proven = true;
         from.id = hello.getHeader().getMemberId();
         if (!discover) {
             return;

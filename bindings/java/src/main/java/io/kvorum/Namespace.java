@@ -27,14 +27,18 @@ record Namespace(ByteString prefix) {
         return new Namespace(prefix.concat(inner));
     }
 
-    /** A single empty key stays empty, so that the node refuses it as it does without a namespace. */
+    /**
+     * A single empty key stays empty, so that the node refuses it as it does without a namespace. A range from one zero
+     * byte starts at the empty key, unless it is the range of that byte as a prefix.
+     */
     Keys add(Keys keys) {
         if (prefix.isEmpty() || keys.key().isEmpty() && keys.end().isEmpty()) {
             return keys;
         }
         ByteString end = keys.end().equals(Keys.ZERO) ? Keys.prefix(prefix).end()
                 : keys.end().isEmpty() ? keys.end() : prefix.concat(keys.end());
-        return new Keys(prefix.concat(keys.key()), end);
+        boolean fromStart = keys.key().equals(Keys.ZERO) && !end.isEmpty() && !keys.equals(Keys.prefix(Keys.ZERO));
+        return new Keys(fromStart ? prefix : prefix.concat(keys.key()), end);
     }
 
     RangeRequest add(RangeRequest request) {
@@ -57,13 +61,13 @@ record Namespace(ByteString prefix) {
         return request.toBuilder().setKey(keys.key()).setRangeEnd(keys.end()).build();
     }
 
-    /** A node takes the empty key of a watch for one zero byte. */
+    /** A watch accepts a single empty key, which is the prefix itself. */
     WatchCreateRequest add(WatchCreateRequest request) {
         if (prefix.isEmpty()) {
             return request;
         }
-        Keys keys = add(new Keys(request.getKey().isEmpty() ? Keys.ZERO : request.getKey(), request.getRangeEnd()));
-        return request.toBuilder().setKey(keys.key()).setRangeEnd(keys.end()).build();
+        Keys keys = add(new Keys(request.getKey(), request.getRangeEnd()));
+        return request.toBuilder().setKey(keys.key().isEmpty() ? prefix : keys.key()).setRangeEnd(keys.end()).build();
     }
 
     TxnRequest add(TxnRequest request) {

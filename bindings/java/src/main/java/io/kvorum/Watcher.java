@@ -51,6 +51,10 @@ final class Watcher {
                 request.toBuilder().setStartRevision(next).setFragment(true).clearWatchId().clearBroadcast()).build();
     }
 
+    boolean isCreatedOnStream() {
+        return createdOnStream;
+    }
+
     /** A linearizable read that the watch's user may make, for its revision. */
     RangeRequest probe() {
         return Keys.of(request.getKey().isEmpty() ? Keys.ZERO : request.getKey()).rangeRequest().setCountOnly(true)

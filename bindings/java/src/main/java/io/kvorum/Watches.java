@@ -28,6 +28,8 @@ final class Watches implements Connection.Handler {
             WatchStreamOptions.newBuilder().setRequireLeader(true).setChunks(true).build().toByteArray();
     private static final byte[] PROGRESS = WatchRequest.newBuilder()
             .setProgressRequest(WatchProgressRequest.getDefaultInstance()).build().toByteArray();
+    private static final byte[] PROGRESS_OF_ALL = WatchRequest.newBuilder()
+            .setProgressRequest(WatchProgressRequest.newBuilder().setAllStreams(true)).build().toByteArray();
     private static final byte[] HAND_OVER = Link.HELLO.toBuilder().setWatches(true).build().toByteArray();
     /** How long watches wait for a member of an earlier release whose watch port is unreachable. */
     private static final long UNREACHABLE_NANOS = 5 * Loop.SECOND;
@@ -50,6 +52,9 @@ final class Watches implements Connection.Handler {
     private KvorumException unreachable;
     private long unreachableSince;
     private long lastId;
+    /** The stream of an unanswered request for progress, or 0, and the streams whose watches were created by then. */
+    private long progressStream;
+    private List<Long> awaitingProgress = List.of();
 
     Watches(Loop loop, Calls calls, CurveKeys curve) {
         this.loop = loop;
@@ -119,7 +124,8 @@ final class Watches implements Connection.Handler {
         Optional<Address> watchPort = current.watchAddress();
         if (current != link) {
             link = current;
-            route = link.isDirect() && watchPort.isPresent() ? Route.WATCH_PORT : Route.REQUEST_PORT;
+            boolean hasPort = link.isDirect() && watchPort.isPresent() && !link.member.servesWatches;
+            route = hasPort ? Route.WATCH_PORT : Route.REQUEST_PORT;
         }
         established = false;
         if (route == Route.REQUEST_PORT) {
@@ -148,6 +154,7 @@ final class Watches implements Connection.Handler {
             connection.end(Errors.otherCluster(connection.address));
         } else if (hello.getWatches()) {
             established = true;
+            link.member.servesWatches = true;
             unreachable = null;
         } else {
             connection.close();
@@ -158,7 +165,33 @@ final class Watches implements Connection.Handler {
 
     /** Advances the position of quiet watches, so that they can resume after a compaction. */
     void requestProgress() {
-        streams.keySet().forEach(id -> connection.sendOnStream(METHOD, WireRecord.STREAM_MESSAGE, id, PROGRESS));
+        if (progressStream != 0 || streams.isEmpty()) {
+            return;
+        }
+        awaitingProgress = streams.values().stream().filter(Watcher::isCreatedOnStream).map(one -> one.stream).toList();
+        progressStream = ++lastId;
+        connection.sendOnStream(METHOD, WireRecord.STREAM_OPEN, progressStream, new byte[0]);
+        connection.sendOnStream(METHOD, WireRecord.STREAM_MESSAGE, progressStream, PROGRESS_OF_ALL);
+    }
+
+    /** The streams that the response does not cover get requests of their own. An older node covers none. */
+    private void progressReported(WireRecord record) {
+        WatchResponse response = WatchResponse.getDefaultInstance();
+        if (record.kind() == WireRecord.STREAM_MESSAGE) {
+            response = record.parse(WatchResponse.parser());
+            connection.sendOnStream(METHOD, WireRecord.STREAM_CLOSE, progressStream, new byte[0]);
+        }
+        progressStream = 0;
+        Set<Long> leftOut = Set.copyOf(
+                response.hasAllStreams() ? response.getAllStreams().getExceptStreamsList() : awaitingProgress);
+        for (long id : awaitingProgress) {
+            Watcher watcher = streams.get(id);
+            if (watcher != null && leftOut.contains(id)) {
+                connection.sendOnStream(METHOD, WireRecord.STREAM_MESSAGE, id, PROGRESS);
+            } else if (watcher != null) {
+                watcher.receive(response, 0);
+            }
+        }
     }
 
     @Override
@@ -168,6 +201,8 @@ final class Watches implements Connection.Handler {
             from.end("the node is shutting down");
         } else if (route == Route.REQUEST_PORT && !established) {
             greeted(record);
+        } else if (record.id() == progressStream) {
+            progressReported(record);
         } else if (watcher == null) {
             return; // The client has closed the stream.
         } else if (record.method() != METHOD) {
@@ -244,6 +279,7 @@ final class Watches implements Connection.Handler {
     @Override
     public void ended(Connection ended, KvorumException reason) {
         connection = null;
+        progressStream = 0;
         calls.obstacle = reason;
         streams.values().forEach(watcher -> watcher.stream = 0);
         waiting.addAll(streams.values());
@@ -255,7 +291,11 @@ final class Watches implements Connection.Handler {
             route = Route.REQUEST_PORT;
             return;
         }
-        calls.leave(link.member);
+        if (ended.wasLost) {
+            calls.leave(link, true);
+        } else {
+            calls.leave(link.member);
+        }
         if (route != Route.WATCH_PORT_OF_OLD_NODE || established) {
             unreachable = null;
             return;

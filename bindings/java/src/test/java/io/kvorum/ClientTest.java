@@ -84,10 +84,10 @@ class ClientTest extends WithFakeNode {
     @Test
     void everyAddressOfANameHasItsTurnHoweverManyConnectionsFail() {
         Members members = new Members(List.of(new Address("name", 1)), false, true);
-        Members.Member member = members.next();
+        Members.Member member = members.next(0);
         int turn = member.turn;
-        members.failed(member, turn, 0);
-        members.failed(member, turn, 0);
+        members.failed(member, turn, 0, false);
+        members.failed(member, turn, 0, false);
         assertEquals(turn + 1, member.turn);
     }
 
@@ -96,10 +96,10 @@ class ClientTest extends WithFakeNode {
         List<Address> given = List.of(new Address("c", 1), new Address("a", 1), new Address("b", 1));
         Members ordered = new Members(given, false, false);
         for (Address expected : given) {
-            assertEquals(expected, ordered.next().address);
-            ordered.failed(ordered.next(), 0, 0);
+            assertEquals(expected, ordered.next(0).address);
+            ordered.failed(ordered.next(0), 0, 0, false);
         }
-        assertEquals(3, Stream.generate(() -> new Members(given, false, true).next().address).limit(200).distinct()
+        assertEquals(3, Stream.generate(() -> new Members(given, false, true).next(0).address).limit(200).distinct()
                 .count());
     }
 
@@ -110,7 +110,7 @@ class ClientTest extends WithFakeNode {
         view.range(Keys.range("k", "\0"));
         assertEquals(Keys.range("a/b/k", "a/b0").rangeRequest().build(),
                 node.expect(Method.RANGE).record().parse(RangeRequest.parser()));
-        assertEquals(new Keys(ByteString.fromHex("ff00"), Keys.ZERO),
+        assertEquals(new Keys(ByteString.fromHex("ff"), Keys.ZERO),
                 new Namespace(ByteString.fromHex("ff")).add(Keys.prefix("")));
     }
 
