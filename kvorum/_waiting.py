@@ -17,6 +17,11 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_enter_child)
 
 
+def process() -> object:
+    """An object that is replaced in a forked child."""
+    return Ending.process
+
+
 def wait(ending: Ending, timeout: float | None) -> None:
     ending.check_process()
     waiter = threading.Lock()

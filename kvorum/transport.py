@@ -111,6 +111,7 @@ class Socket:
         self.monitor.connect(monitor_address)
         self._pid = os.getpid()
         self._finalizer = weakref.finalize(self, _close, self.socket, self.monitor, self._pid)
+        self._finalizer.atexit = False  # exit handlers and daemon threads may still use the socket
         for option, value in (
             (zmq.LINGER, 0),
             (zmq.RECONNECT_IVL, -1),

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, T
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
+from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
+from kvorum._iterators import guarded_async
 from kvorum._lookup import CallTransport
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
@@ -73,6 +75,7 @@ def _pair_stream_method(
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[tuple[bytes, KVMetadata], None]:
         return pairs(self.read_stream(build(*args, **kwargs)))
 
+    @guarded_async
     async def pairs(parts: AsyncGenerator[pb.RangeResponse, None]) -> AsyncGenerator[tuple[bytes, KVMetadata], None]:
         async with aclosing(parts):
             async for part in parts:
@@ -90,16 +93,17 @@ class Client(BrowseMethods):
     (kvorum.core.api). If a task is cancelled while it waits for a write, the write may or may not have been applied.
 
     Args:
-      endpoints, timeout, discover, spread, dial_timeout, user, password, curve_server_key, curve_client_key,
-        exactly_once: as for kvorum.sync.Client.
+      endpoints, host, port, timeout, discover, spread, dial_timeout, user, password, curve_server_key,
+        curve_client_key, exactly_once: as for kvorum.sync.Client.
     """
 
     @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
-        endpoints: str | Iterable[str] = "127.0.0.1:2381",
+        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
+        port: int | str | None = None,
         *,
-        timeout: float = TIMEOUT_SECONDS,
+        timeout: float | None = TIMEOUT_SECONDS,
         discover: bool = True,
         spread: bool = True,
         dial_timeout: float = DIAL_SECONDS,
@@ -108,10 +112,16 @@ class Client(BrowseMethods):
         curve_server_key: str | os.PathLike[str] | None = None,
         curve_client_key: str | os.PathLike[str] | None = None,
         exactly_once: bool = True,
+        host: str | None = None,
+        ca_cert: None = None,
+        cert_key: None = None,
+        cert_cert: None = None,
+        grpc_options: object = None,
     ) -> None:
-        self.timeout = positive(timeout)
+        check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
+        self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
         self._channel = Channel.to(
-            endpoints,
+            endpoints_of(endpoints, host, port),
             Random(),
             discover=discover,
             spread=spread,
@@ -165,6 +175,7 @@ class Client(BrowseMethods):
         return call.reply
 
     @_deprecation.renamed_argument("ask", "request")
+    @guarded_async
     async def read_stream(self, request: Request[T]) -> AsyncGenerator[T, None]:
         """Send a streaming request and yield each part of the response."""
         stream, first = Stream(), True

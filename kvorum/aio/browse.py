@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import TypeVar
 
+from kvorum._iterators import guarded_async
 from kvorum.core import browse
 from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
@@ -28,6 +29,7 @@ class BrowseMethods(ABC):
         """The versions of a key, newest first. See kvorum.Client.history()."""
         return browse.joined([page async for page in self._pages(browse.history_pages(key, revision, limit, timeout))])
 
+    @guarded_async
     async def ls(
         self, prefix: Key = b"", *, separator: Key = b"/", timeout: float | None = None
     ) -> AsyncGenerator[bytes, None]:

@@ -18,6 +18,12 @@ TIMEOUT_SECONDS = 10.0
 """The default timeout of a call. It exceeds the server's 7 s, so that the server's more specific error arrives."""
 
 
+def with_grace(timeout: float) -> float:
+    """How long a method may take in all if it waits `timeout` seconds for another client or an event. Its own requests
+    need time too, and even a short wait should outlast a change of leader."""
+    return max(timeout + 1.0, 3.0)
+
+
 def positive(seconds: float) -> float:
     """Return `seconds`. Raises ValueError if it is not positive."""
     if not seconds > 0:

@@ -251,7 +251,7 @@ class Channel:
         if current is None:
             pass
         elif current.phase < Phase.READY and now >= current.give_up_at:
-            self._drop(current, now, f"no answer within {self._dial_seconds:g} s")
+            self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
         elif self.login is not None and self.outbox and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
         elif current.unfit:
@@ -288,7 +288,7 @@ class Channel:
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now + self._dial_seconds)
+            self.current = Connection(address, now, self.endpoints.handshake_seconds(now, self._dial_seconds))
             self.opening.append(self.current)
         else:
             self._fail_if_refused_everywhere()
@@ -330,6 +330,8 @@ class Channel:
         """ZeroMQ's handshake is done. next_batch() returns Hello now."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
+            connection.give_up_at += self._dial_seconds - connection.limit_seconds
+            connection.limit_seconds = self._dial_seconds
 
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""
@@ -455,6 +457,8 @@ class Channel:
         self.cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
+        own = (member.native for member in hello.members if member.member_id == connection.member_id)
+        connection.advertised = usable(own, connection.endpoint)
         self.endpoints.succeeded(connection.endpoint)
         self._learn(connection, hello)
         self._set_wake()
@@ -516,7 +520,7 @@ class Channel:
         also the pending calls that are safe to repeat."""
         if connection is not self.current or connection.phase is not Phase.READY:
             return
-        self.endpoints.failed(connection.endpoint, now, reason)
+        self._failed(connection, now, reason)
         if connection.direct and not self.endpoints.others(connection.endpoint, now):
             return
         connection.phase = Phase.DRAINING
@@ -536,6 +540,15 @@ class Channel:
         self._draining.append(connection)
         self._close_if_done(connection)
         self._set_wake()
+
+    def _failed(
+        self, connection: Connection, now: float, reason: str, refusal: KvorumError | None = None, again: bool = False
+    ) -> None:
+        """Record the failure for the connection's endpoint, and for its member's own address."""
+        for address in connection.advertised:
+            if address != connection.endpoint and address in self.endpoints:
+                self.endpoints.failed(address, now, reason)
+        self.endpoints.failed(connection.endpoint, now, reason, refusal, again=again)
 
     def _send_again(self, calls: list[Call]) -> None:
         """Queue calls whose last attempt has no known outcome."""
@@ -563,7 +576,7 @@ class Channel:
             assert connection is self.current
             self._parts.interrupt(connection, reason)
             self._leave_current()
-            self.endpoints.failed(connection.endpoint, now, reason, refusal)
+            self._failed(connection, now, reason, refusal, again=not connection.direct)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls, connection.pending = connection.pending.values(), {}

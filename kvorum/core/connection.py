@@ -21,6 +21,7 @@ class Connection:
     """One connection, and the calls that were sent over it."""
 
     __slots__ = (
+        "advertised",
         "cancellations",
         "cancels",
         "direct",
@@ -30,6 +31,7 @@ class Connection:
         "found",
         "give_up_at",
         "hello_id",
+        "limit_seconds",
         "member_id",
         "open_id",
         "open_sent_at",
@@ -45,12 +47,14 @@ class Connection:
         "unfit",
     )
 
-    def __init__(self, endpoint: str, give_up_at: float) -> None:
+    def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
         self.endpoint = endpoint
         self.found = ""  # the native address that was looked up, if the endpoint is another port
         self.expected: tuple[int, int] | None = None  # the cluster ID (0: unknown) and member ID from that lookup
         self.direct = True  # another connection to the endpoint would lead to the same member
-        self.give_up_at = give_up_at
+        self.advertised: list[str] = []  # that member's own address, if it is usable
+        self.limit_seconds = limit_seconds  # for getting ready
+        self.give_up_at = now + limit_seconds
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0

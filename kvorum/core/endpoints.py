@@ -7,11 +7,18 @@ An endpoint's backoff doubles with each consecutive failure, up to BACKOFF_MAX. 
 A client starts at a random one of the endpoints that the user has given, so a thousand clients with the same list
 spread over its nodes. After a failure it moves to a random endpoint that has not failed, given or discovered, or else
 to the one that failed longest ago. Without `spread`, it follows the list, in which the given endpoints come first.
+
+A firewall may hide the discovered addresses, so that only a given one works, such as a load balancer's. Three rules
+keep a reconnect short then. A lost connection to an endpoint that may be a balancer is first made again. After each
+failure of an endpoint that was not given and has never worked, the client returns to one of the others, the *proven*
+ones. And the first dials get little time to connect.
+
 Pure: the caller passes in the time and a `random.Random`.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
@@ -23,6 +30,9 @@ BACKOFF_MIN = 0.05
 """The backoff after the first failure, in seconds. It is short, so that a restarted node is found again quickly."""
 BACKOFF_MAX = 1.0
 """The maximum backoff in seconds."""
+REDIAL_SECONDS = 0.3
+"""The time for the ZeroMQ handshake at the start of a reconnect. It grows with the time that the reconnect has
+taken."""
 
 
 def parse(endpoints: str | Iterable[str]) -> list[str]:
@@ -101,12 +111,12 @@ def of_same_host(address: str, via: str) -> str:
 
 
 class _Endpoint:
-    __slots__ = ("address", "failed_at", "failures", "reason", "refusal", "retry_at")
+    __slots__ = ("address", "failed_at", "failures", "proven", "reason", "refusal", "retry_at")
 
-    def __init__(self, address: str) -> None:
-        self.address = address
+    def __init__(self, address: str, *, proven: bool = False) -> None:
+        self.address, self.proven = address, proven
         self.failures = 0
-        self.failed_at = 0.0
+        self.failed_at = -math.inf
         self.retry_at = 0.0
         self.reason = ""
         self.refusal: KvorumError | None = None
@@ -117,9 +127,11 @@ class Endpoints:
 
     def __init__(self, addresses: Iterable[str], rng: Random, *, spread: bool = True) -> None:
         self._rng = rng
-        self._list = [_Endpoint(address) for address in addresses]
+        self._list = [_Endpoint(address, proven=True) for address in addresses]
         self._turn = 0
         self._given = len(self._list)
+        self._has_worked = False
+        self._reconnect_at = self._dialed_at = -math.inf  # of the first and the latest dial since an endpoint worked
         self.spread = spread
         self.draw()
 
@@ -128,6 +140,10 @@ class Endpoints:
 
     def __iter__(self) -> Iterator[str]:
         return iter([e.address for e in self._list])
+
+    def proven(self) -> list[str]:
+        """The endpoints that were given or have worked."""
+        return [e.address for e in self._list if e.proven]
 
     def learn(self, addresses: Iterable[str]) -> None:
         """Append discovered addresses that are not in the list yet."""
@@ -150,6 +166,15 @@ class Endpoints:
                 return self._list[at].address
         return None
 
+    def handshake_seconds(self, now: float, longest: float) -> float:
+        """The time that a dial which begins now has for the ZeroMQ handshake."""
+        if not self._has_worked or len(self._list) == 1:
+            return longest
+        if now > self._dialed_at + longest + BACKOFF_MAX:
+            self._reconnect_at = now
+        self._dialed_at = now
+        return min(longest, max(REDIAL_SECONDS, (now - self._reconnect_at) / 2))
+
     def next(self) -> str:
         """The endpoint at the position, even if it is backing off."""
         return self._list[self._turn].address
@@ -165,22 +190,38 @@ class Endpoints:
     def succeeded(self, address: str) -> None:
         e = self._find(address)
         e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
+        e.proven = self._has_worked = True
+        self._dialed_at = -math.inf
 
-    def failed(self, address: str, now: float, reason: str, refusal: KvorumError | None = None) -> None:
-        """Record a failure and start the backoff. `refusal` is set if it is permanent (wrong version or cluster)."""
+    def failed(
+        self, address: str, now: float, reason: str, refusal: KvorumError | None = None, *, again: bool = False
+    ) -> None:
+        """Record a failure and start the backoff.
+
+        Args:
+          refusal: set if it is permanent (wrong version or cluster).
+          again: the endpoint has worked until now, and a new connection may lead to another member.
+        """
         e = self._find(address)
-        backoff = min(BACKOFF_MIN * 2**e.failures, BACKOFF_MAX)
+        again &= now >= e.failed_at + BACKOFF_MAX
+        backoff = 0.0 if again else min(BACKOFF_MIN * 2**e.failures, BACKOFF_MAX)
         e.failures = min(e.failures + 1, 16)
         e.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
         e.reason, e.refusal = reason, refusal
         e.failed_at = now
-        fresh = [one for one in self._list if not one.failures]
-        if not self.spread:
-            self._turn = (self._list.index(e) + 1) % len(self._list)
-        elif fresh:
-            self._turn = self._list.index(self._rng.choice(fresh))
-        else:
-            self._turn = self._list.index(min(self._list, key=lambda one: (one.failed_at, one is e)))
+        self._turn = self._list.index(e if again else self._successor(e, now))
+
+    def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
+        proven = [] if failed.proven else [one for one in self._list if one.proven and one.retry_at <= now]
+        candidates = proven or self._list
+        fresh = [one for one in candidates if not one.failures]
+        if not fresh:
+            return min(candidates, key=lambda one: (one.failed_at, one is failed))
+        return self._rng.choice(fresh) if self.spread else self._following(failed, fresh)
+
+    def _following(self, failed: _Endpoint, candidates: list[_Endpoint]) -> _Endpoint:
+        at = self._list.index(failed)
+        return next(one for one in self._list[at:] + self._list[:at] if one in candidates)
 
     def all_failed(self) -> bool:
         """Whether the last attempt at each endpoint has failed."""

@@ -47,14 +47,13 @@ def grant(
     """The calls that grant a lease with at least half of its TTL left. Send each, and pass its response in.
 
     After a late response, the lease may have been granted at any time since the call began. So it is renewed first, and
-    granted again if it has expired.
+    granted again if it has expired. `timeout` is for all calls together.
     """
-    alive = 0
-    for _ in range(GRANT_CALLS_MAX):
+    alive, began = 0, monotonic()
+    for number in range(GRANT_CALLS_MAX):
         sent_at = monotonic()
-        answer = yield (
-            api.refresh_lease(alive, timeout=timeout) if alive else api.lease_grant(ttl, lease_id, timeout=timeout)
-        )
+        left = timeout if timeout is None or not number else max(began + timeout - sent_at, 0.001)
+        answer = yield api.refresh_lease(alive, timeout=left) if alive else api.lease_grant(ttl, lease_id, timeout=left)
         if monotonic() - sent_at < answer.TTL / 2:
             return HeldLease(answer.ID, answer.TTL, sent_at)
         alive = answer.ID if answer.TTL > 0 else 0
@@ -150,7 +149,6 @@ class LeaseHandle:
         self._held = held
         self._monotonic = monotonic
         self._ending = held.ending
-        self._claims: dict[bytes, object] = {}  # see kvorum.recipes.queue
         self.id = held.id
         self.ttl = int(held.ttl)
 

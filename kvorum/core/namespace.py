@@ -66,12 +66,12 @@ class Namespace:
             raise ValueError("an undo with an archive, a snapshot or a state file needs a client without a namespace")
 
     def range(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
-        """A single empty key stays empty, so that it is refused as without a namespace."""
+        """A single empty key stays empty, so that it is refused as without a namespace. A range from one zero byte
+        starts at the namespace's first key, which is the empty one, unless it is the range of that byte as a prefix."""
         if not end:
             return key and self.prefix + key, b""
-        if end != b"\0":
-            return self.prefix + key, self.prefix + end
-        return self.prefix if key == b"\0" and self.prefix else self.prefix + key, prefix_end(self.prefix)
+        start = self.prefix if key == b"\0" and end != b"\1" and self.prefix else self.prefix + key
+        return start, prefix_end(self.prefix) if end == b"\0" else self.prefix + end
 
     def _add(self, message: Any) -> None:
         match message:

@@ -153,8 +153,12 @@ class Watch:
         if events:
             self.next = events[-1].kv.mod_revision + 1
             return WatchResponse(header, events), size
-        self.next = max(self.next, header.revision + 1)
+        self.progress(header.revision)
         return WatchResponse(header, ()), size
+
+    def progress(self, revision: int) -> None:
+        """Everything up to `revision` has been delivered."""
+        self.next, self.seen = max(self.next, revision + 1), max(self.seen, revision)
 
 
 class Delivery(NamedTuple):

@@ -22,8 +22,9 @@ publication connects again. The watch also returns to a stream if the topic is s
 
     live ──(a publication connects)──▶ subscribed ──(a gap, or silence)──▶ opening, from `next`
 
-Every PROGRESS_SECONDS the channel requests progress on each stream, so that `next` of an idle watch stays ahead of
-compactions. kvorum.core.watch_doubts detects a cluster that went back, and kvorum.core.watch_routes chooses the port.
+Every PROGRESS_SECONDS the channel requests progress, so that `next` of an idle watch stays ahead of compactions. One
+request covers all streams, and those that the response leaves out get their own. kvorum.core.watch_doubts detects a
+cluster that went back, and kvorum.core.watch_routes chooses the port.
 
 Probes find a node that is connected but does not serve. After PROBE_AFTER_SECONDS without a message, the channel
 requests progress on a stream without a watch, which a node answers at once. Without a response within
@@ -69,6 +70,7 @@ PROGRESS_SECONDS = 2.0
 
 TOPIC_BYTES = 16
 _OPTIONS = pb.WatchStreamOptions(require_leader=True, chunks=True).SerializeToString()
+_PROGRESS_OF_ALL = pb.WatchRequest(progress_request=pb.WatchProgressRequest(all_streams=True)).SerializeToString()
 
 
 class Topic:
@@ -84,7 +86,17 @@ class Topic:
 class Connection:
     """One connection for streams, to a node's watch port or request port, and one to its broadcasts."""
 
-    __slots__ = ("answered", "broadcast", "endpoint", "give_up_at", "phase", "probe_at", "probe_stream", "progress_at")
+    __slots__ = (
+        "answered",
+        "broadcast",
+        "endpoint",
+        "give_up_at",
+        "phase",
+        "probe_at",
+        "probe_stream",
+        "probes",
+        "progress_at",
+    )
 
     def __init__(self, endpoint: str, give_up_at: float) -> None:
         self.endpoint = endpoint
@@ -93,6 +105,7 @@ class Connection:
         self.probe_at = NEVER
         self.progress_at = NEVER
         self.probe_stream = 0  # the stream without a watch; 0 if it is not open
+        self.probes: deque[list[int]] = deque()  # for each of its unanswered requests, the streams that were live
         self.answered = False  # whether a message of the node has made its endpoint count as working
         self.broadcast = ""  # the address of its broadcasts, once it is known
 
@@ -256,9 +269,10 @@ class WatchChannel:
             self._probe(current, now)
         if current is not None and current is self.current and now >= current.progress_at:
             current.progress_at = now + PROGRESS_SECONDS
-            for stream, watch in self._streams.items():
-                if watch.state is State.LIVE:
-                    self._request_progress(stream)
+            live = [stream for stream, watch in self._streams.items() if watch.state is State.LIVE]
+            if live and not current.probes:
+                current.probes.append(live)
+                self._put(Kind.STREAM_MESSAGE, current.probe_stream, _PROGRESS_OF_ALL)
         self._leave_silent_topics(now)
         self._set_wake()
 
@@ -275,13 +289,14 @@ class WatchChannel:
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now + self._routes.dial_seconds(address, self._dial_seconds))
+            self.current = Connection(address, now + self._routes.handshake_seconds(address, now, self._dial_seconds))
             self.opening.append(self.current)
 
     def _probe(self, connection: Connection, now: float) -> None:
         if not connection.probe_stream:
             connection.probe_stream = self._new_stream()
             self._put(Kind.STREAM_OPEN, connection.probe_stream, _OPTIONS)
+        connection.probes.append([])
         self._request_progress(connection.probe_stream)
         connection.probe_at = NEVER
         connection.give_up_at = now + PROBE_TIMEOUT_SECONDS
@@ -296,7 +311,7 @@ class WatchChannel:
         if connection.phase is not Phase.DIALING:
             return
         if connection.endpoint in self._routes.request_ports:
-            connection.phase = Phase.HELLO_SENT
+            connection.phase, connection.give_up_at = Phase.HELLO_SENT, now + self._dial_seconds
             self._outbox.append(HELLO)
         else:
             self._ready(connection, now)
@@ -464,7 +479,7 @@ class WatchChannel:
         watch = self._streams.get(stream)
         if watch is None:  # the stream was closed here, or it is the response to a probe
             if stream == connection.probe_stream:
-                self._is_of_cluster(connection, pb.WatchResponse.FromString(payload).header, now)
+                self._probe_answered(connection, pb.WatchResponse.FromString(payload), now)
             return
         response = pb.WatchResponse.FromString(payload)
         if response.canceled:
@@ -501,6 +516,19 @@ class WatchChannel:
                 self._deliver(watch, whole, size)
                 self._pause_if_slow(watch)
 
+    def _probe_answered(self, connection: Connection, response: pb.WatchResponse, now: float) -> None:
+        if not (self._is_of_cluster(connection, response.header, now) and connection.probes):
+            return
+        streams, revision = connection.probes.popleft(), response.header.revision
+        left_out = set(response.all_streams.except_streams if response.HasField("all_streams") else streams)
+        for stream in streams:
+            if (watch := self._streams.get(stream)) is None:
+                continue
+            if stream in left_out or watch.progress_requested:
+                self._request_progress(stream)
+            else:
+                watch.progress(revision)
+
     def _closed(self, connection: Connection, stream: int, status: int, payload: bytes, now: float) -> None:
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         watch = self._streams.pop(stream, None)
@@ -508,7 +536,8 @@ class WatchChannel:
             if not self._wait_for_token(watch, error):
                 self._fail(watch, error)
         elif watch is not None or stream in (connection.probe_stream, 0):
-            self.lost(connection, now, error.text)  # the node cannot serve now: use another one
+            connection.answered = False  # the node cannot serve now: use another one
+            self.lost(connection, now, error.text)
             if isinstance(error, errors.NoLeader):
                 self.needs_endpoints |= self._routes.found_leaderless(connection.endpoint, now)
                 if self._on_leaderless is not None:
@@ -595,5 +624,5 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        self._routes.failed(connection.endpoint, now, reason)
+        self._routes.failed(connection.endpoint, now, reason, has_worked=connection.answered)
         self.needs_endpoints |= self.endpoints.all_failed()

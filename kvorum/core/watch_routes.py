@@ -1,8 +1,8 @@
 """Where a watch channel connects: to the members' watch ports, or through the request port that the calls use.
 
 The request port is used if it is forwarded, that is, if its number differs from the one that the member advertises. It
-is also tried if the watch port of the member that has just responded to Hello does not work. A node of 0.2.0 serves no
-watches there, and then the watch ports are used. Pure.
+is also tried if the watch port of the member that has just responded to Hello does not work, and is kept if it has
+served watches. A node of 0.2.0 serves none there, and then the watch ports are used. Pure.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class Routes:
         self.member_ids |= dict.fromkeys(own, hello.header.member_id)
         self._watch_ports = own + usable([member.watch for member in members if others], via)
         known = len(self.endpoints)
-        if this.native and (not own or _is_forwarded(via, this.native)):
+        has_served = via in self.request_ports and via in self.endpoints.proven()
+        if this.native and (not own or has_served or _is_forwarded(via, this.native)):
             self._knows_all, self._fallback = False, {}
             self._use_request_port(via)
         else:
@@ -71,8 +72,9 @@ class Routes:
         self.request_ports.add(address)
         self.endpoints.prefer(address)
 
-    def dial_seconds(self, endpoint: str, usual: float) -> float:
-        return min(usual, FALLBACK_SECONDS) if endpoint in self._fallback else usual
+    def handshake_seconds(self, endpoint: str, now: float, longest: float) -> float:
+        longest = self.endpoints.handshake_seconds(now, longest)
+        return min(longest, FALLBACK_SECONDS) if endpoint in self._fallback else longest
 
     def worked(self, endpoint: str, now: float) -> bool:
         """A node of this cluster has responded. Returns whether its endpoint counts as working now."""
@@ -82,8 +84,8 @@ class Routes:
         self.endpoints.succeeded(endpoint)
         return True
 
-    def failed(self, endpoint: str, now: float, reason: str) -> None:
-        self.endpoints.failed(endpoint, now, reason)
+    def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool) -> None:
+        self.endpoints.failed(endpoint, now, reason, again=has_worked and endpoint in self.request_ports)
         if endpoint in self._fallback:
             self._use_request_port(self._fallback.pop(endpoint))
 

@@ -12,10 +12,10 @@ from kvorum.txn import put
 
 def main(endpoints: str) -> None:
     def work(name: str) -> str:
-        with kvorum.client(endpoints) as client, Lock(client, "example/lock", ttl=10) as lock:
+        with kvorum.client(endpoints) as client, Lock(client, "example/lock", ttl=10).take() as hold:
             # If this process is paused here for longer than its lease, another worker gets the lock. Then this
             # transaction does nothing, because it has the lock as its condition.
-            done, _ = client.transaction([lock.held], [put("example/report", f"by {name}")])
+            done, _ = client.transaction([hold.held], [put("example/report", f"by {name}")])
             return f"{name} {'wrote' if done else 'came too late'}"
 
     with ThreadPoolExecutor() as workers:

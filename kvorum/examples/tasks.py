@@ -11,8 +11,8 @@ from kvorum.txn import put
 
 
 async def work(name: str, client: kvorum.aio.Client) -> str:
-    async with Lock(client, "example/tasks/lock", ttl=10) as lock:
-        done, _ = await client.transaction([lock.held], [put("example/tasks/report", f"by {name}")])
+    async with await Lock(client, "example/tasks/lock", ttl=10).take() as hold:
+        done, _ = await client.transaction([hold.held], [put("example/tasks/report", f"by {name}")])
         return f"{name} {'wrote' if done else 'came too late'}"
 
 

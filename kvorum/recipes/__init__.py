@@ -15,7 +15,7 @@ other languages can take part. kvorum.recipes.aio has the same recipes for the a
 from kvorum.recipes.barrier import Barrier, DoubleBarrier
 from kvorum.recipes.counter import Counter
 from kvorum.recipes.election import Election, Leader, NotLeading
-from kvorum.recipes.lock import Lock, LockLost
+from kvorum.recipes.lock import Hold, Lock, LockLost
 from kvorum.recipes.service import Instance, Service
 from kvorum.recipes.view import View
 
@@ -24,6 +24,7 @@ __all__ = [
     "Counter",
     "DoubleBarrier",
     "Election",
+    "Hold",
     "Instance",
     "Leader",
     "Lock",

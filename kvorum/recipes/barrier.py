@@ -7,14 +7,16 @@ DoubleBarrier   enter() waits until `count` processes have entered, leave() unti
 from __future__ import annotations
 
 import contextlib
-from time import monotonic
+from collections.abc import Callable
+from functools import partial
 
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.ending import Ending
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
-from kvorum.errors import Compacted
+from kvorum.errors import Compacted, LeaseNotFound
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import Steps, run
+from kvorum.recipes.steps import Steps, run, within
 from kvorum.txn import AnyLease, Key, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
@@ -32,13 +34,11 @@ class BaseBarrier:
     def _release(self) -> Steps[None]:
         yield api.delete(self._key)
 
-    def _wait(self, timeout: float | None) -> Steps[bool]:
-        until = None if timeout is None else monotonic() + timeout
+    def _wait(self, until: float) -> Steps[bool]:
         found = first = yield api.get_response(self._key)
         while found.kvs and found.kvs[0].create_revision == first.kvs[0].create_revision:
-            left = None if until is None else max(0.0, until - monotonic())
             try:
-                return (yield from wait_deleted(self._key, found.header.revision + 1, left))
+                return (yield from wait_deleted(self._key, found.header.revision + 1, until))
             except Compacted:
                 found = yield api.get_response(self._key)
         return True
@@ -61,7 +61,7 @@ class Barrier(BaseBarrier):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is open. False after `timeout` seconds."""
-        return run(self._client, self._wait(timeout))
+        return run(self._client, within(timeout, self._wait))
 
 
 class BaseDoubleBarrier:
@@ -76,54 +76,77 @@ class BaseDoubleBarrier:
     def _new_entry(self) -> QueueEntry:
         return QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
 
-    def _enter(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
-        """Enter the barrier. On a timeout or an error before all have entered, remove this participant's key."""
+    def _entering(self, timeout: float | None) -> tuple[Steps[bool], Callable[[], None]]:
+        """The steps of enter(), and their `undo`."""
+        entries: list[QueueEntry] = []
+
+        def undo() -> None:
+            for entry in entries:
+                entry.abandon()
+
+        return within(timeout, partial(self._enter, entries)), undo
+
+    def _enter(self, entries: list[QueueEntry], until: float) -> Steps[bool]:
+        """Enter the barrier, and again if the key is deleted. On a timeout or an error before all have entered, remove
+        this participant's key. `entries` gets the entry of each attempt."""
         if self._entry is not None:
             yield from self._entry.withdraw()
-        self._entry = entry
-        try:
-            yield from entry.join(b"")
-            there = yield api.get_prefix_response(self._waiting, count_only=True)
-            if there.count >= self._count:
-                yield api.put(self._ready, b"")
-                yield None
-                return True
-            if (yield from self._wait_ready(entry.revision, timeout)):
-                return True
-        except GeneratorExit:
-            raise
-        except BaseException:
+        while True:
+            entries.append(entry := self._new_entry())
+            self._entry = entry
+            try:
+                if (yield from self._attend(entry, entries[0], until)):
+                    return True
+                if self._lease.lost:
+                    raise LeaseNotFound("the lease has ended while waiting at the barrier")
+                is_deleted = entry.ending.lost
+            except GeneratorExit:
+                raise
+            except BaseException:
+                yield from entry.withdraw()
+                raise
             yield from entry.withdraw()
-            raise
-        yield from entry.withdraw()
-        return False
+            if not is_deleted:
+                return False
 
-    def _wait_ready(self, entered: int, timeout: float | None) -> Steps[bool]:
+    def _attend(self, entry: QueueEntry, first: QueueEntry, until: float) -> Steps[bool]:
+        """Join, and wait for the others. False also if the entry ends."""
+        yield from entry.join(b"")
+        if entry.ending.lost:
+            raise LeaseNotFound("the lease is no longer renewed")
+        there = yield api.get_prefix_response(self._waiting, count_only=True)
+        if there.count >= self._count:
+            yield api.put(self._ready, b"")
+            yield None
+            return True
+        entry.guard(entry.revision)
+        return (yield from self._wait_ready(first.revision, until, entry.ending))
+
+    def _wait_ready(self, entered: int, until: float, ending: Ending | None) -> Steps[bool]:
         """Wait until the last participant has written the ready key, after the revision `entered`."""
-        until = None if timeout is None else monotonic() + timeout
         revision = entered
         while True:
-            left = None if until is None else max(0.0, until - monotonic())
             with contextlib.suppress(Compacted):
-                return (yield from wait_event(self._ready, revision, left, "nodelete"))
+                return (yield from wait_event(self._ready, revision, until, "nodelete", ending))
             found = yield api.get_response(self._ready)
             if found.kvs and found.kvs[0].mod_revision > entered:
                 return True
             revision = found.header.revision + 1
 
-    def _leave(self, timeout: float | None) -> Steps[bool]:
+    def _leave(self, until: float) -> Steps[bool]:
         """The ready key stays until all have left, because a participant whose watch was compacted must read it."""
-        until = None if timeout is None else monotonic() + timeout
-        if self._entry is not None and self._entry.revision:
-            yield from self._entry.leave()
+        if (entry := self._entry) is not None and entry.revision:
+            try:
+                yield from entry.leave()
+            finally:
+                entry.abandon()
         while True:
             others = yield api.get_prefix_response(self._waiting, limit=1)
             if not others.kvs:
                 yield api.transaction([txn.mod(self._ready) < others.header.revision + 1], [txn.delete(self._ready)])
                 return True
-            left = None if until is None else max(0.0, until - monotonic())
             with contextlib.suppress(Compacted):
-                if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, left)):
+                if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, until)):
                     return False
 
 
@@ -131,7 +154,8 @@ class DoubleBarrier(BaseDoubleBarrier):
     """One of `count` participants that begin together and end together.
 
     Each participant has a key on its lease. If one dies before all have entered, the others wait for a
-    replacement. If it dies later, it counts as having left.
+    replacement. If it dies later, it counts as having left. A waiting participant whose key is deleted enters again,
+    and one whose lease ends gets LeaseNotFound.
     """
 
     def __init__(self, client: SyncClient, name: Key, count: int, lease: KeptLease) -> None:
@@ -140,10 +164,9 @@ class DoubleBarrier(BaseDoubleBarrier):
 
     def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        entry = self._new_entry()
-        return run(self._client, self._enter(entry, timeout), entry.abandon)
+        return run(self._client, *self._entering(timeout))
 
     def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return run(self._client, self._leave(timeout), abandoning(self._entry))
+        return run(self._client, within(timeout, self._leave), abandoning(self._entry))

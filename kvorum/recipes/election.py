@@ -13,17 +13,20 @@ harmless if two processes briefly perform them.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 from kvorum import _waiting, txn
 from kvorum import etcd_pb2 as pb
+from kvorum._iterators import GuardedGenerator
 from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
-from kvorum.recipes.steps import Steps, WatchOnce, run
+from kvorum.recipes.steps import Deadline, Steps, WatchOnce, run, within
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, prefix_range
 
@@ -55,14 +58,18 @@ class BaseElection:
 
     def _campaign(self, entry: QueueEntry, value: Key, timeout: float | None) -> Steps[bool]:
         if self.leads:
+            if timeout is not None:
+                yield Deadline.of(timeout)
             with contextlib.suppress(NotLeading):
                 yield from self._proclaim(value)
                 return True
-        if (earlier := self._entry) is not None:
+        earlier, self._entry = self._entry, entry
+        if earlier is not None:
+            earlier.ending.lose()  # another thread's campaign may have won just now
             earlier.abandon()
-        self._entry = entry
+        on_lost = self._on_lost and partial(self._on_lost, self)
         try:
-            return (yield from entry.take(value, timeout, self._on_lost and partial(self._on_lost, self)))
+            return (yield from within(timeout, lambda until: entry.take(value, until, on_lost)))
         except EntryLost as lost:
             raise NotLeading(str(lost)) from None
         finally:
@@ -124,7 +131,7 @@ class BaseElection:
                 return found
             start = found.header.revision + 1
             with contextlib.suppress(Compacted):
-                yield WatchOnce(key, None, {"range_end": end, "start_revision": start, "filters": ["nodelete"]})
+                yield WatchOnce(key, math.inf, {"range_end": end, "start_revision": start, "filters": ["nodelete"]})
 
 
 class Election(BaseElection):
@@ -186,19 +193,21 @@ class Election(BaseElection):
     def observe(self) -> Iterator[Leader]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
-        A leader that resigns before it was read may be left out. If the history is compacted before it was read, the
-        current leader is yielded again.
+        A leader that resigns before it was read may be left out. The iterator can be read on after an exception.
         """
-        for response in self.observe_response():
-            yield leader_from(response.kvs[0])
+        return GuardedGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
     def observe_response(self) -> Iterator[pb.RangeResponse]:
         """Like observe(), but yields a RangeResponse with one key each."""
+        return GuardedGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
+
+    def _observe(self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]) -> Iterator[Any]:
         while True:
             found = run(self._client, self._await_leader())
-            yield found
             with contextlib.suppress(Compacted):
-                yield from self._proclaimed_after(found)
+                for response in chain([found], self._proclaimed_after(found)):
+                    if observed.is_new(response):
+                        yield convert(response)
 
     def _proclaimed_after(self, found: pb.RangeResponse) -> Iterator[pb.RangeResponse]:
         """Yield the new values of the leader in `found`, until it has gone."""
@@ -241,9 +250,20 @@ def proclaimed_in(response: WatchResponse) -> tuple[list[pb.RangeResponse], bool
     return values, False
 
 
+class Observed:
+    """What an observer has yielded last. It reads the leader again after a compaction or an exception."""
+
+    _kv: pb.KeyValue | None = None
+
+    def is_new(self, found: pb.RangeResponse) -> bool:
+        before, self._kv = self._kv, found.kvs[0]
+        return before != self._kv
+
+
 def leader_of(found: pb.RangeResponse) -> Leader | None:
-    return leader_from(found.kvs[0]) if found.kvs else None
+    return leader_in(found) if found.kvs else None
 
 
-def leader_from(kv: pb.KeyValue) -> Leader:
+def leader_in(found: pb.RangeResponse) -> Leader:
+    kv = found.kvs[0]
     return Leader(kv.key, kv.value, kv.create_revision)

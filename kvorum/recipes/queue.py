@@ -14,8 +14,9 @@ No entry stays without an owner. abandon() can be called at any moment, and has 
 
     the entry's own lease      is revoked, which also refuses a join that is still on its way
     a known key                is deleted if it still has its create revision
-    a join without a response  its key is deleted until it has been seen, or for DOUBT_SECONDS. An entry claims its key
-                               in the Lease before it joins, and then keeps the claim, so the key is nobody else's.
+    a join without a response  its key is deleted until it has been seen, or for DOUBT_SECONDS. The entry has claimed
+                               the key in this process, and keeps the claim. It has also seen that no other process
+                               with the same lease had the key. One that joins during the doubt loses its place.
 
 Private (docs/python.md).
 """
@@ -34,8 +35,8 @@ from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease
 from kvorum.core.lease import Cleanup, LeaseHandle
-from kvorum.errors import Code, Compacted, KvorumError, LeaseNotFound, Refused, Unavailable
-from kvorum.recipes.steps import Grant, Pause, Steps, WatchOnce
+from kvorum.errors import Compacted, KvorumError, LeaseNotFound, Refused, Unavailable
+from kvorum.recipes.steps import Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.txn import Key, to_bytes
 
 __all__: list[str] = []
@@ -46,6 +47,9 @@ DOUBT_SECONDS = 120.0
 """How long a join without a response may still be applied."""
 PAUSE_SECONDS = 0.1
 """The delay before a waiter reads again in an outage."""
+
+_claims: dict[bytes, QueueEntry] = {}
+"""The keys that entries of this process use."""
 
 
 class EntryLost(Exception):
@@ -63,7 +67,6 @@ class QueueEntry:
         self._keeper, self._prefix, self._ttl = keeper, prefix, ttl
         self._lease, self._owns_lease = lease, lease is None
         self._lease_ending = Ending()
-        self._claims: dict[bytes, object] = {}
         self._in_doubt = self._removed = False
         self.key, self.revision = b"", 0
         self.ending = Ending()
@@ -89,16 +92,15 @@ class QueueEntry:
         """A comparison for transactions that holds while the entry exists."""
         return txn.create(self.key) == self.revision
 
-    def take(self, value: Key, timeout: float | None, on_lost: Callable[[], object] | None) -> Steps[bool]:
-        """Join, and wait until the entry is the first. If that fails or takes `timeout` seconds, withdraw.
+    def take(self, value: Key, until: float, on_lost: Callable[[], object] | None) -> Steps[bool]:
+        """Join, and wait until the entry is the first. If that fails, or at the monotonic time `until`, withdraw.
 
         Raises EntryLost.
         """
-        until = None if timeout is None else monotonic() + timeout
         try:
             yield from self.join(value)
             if seen := (yield from self._wait(until)):
-                self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
+                self.guard(seen)
                 self.ending.listen(self._free_lease_if_lost)
                 if on_lost is not None:
                     self._keeper.on_loss(self.ending, on_lost)
@@ -112,21 +114,28 @@ class QueueEntry:
         yield from self.withdraw()
         return False
 
+    def guard(self, seen: int) -> None:
+        """Lose the entry if its key is deleted after the revision `seen`."""
+        self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
+
     def join(self, value: Key) -> Steps[None]:
         if self._lease is None:
             self._lease = yield Grant(self._ttl)
         if isinstance(self._lease, LeaseHandle):
-            self._lease_ending, self._claims = self._lease._ending, self._lease._claims
+            self._lease_ending = self._lease._ending
         self._lease_ending.listen(self.ending.lose)
         self.ending.listen(self._detach)
         suffix = b""
         while not self.revision:
             self.key = key_of(self._prefix, self.lease) + suffix
             suffix = b"-" + os.urandom(8).hex().encode()
-            if self._claims.setdefault(self._whole_key, self) is self:
+            if _claims.setdefault(self._whole_key, self) is self:
                 yield from self._create(value)
 
     def _create(self, value: Key) -> Steps[None]:
+        if not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
+            self._unclaim()
+            return
         request = api.transaction([txn.create(self.key) == 0], [txn.put(self.key, value, self.lease)])
         self._in_doubt = True
         try:
@@ -140,7 +149,7 @@ class QueueEntry:
         if not created:
             self._unclaim()
 
-    def _wait(self, until: float | None) -> Steps[int]:
+    def _wait(self, until: float) -> Steps[int]:
         """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
 
         The wait outlasts an outage of the cluster as long as the lease does.
@@ -156,15 +165,14 @@ class QueueEntry:
                 )
                 if not ahead.kvs:
                     return (yield from self.confirm())
-                left = None if until is None else until - monotonic()
-                if left is not None and left <= 0:
+                if monotonic() >= until:
                     return 0
                 # Wait one TTL at most, for a lease that does not report its end.
-                wait = self.lease.ttl if left is None else min(left, self.lease.ttl)
+                wake_at = min(until, monotonic() + self.lease.ttl)
                 with contextlib.suppress(Compacted):  # the next read shows the queue as it is now
-                    yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wait, self.ending)
+                    yield from wait_deleted(ahead.kvs[0].key, ahead.header.revision + 1, wake_at, self.ending)
             except KvorumError as error:
-                if not _is_outage(error) or (until is not None and monotonic() >= until):
+                if not is_outage(error) or monotonic() >= until:
                     raise
                 yield Pause(PAUSE_SECONDS)
         raise EntryLost(f"the lease of {self.key!r} ended while waiting")
@@ -184,6 +192,8 @@ class QueueEntry:
     def leave(self) -> Steps[bool]:
         """Delete the entry. False if it was lost. After an error, call abandon()."""
         self._give_up()
+        if self._removed:
+            return False
         try:
             deleted, _ = yield self._delete(self.key)
         except ClientClosed:
@@ -253,12 +263,14 @@ class QueueEntry:
 
     def _detach(self) -> None:
         self._lease_ending.forget(self.ending.lose)
-        if not self._in_doubt:
+        if self._in_doubt:
+            self._lease_ending.listen(self._unclaim)
+        else:
             self._unclaim()
 
     def _unclaim(self) -> None:
-        if self._claims.get(self._whole_key) is self:
-            self._claims.pop(self._whole_key, None)
+        if _claims.get(self._whole_key) is self:
+            _claims.pop(self._whole_key, None)
 
     @property
     def _whole_key(self) -> bytes:
@@ -278,29 +290,20 @@ def _is_revoked(outcome: object) -> bool:
     return _is_response(outcome) or isinstance(outcome, LeaseNotFound)
 
 
-def _is_outage(error: KvorumError) -> bool:
-    """Whether the client has retried a read until its timeout. Other errors come at once, and would come again."""
-    return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
-
-
 def key_of(prefix: bytes, lease: KeptLease) -> bytes:
     return prefix + b"%x" % (lease.id & (1 << 64) - 1)
 
 
-def wait_deleted(key: bytes, revision: int, timeout: float | None, ending: Ending | None = None) -> Steps[bool]:
-    """Wait until `key` is deleted at `revision` or later. False after `timeout` seconds."""
-    return wait_event(key, revision, timeout, "noput", ending)
+def wait_deleted(key: bytes, revision: int, until: float, ending: Ending | None = None) -> Steps[bool]:
+    """Wait until `key` is deleted at `revision` or later. False at the monotonic time `until`."""
+    return wait_event(key, revision, until, "noput", ending)
 
 
-def wait_event(
-    key: bytes, revision: int, timeout: float | None, without: str, ending: Ending | None = None
-) -> Steps[bool]:
-    """Wait for an event of `key` at `revision` or later. `without` is the watch's filter. False after `timeout`
-    seconds, or when `ending` has happened."""
-    until = None if timeout is None else monotonic() + timeout
+def wait_event(key: bytes, revision: int, until: float, without: str, ending: Ending | None = None) -> Steps[bool]:
+    """Wait for an event of `key` at `revision` or later. `without` is the watch's filter. False at the monotonic time
+    `until`, or when `ending` has happened."""
     while True:
-        left = None if until is None else max(0.0, until - monotonic())
-        response = yield WatchOnce(key, left, {"start_revision": revision, "filters": [without]}, ending)
+        response = yield WatchOnce(key, until, {"start_revision": revision, "filters": [without]}, ending)
         if response is None:
             return False
         if response.events:  # not a progress notification

@@ -4,7 +4,8 @@
     Service(client, "mail").instances()                         # in each client
 
 An instance is a key under services/NAME/ with a lease, so it disappears when the instance dies. If the lease is lost,
-for instance by a long network failure, the instance is registered again as soon as a node responds.
+for instance by a long network failure, or the key is deleted, the instance is registered again as soon as a node
+responds. Instances with the same address share the key, which has the metadata of the latest.
 """
 
 from __future__ import annotations
@@ -12,10 +13,11 @@ from __future__ import annotations
 import threading
 
 from kvorum.core import api
-from kvorum.core.interfaces import SyncClient
+from kvorum.core.ending import ClientClosed
+from kvorum.core.interfaces import Keeper, SyncClient
 from kvorum.core.lease import LeaseHandle
 from kvorum.errors import KvorumError
-from kvorum.recipes.steps import Grant, Steps, end, run
+from kvorum.recipes.steps import Grant, Steps, end, logger, run
 from kvorum.recipes.view import View
 from kvorum.txn import Key, to_bytes
 
@@ -58,12 +60,14 @@ class Service(BaseService):
         return View(self._client, self.prefix)
 
 
-def listing(key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
-    """Register an instance with a new lease. If that is interrupted, the lease is revoked."""
+def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
+    """Register an instance with a new lease. It counts as lost if the key is deleted, and is revoked if this is
+    interrupted."""
     lease: LeaseHandle = yield Grant(ttl)
     try:
-        yield api.put(key, metadata, lease)
+        put = yield api.put(key, metadata, lease)
         yield None
+        keeper.guard(keeper.prefix + key, 0, put.header.revision, lease._ending)
     except GeneratorExit:
         lease.let_go()
         raise
@@ -71,6 +75,13 @@ def listing(key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
         yield from end(lease)
         raise
     return lease
+
+
+def log_failure(key: bytes, error: KvorumError, before: KvorumError | None) -> KvorumError:
+    """Log why an instance is not listed, unless the attempt before failed in the same way. Returns `error`."""
+    if type(error) is not type(before):
+        logger.warning("the instance %r is not registered, and tries again: %s", key, error)
+    return error
 
 
 class Instance:
@@ -82,7 +93,7 @@ class Instance:
         self._register()
 
     def _register(self) -> None:
-        self._lease = run(self._client, listing(self.key, self._metadata, self._ttl))
+        self._lease = run(self._client, listing(self._client._keeper, self.key, self._metadata, self._ttl))
         self._client._keeper.on_loss(self._lease._ending, self._lost)
 
     def _lost(self) -> None:
@@ -90,13 +101,17 @@ class Instance:
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 
     def _again(self) -> None:
+        failure = None
         while not self._closed.is_set():
             try:
                 self._register()
                 if self._closed.is_set():  # close() may have missed this lease
                     run(self._client, end(self._lease))
                 return
-            except KvorumError:  # no node responds now: try again later
+            except ClientClosed:
+                return
+            except KvorumError as error:
+                failure = log_failure(self.key, error, failure)
                 self._closed.wait(RETRY_SECONDS)
 
     def close(self) -> None:

@@ -9,6 +9,7 @@ The generator yields a step and gets its result. If the step fails, the error is
     NextPart    the next part of a streamed response, or None after the last
     Blocking    the result of a function that blocks
     Pause       nothing, after a delay
+    Deadline    nothing. The later steps fail if they have not ended by then
     None        nothing. If the asyncio task was cancelled during the step before, the cancellation is raised here
 
 run() runs the steps with the synchronous client, and kvorum.recipes.aio.steps.run() with the asyncio client. An error,
@@ -22,6 +23,7 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import contextlib
+import logging
 import math
 import time
 from collections.abc import Callable, Generator, Iterator
@@ -31,14 +33,16 @@ from typing import Any, NamedTuple, TypeVar
 from kvorum import errors
 from kvorum.core import api
 from kvorum.core.api import Request
+from kvorum.core.call import with_grace
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import KeptLease, SyncClient
 from kvorum.core.watch import WatchOptions
-from kvorum.errors import WatchTimedOut
+from kvorum.errors import Code, KvorumError, WatchTimedOut
 
 __all__: list[str] = []
 
 T = TypeVar("T")
+logger = logging.getLogger("kvorum.recipes")
 
 WAKE_SECONDS = 0.2
 """How often a wait for an event looks at its ending. Python also delivers an asynchronous exception only then."""
@@ -51,18 +55,17 @@ class Grant(NamedTuple):
 
 
 class WatchOnce(NamedTuple):
-    """Start a watch and wait `timeout` seconds for its first response. None waits forever."""
+    """Start a watch and wait for its first response, until the monotonic time `until`."""
 
     key: bytes
-    timeout: float | None
+    until: float
     options: WatchOptions
     ending: Ending | None = None
 
     def slices(self) -> Iterator[float]:
         """The seconds to wait, in parts."""
-        until = monotonic() + (math.inf if self.timeout is None else self.timeout)
         while self.ending is None or not self.ending.happened:
-            left = max(0.0, until - monotonic())
+            left = max(0.0, self.until - monotonic())
             yield min(left, WAKE_SECONDS)
             if left <= WAKE_SECONDS:
                 return
@@ -86,8 +89,48 @@ class Pause(NamedTuple):
     seconds: float
 
 
-Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | Pause | None
+class Deadline(NamedTuple):
+    at: float = math.inf
+    """A value of time.monotonic()."""
+
+    @classmethod
+    def of(cls, timeout: float) -> Deadline:
+        """For a method that begins now, and waits `timeout` seconds for other clients."""
+        return cls(monotonic() + with_grace(timeout))
+
+    def limit(self, seconds: float) -> float:
+        """A step's timeout, shortened if necessary."""
+        return min(seconds, max(self.at - monotonic(), 0.001))
+
+    def limited(self, request: Request[T], default_seconds: float) -> Request[T]:
+        return request._replace(timeout=self.limit(request.timeout or default_seconds))
+
+
+Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | Pause | Deadline | None
 Steps = Generator[Step, Any, T]
+
+
+def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps[bool]:
+    """Run `wait`, which is given the monotonic time at which to return False. An outage that lasts until then ends it
+    in the same way, with a warning in the log. A `timeout` of 0 asks only for the present state, so the error is
+    raised.
+    """
+    if timeout is None:
+        return (yield from wait(math.inf))
+    began = monotonic()
+    yield Deadline.of(timeout)
+    try:
+        return (yield from wait(began + timeout))
+    except KvorumError as error:
+        if not (is_outage(error) and 0 < timeout <= monotonic() - began):
+            raise
+        logger.warning("the timeout of %g s has passed without a response from the cluster: %s", timeout, error)
+        return False
+
+
+def is_outage(error: KvorumError) -> bool:
+    """Whether the client has retried a call until its timeout. Other errors come at once, and would come again."""
+    return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
 def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = None) -> T:
@@ -101,39 +144,39 @@ def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = N
 
 
 def _run(client: SyncClient, steps: Steps[T]) -> T:
-    resume, what = steps.send, None
+    resume, what, deadline = steps.send, None, Deadline()
     while True:
         try:
             step = resume(what)
         except StopIteration as done:
             returned: T = done.value
             return returned
+        deadline = step if isinstance(step, Deadline) else deadline
         try:
-            resume, what = steps.send, _do(client, step)
+            resume, what = steps.send, _do(client, step, deadline)
         except BaseException as error:
             resume, what = steps.throw, error
 
 
-def _do(client: SyncClient, step: Step) -> Any:
+def _do(client: SyncClient, step: Step, deadline: Deadline) -> Any:
     if isinstance(step, Request):
-        return client.call(step)
+        return client.call(deadline.limited(step, client.timeout))
     if isinstance(step, NextPart):
         step.parts = step.parts or client.read_stream(step.request)
         return next(step.parts, None)
     if isinstance(step, Blocking):
         return step.function()
     if isinstance(step, Grant):
-        return client.lease(step.ttl)
+        return client.lease(step.ttl, timeout=deadline.limit(client.timeout))
     if isinstance(step, WatchOnce):
-        return _watch_once(client, step)
+        return _watch_once(client, step, deadline)
     if isinstance(step, Pause):
         time.sleep(step.seconds)
     return None
 
 
-def _watch_once(client: SyncClient, step: WatchOnce) -> Any:
-    responses: Any
-    responses, cancel = client.watch_response(step.key, **step.options)
+def _watch_once(client: SyncClient, step: WatchOnce, deadline: Deadline) -> Any:
+    responses = client._start_watch(step.key, step.options, deadline.limit(client.timeout))
     try:
         for seconds in step.slices():
             with contextlib.suppress(WatchTimedOut):
@@ -141,7 +184,7 @@ def _watch_once(client: SyncClient, step: WatchOnce) -> Any:
     except StopIteration:  # must not be thrown into the recipe's generator
         raise ClientClosed() from None
     finally:
-        cancel()
+        responses.cancel()
     return None
 
 

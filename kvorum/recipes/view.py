@@ -5,21 +5,27 @@
     settings.on_change(lambda changed: reload(changed))
 
 The view always shows the complete state at one revision (`revision`), so changes of one revision appear together. It
-lags behind the cluster by the watch latency. After a write of your own, wait(revision) waits until the view
-shows it. If the history that the watch needs was compacted, the view reads all keys again. It never goes back to an
-older revision.
+lags behind the cluster by the watch latency, or by the length of an outage. After a write of your own, wait(revision)
+waits until the view shows it. If its watch fails, as after a compaction or a restore, the view reads all keys again. If
+the cluster refuses that, or the view cannot follow for another reason, every read raises. Closing its client
+closes it.
 """
 
 from __future__ import annotations
 
+import contextlib
+import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 
+from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
+from kvorum._callbacks import report
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
-from kvorum.errors import Ambiguous, Compacted, Unavailable
+from kvorum.errors import Compacted, KvorumError, Refused
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, to_bytes
 
@@ -27,37 +33,69 @@ __all__ = ["View"]
 
 RETRY_SECONDS = 0.5
 
-Changed = Callable[[dict[bytes, bytes | None]], object]
+Changes = dict[bytes, bytes | None]
+Changed = Callable[[Changes], object]
+
+
+class _State(Mapping[bytes, bytes]):
+    """The keys at one revision. It never changes."""
+
+    def __init__(self, kvs: dict[bytes, pb.KeyValue], revision: int) -> None:
+        self.kvs, self.revision = kvs, revision
+
+    def __getitem__(self, key: Key) -> bytes:
+        return self.kvs[to_bytes(key)].value
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.kvs)
+
+    def __len__(self) -> int:
+        return len(self.kvs)
+
+
+def _calling_instruction() -> tuple[int, int]:
+    """Identifies the bytecode instruction that has called the caller."""
+    frame = sys._getframe(1).f_back
+    return (0, 0) if frame is None else (id(frame), frame.f_lasti)
+
+
+class _Copy(threading.local):
+    """dict(view) and {**view} call keys() and then look each key up, all within one bytecode instruction. So the
+    lookups of that instruction read the state whose keys it has got."""
+
+    instruction = (0, 0)
+    state = _State({}, 0)
+    lookups_left = 0
 
 
 class BaseView(Mapping[bytes, bytes]):
-    """The state of a view, for both clients. `_notify` sets the revision and wakes the waiters."""
+    """The state of a view, for both clients."""
 
     def __init__(self, prefix: Key, on_change: Changed | None) -> None:
         self._prefix = to_bytes(prefix)
-        self._kvs: dict[bytes, pb.KeyValue] = {}
+        self._state = _State({}, 0)
+        self._copy = _Copy()
         self._callbacks: list[Changed] = [] if on_change is None else [on_change]
-        self.revision = 0
-        """The revision whose state the view shows."""
+        self._announced = 0  # the revision for which the callbacks have run
+        self._closed = False
+        self._failure: BaseException | None = None
+        self._process = _waiting.process()
 
-    def _notify(self, revision: int) -> None:
-        raise NotImplementedError
-
-    def _begin(self, found: pb.RangeResponse) -> WatchOptions:
-        """Replace the contents with the keys that were read. Returns the options of the watch that follows them."""
-        cut = len(self._prefix)
+    def _load(self, found: pb.RangeResponse) -> Changes:
+        """Replace the contents with the keys that were read."""
+        cut, before = len(self._prefix), self._state
         fresh = {kv.key[cut:]: kv for kv in found.kvs}
-        changed: dict[bytes, bytes | None] = dict.fromkeys(self._kvs.keys() - fresh.keys())
-        for key, kv in fresh.items():
-            before = self._kvs.get(key)
-            if before is None or before.mod_revision != kv.mod_revision:
-                changed[key] = kv.value
-        self._show(fresh, found.header.revision, changed if self.revision else {})
-        return {"start_revision": found.header.revision + 1, "progress_notify": True}
+        changed: Changes = dict.fromkeys(before.kvs.keys() - fresh.keys())
+        changed |= {key: kv.value for key, kv in fresh.items() if before.kvs.get(key) != kv}
+        self._state = _State(fresh, found.header.revision)
+        return changed if before.revision else {}
 
-    def _follow(self, what: WatchResponse) -> None:
-        fresh = dict(self._kvs)
-        changed: dict[bytes, bytes | None] = {}
+    def _watch_options(self) -> WatchOptions:
+        return {"start_revision": self._state.revision + 1, "progress_notify": True}
+
+    def _follow(self, what: WatchResponse) -> Changes:
+        fresh = dict(self._state.kvs)
+        changed: Changes = {}
         cut = len(self._prefix)
         for event in what.events:
             key = event.key[cut:]
@@ -67,39 +105,64 @@ class BaseView(Mapping[bytes, bytes]):
             else:
                 fresh[key] = event.kv
                 changed[key] = event.value
-        self._show(fresh, what.revision, changed)
+        self._state = _State(fresh, max(self._state.revision, what.revision))
+        return changed
 
-    def _show(self, kvs: dict[bytes, pb.KeyValue], revision: int, changed: dict[bytes, bytes | None]) -> None:
-        """Install a new state. The callbacks run before the waiters are woken, so they have run when wait() returns."""
-        self._kvs = kvs
-        self._tell(changed, max(self.revision, revision))
+    def _current(self) -> _State:
+        if not self._closed:
+            if self._process is not _waiting.process():
+                raise RuntimeError("this view was made before the process forked, so it is not updated in the child")
+            if self._failure is not None:
+                raise self._failure.with_traceback(None)
+        return self._state
 
-    def _tell(self, changed: dict[bytes, bytes | None], revision: int) -> None:
-        if changed:
-            for callback in self._callbacks:
-                callback(changed)
-        self._notify(revision)
+    def _holds(self, predicate: Callable[[Mapping[bytes, bytes]], bool]) -> bool:
+        self._current()
+        return predicate(self)
+
+    @property
+    def revision(self) -> int:
+        """The revision whose state the view shows."""
+        return self._current().revision
 
     def on_change(self, callback: Changed) -> None:
         """After each change, call `callback` with a dict of the changed keys and their values. A deleted key has None.
 
-        The callback runs in the view's own thread or task. If it raises, the view ends. With the asyncio client, it
-        may be `async`.
+        The callback runs in the view's own thread or task. If it raises, the exception goes to threading.excepthook or
+        to the event loop's exception handler, and the view goes on. With the asyncio client, it may be `async`.
         """
         self._callbacks.append(callback)
 
     def meta(self, key: Key) -> pb.KeyValue | None:
         """The KeyValue of a key, with its revisions, version and lease. None if it does not exist."""
-        return self._kvs.get(to_bytes(key))
+        return self._current().kvs.get(to_bytes(key))
+
+    def keys(self) -> KeysView[bytes]:
+        """The keys at the current revision."""
+        state, copy = self._current(), self._copy
+        copy.instruction, copy.state, copy.lookups_left = _calling_instruction(), state, len(state)
+        return state.keys()
+
+    def values(self) -> ValuesView[bytes]:
+        """The values at the current revision."""
+        return self._current().values()
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        """The keys and values at the current revision."""
+        return self._current().items()
 
     def __getitem__(self, key: Key) -> bytes:
-        return self._kvs[to_bytes(key)].value
+        copy = self._copy
+        if copy.lookups_left and copy.instruction == _calling_instruction():
+            copy.lookups_left -= 1
+            return copy.state[key]
+        return self._current()[key]
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._kvs)
+        return iter(self._current())
 
     def __len__(self) -> int:
-        return len(self._kvs)
+        return len(self._current())
 
 
 class View(BaseView):
@@ -115,41 +178,51 @@ class View(BaseView):
         super().__init__(prefix, on_change)
         self._client = client
         self._changed = threading.Condition()
-        self._closed = False
         self._responses, self._cancel = self._read()
         self._thread = threading.Thread(target=self._run, name="kvorum-view", daemon=True)
         self._thread.start()
 
     def _read(self) -> SyncWatch:
-        options = self._begin(self._client.get_prefix_response(self._prefix))
-        return self._client.watch_prefix_response(self._prefix, **options)
+        while True:
+            self._announce(self._load(self._client.get_prefix_response(self._prefix)))
+            with contextlib.suppress(Compacted):
+                return self._client.watch_prefix_response(self._prefix, **self._watch_options())
 
     def _run(self) -> None:
-        while not self._closed:
-            try:
-                for response in self._responses:
-                    self._follow(response)
-                return  # cancelled
-            except Compacted:
-                if not self._reload():
-                    return
+        try:
+            while not self._closed:
+                with contextlib.suppress(KvorumError):  # the reload finds out whether the cause lasts
+                    for response in self._responses:
+                        self._announce(self._follow(response))
+                self._reload()
+        except BaseException as error:
+            with self._changed:
+                self._closed |= isinstance(error, ClientClosed)
+                self._failure = error
+                self._changed.notify_all()
+        finally:
+            self._cancel()
 
-    def _reload(self) -> bool:
-        """After a compaction: read all keys again as soon as a node responds. False if the view was closed."""
+    def _reload(self) -> None:
+        """Read all keys again as soon as a node responds. Raises ClientClosed if that has ended the watch."""
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()
-            except (Unavailable, Ambiguous):
-                time.sleep(RETRY_SECONDS)
-            else:
-                if self._closed:
-                    self._cancel()
-                return True
-        return False
+                return
+            except KvorumError as error:
+                if isinstance(error, Refused):
+                    raise
+            time.sleep(RETRY_SECONDS)
 
-    def _notify(self, revision: int) -> None:
+    def _announce(self, changed: Changes) -> None:
+        """The callbacks run before the waiters are woken, so they have run when wait() returns."""
+        for callback in self._callbacks if changed else ():
+            try:
+                callback(changed)
+            except BaseException as error:
+                report(error)
         with self._changed:
-            self.revision = revision
+            self._announced = self._state.revision
             self._changed.notify_all()
 
     def wait(self, revision: int, timeout: float | None = None) -> bool:
@@ -158,24 +231,24 @@ class View(BaseView):
         Use the revision of a write under the prefix. For any other revision, the view may have to wait for the next
         change.
         """
-        with self._changed:
-            self._changed.wait_for(lambda: self.revision >= revision or self._closed, timeout)
-            return self.revision >= revision
+        return self.wait_for(lambda _: self._announced >= revision, timeout)
 
     def wait_for(self, true: Callable[[Mapping[bytes, bytes]], bool], timeout: float | None = None) -> bool:
         """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
+        self._current()  # in a forked child, the condition may be locked
         with self._changed:
-            self._changed.wait_for(lambda: self._closed or true(self), timeout)
-            return true(self)
+            self._changed.wait_for(lambda: self._closed or self._holds(true), timeout)
+            return self._holds(true)
 
     def close(self) -> None:
         """Stop following changes. The view keeps its last state."""
-        with self._changed:
-            self._closed = True
-            self._changed.notify_all()
-        self._cancel()
-        if self._thread is not threading.current_thread():
-            self._thread.join()
+        self._closed = True
+        if self._process is _waiting.process():
+            with self._changed:
+                self._changed.notify_all()
+            self._cancel()
+            if self._thread is not threading.current_thread():
+                self._thread.join()
 
     def __enter__(self) -> View:
         return self

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
+from kvorum._iterators import guarded
 from kvorum.core import browse
 from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
@@ -36,6 +37,12 @@ def pages(call: Callable[[Request[Any]], Any], plan: Plan[T]) -> Iterator[T]:
         return
 
 
+@guarded
+def _names(listing: Iterator[Any]) -> Iterator[bytes]:
+    for page in listing:
+        yield from page.names
+
+
 class BrowseMethods(ABC):
     """Each method can send many requests, and `timeout` applies to each."""
 
@@ -64,7 +71,7 @@ class BrowseMethods(ABC):
         Raises:
           PermissionDenied: the user may read no key with this prefix.
         """
-        return (name for page in pages(self.call, browse.list_pages(prefix, separator, timeout)) for name in page.names)
+        return _names(pages(self.call, browse.list_pages(prefix, separator, timeout)))
 
     def du(
         self,

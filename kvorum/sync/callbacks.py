@@ -7,9 +7,9 @@ Private (docs/python.md).
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 
+from kvorum._callbacks import report
 from kvorum.sync.wakeup import Mailbox, Worker
 
 __all__: list[str] = []
@@ -45,13 +45,3 @@ class CallbackThread:
             except BaseException as error:
                 report(error)
             del job  # it may hold a large response
-
-
-def report(error: BaseException) -> None:
-    """Pass an exception of a callback to threading.excepthook."""
-    if isinstance(error, SystemExit):  # which the default hook ignores
-        cause, error = error, RuntimeError("a watch callback has raised SystemExit")
-        error.__cause__ = cause
-    threading.excepthook(
-        threading.ExceptHookArgs((type(error), error, error.__traceback__, threading.current_thread()))
-    )

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, Self, TypeVa
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
+from kvorum._iterators import guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
@@ -19,7 +21,6 @@ from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.ending import ClientClosed
-from kvorum.core.endpoints import parse
 from kvorum.core.login import Login
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
@@ -71,8 +72,12 @@ def _pair_stream_method(
     build: Callable[P, Request[pb.RangeResponse]],
 ) -> Callable[Concatenate[Client, P], Iterator[tuple[bytes, KVMetadata]]]:
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[tuple[bytes, KVMetadata]]:
-        parts = self.read_stream(build(*args, **kwargs))
-        return (pair for part in parts for pair in results.pairs(part))
+        return pairs(self.read_stream(build(*args, **kwargs)))
+
+    @guarded
+    def pairs(parts: Iterator[pb.RangeResponse]) -> Iterator[tuple[bytes, KVMetadata]]:
+        for part in parts:
+            yield from results.pairs(part)
 
     api.describe(method, build, "Iterator[tuple[bytes, KVMetadata]]")
     return method
@@ -89,6 +94,7 @@ class Client(WatchMethods, BrowseMethods):
     Args:
       endpoints: "host:port", "tcp://host:port" or "ipc://path". One, several separated by commas, or a list.
         A node's etcd client port also works, as "host:port" or "http://host:port", unless it requires TLS.
+      host, port: one endpoint, as in python-etcd3, instead of `endpoints`. The default port is etcd's.
       timeout: the default timeout of a call, in seconds.
       discover: also use the other members of the cluster. False: use the listed endpoints only.
       spread: choose endpoints at random, so that clients spread over the cluster. False: keep their order.
@@ -98,6 +104,7 @@ class Client(WatchMethods, BrowseMethods):
       curve_server_key, curve_client_key: for a cluster that encrypts with CURVE: the file with its public key, and the
         one with the client's secret key (kvorum.keys).
       exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous.
+      ca_cert, cert_key, cert_cert, grpc_options: python-etcd3's. They must be None, or have no effect.
     Raises:
       ValueError: an endpoint has another form, a timeout is not positive, only one of `user` and `password` is given,
         or a key file is invalid.
@@ -107,9 +114,10 @@ class Client(WatchMethods, BrowseMethods):
     @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
-        endpoints: str | Iterable[str] = "127.0.0.1:2381",
+        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
+        port: int | str | None = None,
         *,
-        timeout: float = TIMEOUT_SECONDS,
+        timeout: float | None = TIMEOUT_SECONDS,
         discover: bool = True,
         spread: bool = True,
         dial_timeout: float = DIAL_SECONDS,
@@ -118,9 +126,15 @@ class Client(WatchMethods, BrowseMethods):
         curve_server_key: str | os.PathLike[str] | None = None,
         curve_client_key: str | os.PathLike[str] | None = None,
         exactly_once: bool = True,
+        host: str | None = None,
+        ca_cert: None = None,
+        cert_key: None = None,
+        cert_cert: None = None,
+        grpc_options: object = None,
     ) -> None:
-        self.timeout = positive(timeout)
-        listed = parse(endpoints)
+        check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
+        self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
+        listed = endpoints_of(endpoints, host, port)
 
         def new_channel() -> Channel:
             return Channel.to(
@@ -304,6 +318,7 @@ class Client(WatchMethods, BrowseMethods):
         return self._keeper.grant(ttl, lease_id, on_lost, timeout)
 
     @_deprecation.renamed_argument("ask", "request")
+    @guarded
     def read_stream(self, request: Request[T]) -> Iterator[T]:
         """Send a streaming request and yield each part of the response."""
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
@@ -461,7 +476,7 @@ def renewer_client(
 
     def connect() -> Client:
         second = Client(
-            [channel.address, *channel.endpoints],
+            [channel.address, *channel.endpoints.proven()],
             timeout=CALL_SECONDS,
             discover=discover,
             spread=False,
@@ -470,6 +485,7 @@ def renewer_client(
             password=password,
             exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them
         )
+        second._channel.endpoints.learn(channel.endpoints)
         second._keys.adopt(keys)
         second._channel.cluster = channel.cluster
         if second._channel.login is not None and channel.login is not None:

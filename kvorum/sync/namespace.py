@@ -6,7 +6,7 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, TypeVar, Unpack, cast
 
 from kvorum.core.api import Request
@@ -87,18 +87,9 @@ class View(BaseView):
     def drive(self, timeout: float = 0.0) -> int:
         return int(self._root.drive(timeout))
 
-    def watch_response(
-        self, key: Key, **options: Unpack[WatchOptions]
-    ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
+    def _start_watch(self, key: Key, options: WatchOptions, timeout: float) -> Responses:
         key, options = self._namespace.watch(key, options)
-        responses, cancel = self._root.watch_response(key, **options)
-        return _ViewResponses(responses, self._namespace), cancel
-
-    def watch_once_response(
-        self, key: Key, timeout: float | None = None, **options: Unpack[WatchOptions]
-    ) -> WatchResponse:
-        key, options = self._namespace.watch(key, options)
-        return self._namespace.watch_response(self._root.watch_once_response(key, timeout, **options))
+        return _ViewResponses(self._root._start_watch(key, options, timeout), self._namespace)
 
     def add_watch_callback(self, key: Key, callback: Callback, **options: Unpack[WatchOptions]) -> int:
         def translate(what: Any) -> None:

@@ -45,6 +45,8 @@ TURN_SECONDS = 0.02
 """The thread takes new commands at most this often, so that many short locks cost few turns."""
 GUARD_SECONDS = 0.05
 """A holder's key is watched after this time, from the revision of the grant. So a short lock needs no watch."""
+DENIED_SECONDS = 60.0
+"""The delay for a key that the user may not read. A service's instance needs only the permission to write."""
 IDLE_SECONDS = 5.0
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.05, 1.0
 
@@ -87,7 +89,8 @@ class Renewer:
             lease.deadline = max(lease.deadline, sent_at + ttl)
 
     def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
-        """Report the loss of a key, which was created at the revision `created` and still existed at `seen`."""
+        """Report the loss of a key, which still existed at the revision `seen`. `created` is its create revision, or 0
+        if a later key of that name is as good."""
         self._depend(ending)
         self._post(partial(self._guard_later, GUARD_SECONDS, key, created, seen, ending))
 
@@ -239,8 +242,8 @@ class Renewer:
         """In a worker. After any failure, the key is read (`seen` is 0) and watched again. So if watches do not work at
         all, it is polled."""
 
-        def again() -> None:
-            self._post(partial(self._guard_later, RETRY_SECONDS_MAX if not seen else 0, key, created, 0, ending))
+        def again(seconds: float = 0.0 if seen else RETRY_SECONDS_MAX) -> None:
+            self._post(partial(self._guard_later, seconds, key, created, 0, ending))
 
         def receive(response: WatchResponse | errors.KvorumError) -> None:
             if isinstance(response, errors.KvorumError):
@@ -258,11 +261,13 @@ class Renewer:
         try:
             if not revision:
                 found = client.call(api.get_response(key, keys_only=True))
-                if not found.kvs or found.kvs[0].create_revision != created:
+                if not found.kvs or created not in (0, found.kvs[0].create_revision):
                     ending.lose()
                     return
                 revision = found.header.revision
             watch = client.add_watch_callback(key, receive, start_revision=revision + 1, filters=["noput"])
+        except errors.PermissionDenied:
+            again(DENIED_SECONDS)
         except errors.KvorumError:
             again()
         except RuntimeError:

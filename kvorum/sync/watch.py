@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import chain
+from time import monotonic
 from typing import Unpack
 
 from kvorum import _deprecation
+from kvorum.core.call import with_grace
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
-from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
+from kvorum.errors import Ambiguous, Code, KvorumError, Refused, Unavailable, WatchTimedOut
 from kvorum.results import Event, WatchResponse
 from kvorum.sync.wakeup import Mailbox
 from kvorum.sync.watch_thread import WatchThread
@@ -43,7 +45,7 @@ class WatchMethods:
 
         All events of a revision come in one response.
         """
-        responses = self._read(Watch(key, **options))
+        responses = self._start_watch(key, options, self.timeout)
         return responses, responses.cancel
 
     def watch(self, key: Key, **options: Unpack[WatchOptions]) -> tuple[Iterator[Event], Callable[[], None]]:
@@ -52,7 +54,7 @@ class WatchMethods:
         The iterator waits for the next event without a timeout. It ends when the watch is cancelled.
         """
         responses, cancel = self.watch_response(key, **options)
-        return chain.from_iterable(response.events for response in responses), cancel
+        return _Events(responses), cancel
 
     def watch_prefix_response(
         self, prefix: Key, **options: Unpack[WatchOptions]
@@ -74,9 +76,15 @@ class WatchMethods:
         Raises:
           WatchTimedOut: no response came within `timeout` seconds. None waits forever.
         """
-        responses = self._read(Watch(key, **options))
+        began, limit = monotonic(), float("inf") if timeout is None else with_grace(timeout)
         try:
-            return responses.get(timeout)
+            responses = self._start_watch(key, options, min(self.timeout, limit))
+        except (Unavailable, Ambiguous) as error:
+            if timeout is None or monotonic() < began + timeout:
+                raise
+            raise WatchTimedOut(f"no event within {timeout:g} s: {error}") from error
+        try:
+            return responses.get(None if timeout is None else min(timeout, began + limit - monotonic()))
         finally:
             responses.cancel()
 
@@ -154,10 +162,24 @@ class WatchMethods:
         """
         self._watch_thread().request_progress()
 
-    def _read(self, watch: Watch) -> Responses:
+    def _start_watch(self, key: Key, options: WatchOptions, timeout: float) -> Responses:
+        watch = Watch(key, **options)
         responses = Responses(self._watch_thread(), watch)
-        self._watch_thread().add(watch, responses.receive, self.timeout)
+        self._watch_thread().add(watch, responses.receive, timeout)
         return responses
+
+
+class _Events(Iterator[Event]):
+    """The events of a watch, one by one. Unlike a generator, it goes on after an exception."""
+
+    def __init__(self, responses: Iterator[WatchResponse]) -> None:
+        self._responses = responses
+        self._events: deque[Event] = deque()
+
+    def __next__(self) -> Event:
+        while not self._events:
+            self._events.extend(next(self._responses).events)
+        return self._events.popleft()
 
 
 def _tell_of_failure(callback: Callback, error: BaseException) -> None:

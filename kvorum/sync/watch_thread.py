@@ -18,13 +18,14 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._callbacks import report
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
-from kvorum.sync.callbacks import CallbackThread, report
+from kvorum.sync.callbacks import CallbackThread
 from kvorum.sync.wakeup import Mailbox, Poller, Worker
 from kvorum.transport import FORKED, WatchTransport
 

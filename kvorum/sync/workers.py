@@ -12,7 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 
-from kvorum.sync.callbacks import report
+from kvorum._callbacks import report
 
 __all__: list[str] = []
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Unpack
 
+from kvorum._iterators import guarded
 from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import run
 from kvorum.txn import Key
@@ -52,6 +53,7 @@ def plan_undo(client: SyncClient, prefix: Key, **options: Unpack[UndoOptions]) -
     return plan
 
 
+@guarded
 def differences(client: SyncClient, diff: Diff) -> Iterator[Difference]:
     while page := run(client, diff.page()):
         yield from page

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Unpack
 
+from kvorum._iterators import guarded_async
 from kvorum.core.interfaces import AsyncClient
 from kvorum.recipes.aio.steps import run
 from kvorum.txn import Key
@@ -40,6 +41,7 @@ async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOpti
     return plan
 
 
+@guarded_async
 async def differences(client: AsyncClient, diff: Diff) -> AsyncGenerator[Difference, None]:
     while page := await run(client, diff.page()):
         for difference in page:

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice, takewhile
+from time import monotonic
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
@@ -217,7 +218,7 @@ class Applier:
         try:
             if oldest and (yield from self._written_at(batch, oldest)):
                 return oldest
-            response = yield WatchOnce(batch[0].key, HISTORY_SECONDS, {"start_revision": before + 1})
+            response = yield WatchOnce(batch[0].key, monotonic() + HISTORY_SECONDS, {"start_revision": before + 1})
             if response is not None and response.events:
                 revision: int = response.events[0].mod_revision
                 return revision if (yield from self._written_at(batch, revision)) else 0

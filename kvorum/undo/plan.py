@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Literal, Self, TypedDict
 
 from kvorum import errors, txn
+from kvorum._iterators import guarded
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, planning
@@ -192,6 +193,7 @@ class BasePlan:
         """The number of keys that are not known to be written yet."""
         return self._file.count(UNWRITTEN)
 
+    @guarded
     def changes(self) -> Iterator[Change]:
         """Every key that differs from the target, in key order."""
         for row in self._file.rows(f"action != '{UNCHANGED}'"):

@@ -35,10 +35,11 @@ class Relay:
         self._flows.set()
 
     def reset(self) -> None:
-        """End all connections."""
-        while self._open:
+        """End all connections, but none that a client makes in response."""
+        for each in self._open.copy():
+            self._open.remove(each)
             with contextlib.suppress(OSError):
-                self._open.pop().shutdown(socket.SHUT_RDWR)
+                each.shutdown(socket.SHUT_RDWR)
 
     @contextlib.contextmanager
     def outage(self, *, silent: bool = False) -> Iterator[None]:

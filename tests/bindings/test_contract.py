@@ -1,6 +1,6 @@
 """The client contract (docs/protocol.md). Most tests wait for a TTL, so they try all languages at the same time.
 
-C14 and C17 to C20 depend on the runtime, and are in the tests of each client.
+C14 and C17 to C20 depend on the runtime, and are in the tests of each client. test_reconnects.py has C21 and C22.
 """
 
 from __future__ import annotations
@@ -302,6 +302,27 @@ def test_a_try_lock_does_not_wait_or_stay_in_the_queue(client, prefix):
     assert is_held(holder)
     assert client("try_lock", handle="refused", name=prefix, ttl=LONG_TTL) == {}
     await_queue(client, prefix, 1)
+
+
+@pytest.mark.parametrize(
+    ("selection", "keys"),
+    [
+        ({"key": b"", "prefix": True}, [b"", b"\0", b"a"]),
+        ({"key": b"\0", "end": b"\0"}, [b"", b"\0", b"a"]),
+        ({"key": b"\0", "end": b"a"}, [b"", b"\0"]),
+        ({"key": b"\0", "prefix": True}, [b"\0"]),
+        ({"key": b"\0"}, [b"\0"]),
+        ({"key": b""}, [b""]),
+    ],
+)
+def test_the_key_that_equals_a_namespaces_prefix_is_its_empty_key(connect, cluster, witness, prefix, selection, keys):
+    start = min(witness("put", key=prefix + key, value=b"")["revision"] for key in (b"", b"\0", b"a"))
+    for language in LANGUAGES:
+        view = connect(language, cluster.endpoints, namespace=prefix)
+        events = view.create("watch", revision=start, **selection).events(len(keys))
+        assert [event["pair"]["key"] for event in events] == keys, language
+        if selection != {"key": b""}:  # which only a watch accepts
+            assert [pair["key"] for pair in view("get", **selection)["pairs"]] == keys, language
 
 
 def test_a_namespace_sees_only_its_keys_and_without_its_prefix(connect, cluster, client, language, prefix):

@@ -6,6 +6,8 @@ from random import Random
 
 import pytest
 
+import kvorum
+import kvorum.aio
 from kvorum.core.endpoints import BACKOFF_MAX, Endpoints, of_same_host, parse, usable
 
 ABC = ["tcp://a:1", "tcp://b:1", "tcp://c:1"]
@@ -113,3 +115,63 @@ def test_only_reachable_addresses_are_used() -> None:
 )
 def test_another_port_of_the_same_node_is_on_the_same_host(told: str, via: str, address: str) -> None:
     assert of_same_host(told, via) == address
+
+
+def behind_a_firewall(spread: bool) -> Endpoints:
+    endpoints = Endpoints(["tcp://balancer:1"], Random(0), spread=spread)
+    endpoints.succeeded("tcp://balancer:1")
+    endpoints.learn(ABC)
+    return endpoints
+
+
+@pytest.mark.parametrize("spread", [False, True])
+def test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_ones(spread: bool) -> None:
+    endpoints, now, dials = behind_a_firewall(spread), 100.0, []
+    endpoints.failed("tcp://balancer:1", now, "connection lost", again=True)
+    while now < 120:
+        address, seconds = endpoints.choose(now), endpoints.handshake_seconds(now, 2.0)
+        dials.append((address, seconds))
+        now += seconds if address in ABC else 0
+        endpoints.failed(address, now, "no answer")
+    assert [address for address, _ in dials[:6:2]] == ["tcp://balancer:1"] * 3
+    assert sorted(address for address, _ in dials[1:6:2]) == ABC
+    assert (dials[0][1], dials[5][1], dials[-1][1]) == pytest.approx((0.3, 0.3, 2.0))
+    assert endpoints.handshake_seconds(now + 60, 2.0) == 0.3, "the client has made no call for a while"
+
+
+def test_an_endpoint_that_keeps_ending_its_connections_is_not_tried_first_again() -> None:
+    endpoints = behind_a_firewall(spread=True)
+    for now, expected in ((0.0, ["tcp://balancer:1"]), (0.1, ABC)):
+        endpoints.succeeded("tcp://balancer:1")
+        endpoints.failed("tcp://balancer:1", now, "connection lost", again=True)
+        assert endpoints.choose(now) in expected
+
+
+@pytest.mark.parametrize("client", [kvorum.client, kvorum.aio.client])
+@pytest.mark.parametrize(
+    ("arguments", "options", "address"),
+    [
+        ((), {"host": "db", "port": 2379, "timeout": None, "user": None, "cert_key": None}, "tcp://db:2379"),
+        ((), {"host": "db"}, "tcp://db:2379"),
+        ((), {"port": "12379"}, "tcp://127.0.0.1:12379"),
+        ((), {"host": "::1", "port": 1}, "tcp://[::1]:1"),
+        (("db", 1), {}, "tcp://db:1"),
+    ],
+)
+def test_the_arguments_of_python_etcd3_name_an_endpoint(client, arguments, options, address) -> None:
+    assert client(*arguments, **options).via == address
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"endpoints": "a:1", "host": "b"}, "either endpoints, or a host"),
+        ({"host": "db:2379"}, "without a scheme or port"),
+        ({"host": "db", "port": "x"}, "is not host:port"),
+        ({"ca_cert": "ca.pem"}, "has no TLS"),
+        ({"hots": "db"}, "unexpected keyword argument 'hots'"),
+    ],
+)
+def test_wrong_arguments_of_python_etcd3_are_named(options, error) -> None:
+    with pytest.raises((TypeError, ValueError), match=error):
+        kvorum.client(**options)

@@ -173,7 +173,7 @@ def test_a_stream_that_a_node_cannot_serve_is_opened_elsewhere(error: errors.Kvo
     before = harness.opening()
     harness.end(before, error)
     assert not call.finished
-    harness.advance(1)
+    harness.advance(0.1)
     harness.connect()
     record = harness.opening()
     harness.part(record, b"first")
@@ -213,7 +213,7 @@ def test_a_stream_ends_when_its_connection_is_drained() -> None:
     harness.answer(asked, errors.NoLeader())
     assert isinstance(waiting.error, errors.Unavailable)
     assert old.phase is Phase.CLOSED
-    harness.advance(1)
+    harness.advance(0.1)
     harness.connect()
     (again,) = harness.sent()
     harness.part(record, b"from the dead", old)

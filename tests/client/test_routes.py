@@ -37,10 +37,10 @@ def test_clients_of_a_failed_member_spread_over_all_others() -> None:
         endpoints = Endpoints(["a"], Random(seed))
         endpoints.learn("bcd")
         tried = []
-        for now in range(0, 16, 2):
+        for now in range(0, 32, 4):
             tried.append(endpoints.choose(now))
             endpoints.failed(endpoints.next(), now + 2, "silent")
-        assert (tried[0], set(tried[:4]), tried[4:]) == ("a", set("abcd"), tried[:4])
+        assert (set(tried[::2]), sorted(tried[1:6:2]), tried[7]) == ({"a"}, list("bcd"), tried[1])
         moves[tried[1]] += 1
     assert all(70 <= moves[one] <= 130 for one in "bcd")
 
@@ -197,11 +197,17 @@ def test_a_watch_port_that_has_worked_is_tried_again() -> None:
 @pytest.mark.parametrize("notify", [False, True])
 def test_an_idle_watch_advances_without_telling_its_reader(notify: bool) -> None:
     harness = Harness()
-    stream = harness.live(Watch(b"k", progress_notify=notify))
-    for revision in 20, 30:
+    stream = harness.live(watch := Watch(b"k", progress_notify=notify))
+    probe = harness.core.current.probe_stream
+    harness.say(probe, pb.WatchResponse(header=header(10), watch_id=-1))
+    for revision, covered in (20, None), (25, pb.AllStreams(except_streams=[stream])), (30, pb.AllStreams()):
         harness.advance(PROGRESS_SECONDS)
-        assert [record.id for record in harness.sent()] == [stream]
-        harness.say(stream, pb.WatchResponse(header=header(revision), watch_id=-1))
+        assert [record.id for record in harness.sent()] == [probe]
+        harness.say(probe, pb.WatchResponse(header=header(revision), watch_id=-1, all_streams=covered))
+        if revision < 30:  # an older node, or a stream that is behind
+            assert ([record.id for record in harness.sent()], watch.next < revision) == ([stream], True)
+            harness.say(stream, pb.WatchResponse(header=header(revision), watch_id=-1))
+        assert (harness.sent(), watch.next) == ([], revision + 1)
     harness.lose()
     harness.connect()
     assert (harness.created()[1].start_revision, harness.given()) == (31, [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import struct
 from random import Random
 from types import SimpleNamespace
@@ -104,11 +105,11 @@ def found(revision: int, *created: int) -> pb.RangeResponse:
 NO_KEEPER: Any = None
 
 
-def waiting(lease: Any, timeout: float | None) -> Steps[int]:
+def waiting(lease: Any, until: float) -> Steps[int]:
     """The wait of an entry that was created at revision 5."""
     entry = QueueEntry(NO_KEEPER, b"q/", lease.ttl, lease)
     entry.key, entry.revision = b"q/1", 5
-    return entry._wait(timeout)
+    return entry._wait(until)
 
 
 def compact_during_wait(steps: Steps[Any]) -> None:
@@ -120,7 +121,7 @@ def compact_during_wait(steps: Steps[Any]) -> None:
 
 def test_a_waiter_reads_again_if_its_history_is_compacted_while_it_moves() -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
-    for steps in (waiting(lease, None), BaseBarrier(b"k")._wait(None)):
+    for steps in (waiting(lease, math.inf), BaseBarrier(b"k")._wait(math.inf)):
         compact_during_wait(steps)
         step = steps.send(found(50, 3))
         assert isinstance(step, WatchOnce)
@@ -129,7 +130,7 @@ def test_a_waiter_reads_again_if_its_history_is_compacted_while_it_moves() -> No
 
 @pytest.mark.parametrize("now", [found(50), found(50, 40)], ids=["open", "closed again"])
 def test_a_barrier_that_opened_in_the_compacted_history_lets_its_waiter_pass(now: pb.RangeResponse) -> None:
-    steps = BaseBarrier(b"k")._wait(None)
+    steps = BaseBarrier(b"k")._wait(math.inf)
     compact_during_wait(steps)
     with pytest.raises(StopIteration) as done:
         steps.send(now)
@@ -139,7 +140,7 @@ def test_a_barrier_that_opened_in_the_compacted_history_lets_its_waiter_pass(now
 @pytest.mark.parametrize(("written", "passes"), [([], False), ([4], False), ([20], True)])
 def test_a_double_barrier_reads_the_ready_key_after_a_compaction(written: list[int], passes: bool) -> None:
     lease: Any = SimpleNamespace(id=1)
-    steps = BaseDoubleBarrier(NO_KEEPER, b"b", 2, lease)._wait_ready(10, None)
+    steps = BaseDoubleBarrier(NO_KEEPER, b"b", 2, lease)._wait_ready(10, math.inf, None)
     assert isinstance(next(steps), WatchOnce)
     assert isinstance(steps.throw(errors.Compacted()), Request)
     now = pb.RangeResponse(header=header(50), kvs=[pb.KeyValue(mod_revision=at) for at in written])
@@ -147,12 +148,12 @@ def test_a_double_barrier_reads_the_ready_key_after_a_compaction(written: list[i
         with pytest.raises(StopIteration, match="True"):
             steps.send(now)
     else:
-        assert steps.send(now) == WatchOnce(b"b/ready", None, {"start_revision": 51, "filters": ["nodelete"]})
+        assert steps.send(now) == WatchOnce(b"b/ready", math.inf, {"start_revision": 51, "filters": ["nodelete"]})
 
 
 def test_a_waiter_outlasts_an_outage_while_its_lease_lives() -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
-    steps = waiting(lease, None)
+    steps = waiting(lease, math.inf)
     read = next(steps)
     for error in errors.NoLeader(), errors.DeadlineExceeded(), errors.Unreachable():
         assert isinstance(steps.throw(error), Pause)
@@ -167,9 +168,10 @@ def test_a_waiter_outlasts_an_outage_while_its_lease_lives() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "timeout"), [(errors.NoLeader, 0), (errors.PermissionDenied, None), (errors.TooManyRequests, None)]
+    ("error", "timeout"),
+    [(errors.NoLeader, 0), (errors.PermissionDenied, math.inf), (errors.TooManyRequests, math.inf)],
 )
-def test_other_errors_and_the_timeout_end_the_wait(error: type[errors.KvorumError], timeout: float | None) -> None:
+def test_other_errors_and_the_timeout_end_the_wait(error: type[errors.KvorumError], timeout: float) -> None:
     lease: Any = SimpleNamespace(id=1, ttl=10, lost=False)
     steps = waiting(lease, timeout)
     next(steps)

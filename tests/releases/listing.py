@@ -74,7 +74,7 @@ OFFERED = {
 """These releases did not mark their public names. They offered what their documents, docstrings and signatures name.
 "*" is a module's `__all__`, or without one all that the module defines. Later releases need no entry."""
 
-_NOT_INSTANTIATED = {"Call", "Events", "Instance", "Lease", "Pending", "Responses"}
+_NOT_INSTANTIATED = {"Call", "Events", "Hold", "Instance", "Lease", "Pending", "Responses"}
 """Programs get objects of these classes from methods, so the constructors are private."""
 _SPECIAL = re.compile(r"__(a?enter|a?exit|a?iter|a?next|len|getitem|contains|bool|eq|ne|lt|gt)__")
 

@@ -82,7 +82,7 @@ def test_every_method_of_a_public_class_is_documented() -> None:
 
 
 def test_each_recipe_row_has_all_methods_of_its_class() -> None:
-    rows = dict(re.findall(r"^\| `(\w+)\(client[^|]*\|(.*)", section("Recipes"), re.M))
+    rows = dict(re.findall(r"^\| `(\w+)[(`][^|]*\|(.*)", section("Recipes"), re.M))
     assert set(rows) == {name for name in recipes.__all__ if methods(getattr(recipes, name))} - {"Instance"}
     for name, row in rows.items():
         assert methods(getattr(recipes, name)) <= quoted_names(row), name

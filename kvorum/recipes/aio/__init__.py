@@ -1,7 +1,7 @@
 """The recipes of kvorum.recipes for the asyncio client. Names, arguments and errors are the same; the methods are
 awaited.
 
-    async with Lock(client, "locks/report", ttl=10) as lock: ...
+    async with await Lock(client, "locks/report", ttl=10).take() as hold: ...
     async with Election(client, "leader", ttl=5) as election:
         await election.campaign("ada")
     async for leader in election.observe(): ...
@@ -18,22 +18,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from contextlib import aclosing, suppress
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
+from kvorum._iterators import GuardedAsyncGenerator
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
+from kvorum.recipes.aio.lock import Hold, Lock
 from kvorum.recipes.aio.steps import run
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.counter import BaseCounter
-from kvorum.recipes.election import BaseElection, Leader, NotLeading, leader_from, leader_of, proclaimed_in
-from kvorum.recipes.lock import BaseLock, LockLost
+from kvorum.recipes.election import BaseElection, Leader, NotLeading, Observed, leader_in, leader_of, proclaimed_in
+from kvorum.recipes.lock import LockLost
 from kvorum.recipes.queue import abandoning
-from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing
-from kvorum.recipes.steps import end
+from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing, log_failure
+from kvorum.recipes.steps import end, within
 from kvorum.txn import Key, to_bytes
 
 __all__ = [
@@ -41,6 +45,7 @@ __all__ = [
     "Counter",
     "DoubleBarrier",
     "Election",
+    "Hold",
     "Instance",
     "Leader",
     "Lock",
@@ -49,60 +54,6 @@ __all__ = [
     "Service",
     "View",
 ]
-
-
-class Lock(BaseLock):
-    """Like kvorum.recipes.Lock. Tasks may share it. The event loop calls `on_lost`, which may be `async`."""
-
-    def __init__(
-        self,
-        client: AsyncClient,
-        name: Key,
-        ttl: int = 60,
-        *,
-        lease: KeptLease | None = None,
-        on_lost: Callable[[Lock], object] | None = None,
-    ) -> None:
-        super().__init__(client._keeper, name, ttl, lease, on_lost)
-        self._client = client
-
-    def _caller(self) -> object:
-        try:
-            return asyncio.current_task() or super()._caller()
-        except RuntimeError:  # a thread without an event loop
-            return super()._caller()
-
-    async def acquire(self, timeout: float | None = None) -> bool:
-        """Wait for the lock. False after `timeout` seconds; 0 takes the lock only if it is free.
-
-        Raises LockLost: the lease ended while waiting.
-        """
-        entry = self._new_entry()
-        return await run(self._client, self._acquire(entry, timeout), entry.abandon)
-
-    async def release(self) -> bool:
-        """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        entry = self._entry
-        return await run(self._client, self._release(entry), abandoning(entry), shielded=True)
-
-    async def wait_lost(self) -> bool:
-        """Wait until the lock is lost. Returns False if it is released."""
-        if (entry := self._entry) is None:
-            return False
-        await _waiting.wait_in_loop(entry.ending)
-        return entry.ending.lost
-
-    async def check(self) -> None:
-        """Ask the cluster whether the lock is still held. Raises LockLost if not."""
-        await run(self._client, self._check())
-
-    async def __aenter__(self) -> Lock:
-        await self.acquire()
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        entry = self._entry_of_block()
-        await run(self._client, self._exit(entry), abandoning(entry), shielded=True)
 
 
 class Election(BaseElection):
@@ -153,27 +104,31 @@ class Election(BaseElection):
         """Like leader(), but returns the RangeResponse, with one key or none."""
         return self._client.call(self._look())
 
-    async def observe(self) -> AsyncGenerator[Leader, None]:
+    def observe(self) -> AsyncGenerator[Leader, None]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
-        A leader that resigns before it was read may be left out.
+        A leader that resigns before it was read may be left out. The iterator can be read on after a cancellation.
         """
-        async with aclosing(self.observe_response()) as responses:
-            async for response in responses:
-                yield leader_from(response.kvs[0])
+        return GuardedAsyncGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
-    async def observe_response(self) -> AsyncGenerator[pb.RangeResponse, None]:
+    def observe_response(self) -> AsyncGenerator[pb.RangeResponse, None]:
         """Like observe(), but yields a RangeResponse with one key each."""
+        return GuardedAsyncGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
+
+    async def _observe(
+        self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]
+    ) -> AsyncGenerator[Any, None]:
         while True:
             found = await run(self._client, self._await_leader())
-            yield found
+            if observed.is_new(found):
+                yield convert(found)
             start = found.header.revision + 1
             with suppress(Compacted):
                 async with self._client.watch_response(found.kvs[0].key, start_revision=start) as responses:
                     async for response in responses:
                         said, gone = proclaimed_in(response)
-                        for one in said:
-                            yield one
+                        for one in filter(observed.is_new, said):
+                            yield convert(one)
                         if gone:
                             break
 
@@ -206,7 +161,7 @@ class Barrier(BaseBarrier):
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is open. False after `timeout` seconds."""
-        return await run(self._client, self._wait(timeout))
+        return await run(self._client, within(timeout, self._wait))
 
 
 class DoubleBarrier(BaseDoubleBarrier):
@@ -218,13 +173,12 @@ class DoubleBarrier(BaseDoubleBarrier):
 
     async def enter(self, timeout: float | None = None) -> bool:
         """Enter, and wait until `count` participants have entered. After `timeout` seconds, leave and return False."""
-        entry = self._new_entry()
-        return await run(self._client, self._enter(entry, timeout), entry.abandon)
+        return await run(self._client, *self._entering(timeout))
 
     async def leave(self, timeout: float | None = None) -> bool:
         """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
         regardless."""
-        return await run(self._client, self._leave(timeout), abandoning(self._entry))
+        return await run(self._client, within(timeout, self._leave), abandoning(self._entry))
 
 
 class Counter(BaseCounter):
@@ -277,7 +231,9 @@ class Instance:
         self._task: asyncio.Task[None] | None = None
 
     async def _register(self) -> None:
-        lease = self._lease = await run(self._client, listing(self.key, self._metadata, self._ttl))
+        lease = self._lease = await run(
+            self._client, listing(self._client._keeper, self.key, self._metadata, self._ttl)
+        )
         self._client._keeper.on_loss(lease._ending, self._lost)
 
     def _lost(self) -> None:
@@ -286,10 +242,14 @@ class Instance:
             self._task = asyncio.get_running_loop().create_task(self._again())
 
     async def _again(self) -> None:
+        failure = None
         while True:
             try:
                 return await self._register()
-            except KvorumError:  # no node responds now: try again later
+            except ClientClosed:
+                return None
+            except KvorumError as error:
+                failure = log_failure(self.key, error, failure)
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def close(self) -> None:

@@ -13,13 +13,15 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient
-from kvorum.recipes.steps import Blocking, Grant, NextPart, Pause, Step, Steps, WatchOnce
+from kvorum.errors import Unreachable
+from kvorum.recipes.steps import Blocking, Deadline, Grant, NextPart, Pause, Step, Steps, WatchOnce
 
 __all__: list[str] = []
 
@@ -50,6 +52,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
     cancelled: asyncio.CancelledError | None = None
     resume: Callable[[Any], Step] = steps.send
     what: Any = None
+    deadline = Deadline()
     while True:
         try:
             step = resume(what)
@@ -66,9 +69,10 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
             shielded = True
             resume, what = steps.throw, cancelled
             continue
+        deadline = step if isinstance(step, Deadline) else deadline
         try:
             if shielded or _changes(step):
-                task = asyncio.get_running_loop().create_task(_do(client, step))
+                task = asyncio.get_running_loop().create_task(_do(client, step, deadline))
                 while not task.done():
                     try:
                         await asyncio.wait([task], timeout=None if cancelled is None else patience)
@@ -77,7 +81,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
                         cancelled = stop
                 what = task.result()
             else:
-                what = await _do(client, step)
+                what = await _do(client, step, deadline)
             resume = steps.send
         except GeneratorExit:  # the task is destroyed, and can await nothing more
             raise
@@ -93,26 +97,37 @@ def _changes(step: Step) -> bool:
     return isinstance(step, Grant) or (isinstance(step, Request) and not step.idempotent)
 
 
-async def _do(client: AsyncClient, step: Step) -> Any:
+async def _do(client: AsyncClient, step: Step, deadline: Deadline) -> Any:
     if isinstance(step, Request):
-        return await client.call(step)
+        return await client.call(deadline.limited(step, client.timeout))
     if isinstance(step, NextPart):
         step.parts = step.parts or client.read_stream(step.request)
         return await anext(step.parts, None)
     if isinstance(step, Blocking):
         return await asyncio.to_thread(step.function)
     if isinstance(step, Grant):
-        return await client.lease(step.ttl)
+        return await client.lease(step.ttl, timeout=deadline.limit(client.timeout))
     if isinstance(step, Pause):
         await asyncio.sleep(step.seconds)
     if isinstance(step, WatchOnce):
-        async with client.watch_response(step.key, **step.options) as responses:
-            for seconds in step.slices():
-                try:
-                    async with asyncio.timeout(seconds):
-                        return await anext(responses)
-                except TimeoutError:
-                    continue
-                except StopAsyncIteration:
-                    raise ClientClosed() from None
+        return await _watch_once(client, step, deadline)
+    return None
+
+
+async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) -> Any:
+    responses = client.watch_response(step.key, **step.options)
+    try:
+        async with asyncio.timeout(None if deadline == Deadline() else deadline.limit(math.inf)):
+            await responses.start()
+    except TimeoutError:
+        raise Unreachable("the watch was not created in time") from None
+    async with responses:
+        for seconds in step.slices():
+            try:
+                async with asyncio.timeout(seconds):
+                    return await anext(responses)
+            except TimeoutError:
+                continue
+            except StopAsyncIteration:
+                raise ClientClosed() from None
     return None

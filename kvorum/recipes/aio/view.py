@@ -11,9 +11,10 @@ import contextlib
 import inspect
 from collections.abc import Callable, Mapping
 
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
-from kvorum.errors import Ambiguous, Compacted, Unavailable
-from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed
+from kvorum.errors import Compacted, KvorumError, Refused
+from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes
 from kvorum.txn import Key
 
 __all__ = ["View"]
@@ -26,9 +27,7 @@ class View(BaseView):
         super().__init__(prefix, on_change)
         self._client = client
         self._changed = asyncio.Event()  # replaced after each change
-        self._closed = False
         self._task: asyncio.Task[None] | None = None
-        self._untold: tuple[dict[bytes, bytes | None], int] = ({}, 0)
 
     async def start(self) -> None:
         """Read all keys and follow their changes. May be called once."""
@@ -36,49 +35,51 @@ class View(BaseView):
             raise RuntimeError("this view was started already")
         responses = await self._read()
         self._task = asyncio.get_running_loop().create_task(self._run(responses))
+        self._task.add_done_callback(self._ended)
 
     async def _read(self) -> AsyncWatch:
-        options = self._begin(await self._client.get_prefix_response(self._prefix))
-        await self._run_callbacks()
-        responses = self._client.watch_prefix_response(self._prefix, **options)
-        await responses.start()
-        return responses
+        while True:
+            await self._announce(self._load(await self._client.get_prefix_response(self._prefix)))
+            responses = self._client.watch_prefix_response(self._prefix, **self._watch_options())
+            with contextlib.suppress(Compacted):
+                await responses.start()
+                return responses
 
     async def _run(self, responses: AsyncWatch) -> None:
-        try:
-            while True:
-                try:
-                    async with responses:
-                        async for response in responses:
-                            self._follow(response)
-                            await self._run_callbacks()
-                    return  # the client was closed
-                except Compacted:
-                    responses = await self._reload()
-        finally:
-            self._closed = True
-            self._notify(self.revision)
+        while True:
+            with contextlib.suppress(KvorumError):  # the reload finds out whether the cause lasts
+                async with responses:
+                    async for response in responses:
+                        await self._announce(self._follow(response))
+            responses = await self._reload()
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._closed |= self._client._closed
+        self._failure = RuntimeError("this view's task was cancelled") if task.cancelled() else task.exception()
+        self._wake()
 
     async def _reload(self) -> AsyncWatch:
-        """After a compaction: read all keys again as soon as a node responds."""
+        """Read all keys again as soon as a node responds. Raises ClientClosed if that has ended the watch."""
         while True:
             try:
                 return await self._read()
-            except (Unavailable, Ambiguous):
-                await asyncio.sleep(RETRY_SECONDS)
+            except KvorumError as error:
+                if isinstance(error, Refused):
+                    raise
+            await asyncio.sleep(RETRY_SECONDS)
 
-    def _tell(self, changed: dict[bytes, bytes | None], revision: int) -> None:
-        self._untold = changed, revision
-
-    async def _run_callbacks(self) -> None:
-        changed, revision = self._untold
+    async def _announce(self, changed: Changes) -> None:
         for callback in self._callbacks if changed else ():
-            if inspect.isawaitable(result := callback(changed)):
-                await result
-        self._notify(revision)
+            try:
+                if inspect.isawaitable(result := callback(changed)):
+                    await result
+            except Exception as error:
+                context = {"message": "a View's callback has raised", "exception": error}
+                asyncio.get_running_loop().call_exception_handler(context)
+        self._announced = self._state.revision
+        self._wake()
 
-    def _notify(self, revision: int) -> None:
-        self.revision = revision
+    def _wake(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -88,25 +89,26 @@ class View(BaseView):
         Use the revision of a write under the prefix. For any other revision, the view may have to wait for the next
         change.
         """
-        return await self.wait_for(lambda _: self.revision >= revision, timeout)
+        return await self.wait_for(lambda _: self._announced >= revision, timeout)
 
     async def wait_for(self, true: Callable[[Mapping[bytes, bytes]], bool], timeout: float | None = None) -> bool:
         """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
-                while not (self._closed or true(self)):
+                while not (self._closed or self._holds(true)):
                     await self._changed.wait()
-        return true(self)
+        return self._holds(true)
 
     async def close(self) -> None:
         """Stop following changes. The view keeps its last state. If an error had ended the view before, raises it."""
         self._closed = True
-        self._notify(self.revision)
+        self._wake()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
             if not self._task.cancelled():
-                self._task.result()
+                with contextlib.suppress(ClientClosed):
+                    self._task.result()
 
     async def __aenter__(self) -> View:
         await self.start()

@@ -405,21 +405,6 @@ def test_a_view_is_what_the_cluster_has(cluster: Cluster, sync: kvorum.Client) -
     play(cluster, scene)
 
 
-def test_an_exception_in_a_views_callback_ends_it_and_is_raised(cluster: Cluster) -> None:
-    async def scene(clients: Clients) -> None:
-        def refuse(_: object) -> None:
-            raise ZeroDivisionError
-
-        view = View(clients[0], "broken/", on_change=refuse)
-        await view.start()
-        await clients[0].put("broken/a", "1")
-        assert not await view.wait_for(lambda now: b"never" in now, WAIT)
-        with pytest.raises(ZeroDivisionError):
-            await view.close()
-
-    play(cluster, scene)
-
-
 def test_a_view_reads_everything_again_after_a_compaction(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         await clients[0].put("view/a", "1")

@@ -215,7 +215,7 @@ def test_a_thread_that_lost_a_shared_lock_does_not_release_the_next_holder(clien
             assert not client.transaction([lock.held])[0]
         assert not client.lock("shared").acquire(0)
         assert other.submit(lock.is_acquired).result()
-    assert lock.release(), "any thread may release it"
+        assert other.submit(lock.release).result()
 
 
 def test_a_failed_repeat_of_a_campaign_keeps_the_leadership(client: kvorum.Client) -> None:

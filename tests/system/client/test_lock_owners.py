@@ -1,0 +1,210 @@
+"""A Lock that several threads or tasks share: handles, and the methods of the Lock itself."""
+
+import asyncio
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kvorum
+import kvorum.aio
+from kvorum import errors
+from kvorum.recipes import Lock, LockLost
+from kvorum.recipes import aio as aio_recipes
+from tests.bindings.relay import Relay
+from tests.system.harness.cluster import Cluster, eventually
+
+WAIT, TTL = 60.0, 600
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("owners"), nodes=1, shared=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster, request):
+    with kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+        yield client.namespace(request.node.name)
+
+
+@pytest.fixture
+def other():
+    """Runs a function in a second thread, always the same."""
+    with ThreadPoolExecutor(1) as thread:
+        yield lambda function, *args: thread.submit(function, *args).result(WAIT)
+
+
+def in_loop(cluster, name, program):
+    async def main():
+        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client, asyncio.timeout(WAIT):
+            await program(client, aio_recipes.Lock(client, name, TTL))
+
+    asyncio.run(main())
+
+
+def is_taken(client):
+    return bool(client.get_prefix("lock/"))
+
+
+def test_each_hold_has_its_own_guard_and_release(client, other):
+    told = []
+    lock = Lock(client, "lock", TTL, on_lost=told.append)
+    first = lock.take()
+    with pytest.raises(TimeoutError, match="not acquired within"):
+        lock.take(0.05)
+    client.delete(first.key)
+    with other(lock.take) as second:
+        assert first.wait_lost(WAIT)
+        eventually(lambda: told == [first])
+        assert [client.transaction([hold.held])[0] for hold in (first, second)] == [False, True]
+        assert [first.release(), first.release(), lock.is_acquired()] == [False] * 3
+        with pytest.raises(LockLost):
+            first.check()
+        second.check()
+        assert second.token > first.token
+    assert not any([second.is_acquired(), second.release(), client.transaction([second.held])[0], is_taken(client)])
+
+
+@pytest.mark.parametrize("before", ["timed out", "released", "lost"])
+def test_a_thread_whose_own_attempt_has_ended_cannot_use_the_next_holders(client, other, before):
+    lock = Lock(client, "lock", TTL)
+    if before != "timed out":
+        with lock:
+            if before == "lost":
+                client.delete(lock.key)
+    assert other(lock.acquire)
+    if before == "timed out":
+        assert not lock.acquire(0)
+    assert not lock.is_acquired()
+    for use in (lock.release, lock.check, lambda: lock.held, lambda: lock.token):
+        with pytest.raises(RuntimeError, match="not held"):
+            use()
+    assert other(lock.release)
+
+
+def test_a_third_thread_cannot_use_a_shared_lock(client, other):
+    lock = Lock(client, "lock", TTL)
+    with lock:
+        assert other(lock.is_acquired), "it has one user so far"
+        thread = threading.Thread(target=lock.acquire, args=(0,))
+        thread.start()
+        thread.join()
+        with pytest.warns(RuntimeWarning, match="take"):
+            assert not other(lock.is_acquired)
+        with pytest.raises(RuntimeError, match="take"):
+            other(lock.release)
+        lock.check()
+    assert not is_taken(client)
+
+
+def test_a_lock_with_one_user_can_move_between_threads(client, other):
+    lock = Lock(client, "lock", TTL)
+    for _ in range(2):
+        assert lock.acquire()
+        assert other(lock.release)
+        assert other(lock.acquire)
+        assert lock.release()
+
+    async def with_a_pool():
+        for _ in range(20):
+            assert await asyncio.to_thread(lock.acquire)
+            assert lock.is_acquired()
+            assert await asyncio.to_thread(lock.release)
+
+    asyncio.run(with_a_pool())
+
+
+def test_blocks_of_a_shared_lock_that_end_in_another_thread_release_in_order(client, other):
+    lock = Lock(client, "lock", TTL)
+    lock.__enter__()
+    client.delete(lock.key)
+    other(lock.__enter__)
+    with ThreadPoolExecutor(1) as third:
+        third.submit(lock.__exit__).result()
+        assert other(lock.is_acquired)
+        third.submit(lock.__exit__).result()
+    assert not is_taken(client)
+
+
+def test_a_task_owns_what_it_acquires_through_wait_for(cluster):
+    async def program(client, lock):
+        async def impatient():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(lock.acquire(), 0.05)
+            return lock.is_acquired()
+
+        async def successor():
+            await asyncio.wait_for(lock.acquire(), WAIT)
+            entered.set()
+            await done.wait()
+            return await asyncio.shield(lock.release())
+
+        entered, done = asyncio.Event(), asyncio.Event()
+        await asyncio.wait_for(lock.acquire(), WAIT)
+        assert not await asyncio.create_task(impatient())
+        task = asyncio.create_task(successor())
+        await client.delete(lock.key)
+        await entered.wait()
+        assert not (await client.transaction([lock.held]))[0]
+        assert not await lock.release()
+        done.set()
+        assert await task
+
+    in_loop(cluster, "wait_for", program)
+
+
+def test_an_asyncio_hold_can_be_passed_to_other_tasks(cluster):
+    async def program(client, lock):
+        async with await lock.take() as first:
+            waiting = asyncio.create_task(lock.take())
+            await asyncio.create_task(first.check())
+            await client.delete(first.key)
+            second = await waiting
+            assert await first.wait_lost()
+        assert second.is_acquired()
+        assert await second.release()
+
+    in_loop(cluster, "passed", program)
+
+
+class ForeignLease:
+    """A lease that another process renews."""
+
+    lost = False
+
+    def __init__(self, granted):
+        self.id, self.ttl = granted.ID, granted.TTL
+
+
+def test_a_join_in_doubt_deletes_neither_its_retry_nor_another_holder_with_its_lease(cluster, client, monkeypatch):
+    lease, call = ForeignLease(client.lease_grant(TTL)), client._root.call
+    client.put(b"shared/%x" % lease.id, "", lease.id)
+
+    def lose_the_join(request):
+        if not request.idempotent:
+            raise errors.DeadlineExceeded
+        return call(request)
+
+    for name in ("shared", "retried"):
+        with monkeypatch.context() as patch:
+            patch.setattr(client._root, "call", lose_the_join)
+            with pytest.raises(errors.DeadlineExceeded):
+                Lock(client, name, lease=lease).take()
+    with Lock(client, "retried", lease=lease).take() as hold:
+        assert not hold.wait_lost(0.5)
+    assert len(client.get_prefix("shared/")) == 1
+
+
+def test_a_release_that_has_failed_can_be_repeated(cluster):
+    with Relay(cluster.endpoint(0)) as relay, kvorum.client(relay.address, discover=False, timeout=WAIT) as client:
+        lock = client.lock("repeated")
+        assert lock.acquire()
+        client.timeout = 0.05
+        with relay.outage(), pytest.raises(errors.KvorumError):
+            lock.release()
+        client.timeout = WAIT
+        lock.release()
+        assert not client.get_prefix("repeated/")
