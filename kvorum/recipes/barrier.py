@@ -134,16 +134,19 @@ class BaseDoubleBarrier:
             revision = found.header.revision + 1
 
     def _leave(self, until: float) -> Steps[bool]:
-        """The ready key stays until all have left, because a participant whose watch was compacted must read it."""
+        """The ready key stays until all have left, because a participant whose watch was compacted must read it.
+        Keys that were written after this participant has left belong to the next round."""
         if (entry := self._entry) is not None and entry.revision:
             try:
                 yield from entry.leave()
             finally:
                 entry.abandon()
+        left_at = 0 if entry is None else entry.left_at
         while True:
-            others = yield api.get_prefix_response(self._waiting, limit=1)
+            others = yield api.get_prefix_response(self._waiting, limit=1, max_create_revision=left_at)
             if not others.kvs:
-                yield api.transaction([txn.mod(self._ready) < others.header.revision + 1], [txn.delete(self._ready)])
+                is_of_this_round = txn.mod(self._ready) < (left_at or others.header.revision) + 1
+                yield api.transaction([is_of_this_round], [txn.delete(self._ready)])
                 return True
             with contextlib.suppress(Compacted):
                 if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, until)):

@@ -26,7 +26,7 @@ from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
-from kvorum.recipes.steps import Deadline, Steps, WatchOnce, run, within
+from kvorum.recipes.steps import Steps, WatchOnce, run, within
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, prefix_range
 
@@ -57,9 +57,10 @@ class BaseElection:
         self._entry: QueueEntry | None = None  # from the start of a campaign until a resignation succeeds
 
     def _campaign(self, entry: QueueEntry, value: Key, timeout: float | None) -> Steps[bool]:
+        return within(timeout, partial(self._campaign_until, entry, value))
+
+    def _campaign_until(self, entry: QueueEntry, value: Key, until: float) -> Steps[bool]:
         if self.leads:
-            if timeout is not None:
-                yield Deadline.of(timeout)
             with contextlib.suppress(NotLeading):
                 yield from self._proclaim(value)
                 return True
@@ -69,7 +70,7 @@ class BaseElection:
             earlier.abandon()
         on_lost = self._on_lost and partial(self._on_lost, self)
         try:
-            return (yield from within(timeout, lambda until: entry.take(value, until, on_lost)))
+            return (yield from entry.take(value, until, on_lost))
         except EntryLost as lost:
             raise NotLeading(str(lost)) from None
         finally:

@@ -17,6 +17,7 @@ import warnings
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from weakref import ref
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
@@ -67,7 +68,7 @@ class Holder:
 
 def _required(entry: QueueEntry | None) -> QueueEntry:
     if entry is None:
-        raise RuntimeError("this lock is not held")
+        raise RuntimeError("this lock is not held, or not by this thread or task: use Lock.take() to pass it on")
     return entry
 
 
@@ -136,23 +137,33 @@ class BaseLock(Holder):
     def _entry(self) -> QueueEntry | None:
         return self._owners.find(self._caller())
 
-    def _wait(self, entry: QueueEntry, timeout: float | None, holder: Holder) -> Steps[bool]:
-        on_lost = self._on_lost and partial(self._on_lost, holder)
+    def _wait(self, entry: QueueEntry, timeout: float | None, report: Callable[[], object]) -> Steps[bool]:
+        on_lost = self._on_lost and report
         try:
             return (yield from within(timeout, lambda until: entry.take(b"", until, on_lost)))
         except EntryLost as lost:
             raise LockLost(str(lost)) from None
 
     def _take(self, entry: QueueEntry, timeout: float | None, hold: Holder) -> Steps[None]:
-        if not (yield from self._wait(entry, timeout, hold)):
+        if not (yield from self._wait(entry, timeout, partial(self._report_loss, hold))):
             raise TimeoutError(f"the lock {self._name!r} was not acquired within {timeout:g} s")
+
+    def _report_loss(self, holder: Holder, owner: ref[Caller] | None = None) -> object:
+        if owner is not None:
+            self._owners.act_for(owner)
+        return self._on_lost and self._on_lost(holder)
+
+    def _acquiring(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
+        """Call this in the caller's own context. The steps may run in another task."""
+        self._owners.act_for(ref(caller := self._caller()))
+        return self._acquire(entry, timeout, caller)
 
     def _acquire(self, entry: QueueEntry, timeout: float | None, caller: Caller) -> Steps[bool]:
         """A task that `caller` has started for this may wait for a lock that `caller` holds."""
         if caller is self._caller() and (earlier := self._owners.own(caller)) is not None and earlier.holds:
             raise RuntimeError("this lock is held already")
         self._owners.begin(entry, caller)
-        return (yield from self._wait(entry, timeout, self))
+        return (yield from self._wait(entry, timeout, partial(self._report_loss, self, ref(caller))))
 
     def _release(self, entry: QueueEntry | None, caller: Caller) -> Steps[bool]:
         """Without an entry, a release that has failed is repeated."""
@@ -210,7 +221,7 @@ class Lock(BaseLock, SyncHolder):
         Raises LockLost: the lease ended while waiting.
         """
         entry = self._new_entry()
-        return run(self._client, self._acquire(entry, timeout, self._caller()), entry.abandon)
+        return run(self._client, self._acquiring(entry, timeout), entry.abandon)
 
     def release(self) -> bool:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""

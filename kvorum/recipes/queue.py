@@ -69,6 +69,8 @@ class QueueEntry:
         self._lease_ending = Ending()
         self._in_doubt = self._removed = False
         self.key, self.revision = b"", 0
+        self.left_at = 0
+        """The revision of a successful leave()."""
         self.ending = Ending()
         self.granted = False
         """Whether the entry has become the first, and its owner has not given it up. It may be lost."""
@@ -195,9 +197,10 @@ class QueueEntry:
         if self._removed:
             return False
         try:
-            deleted, _ = yield self._delete(self.key)
+            deleted, responses = yield self._delete(self.key)
         except ClientClosed:
             return False
+        self.left_at = responses.revision
         if self._owns_lease:
             yield from self.withdraw()
         self._removed = True

@@ -101,7 +101,7 @@ class Lock(BaseLock, AsyncHolder):
         Raises LockLost: the lease ended while waiting.
         """
         entry = self._new_entry()
-        return run(self._client, self._acquire(entry, timeout, self._caller()), entry.abandon)
+        return run(self._client, self._acquiring(entry, timeout), entry.abandon)
 
     def release(self) -> Coroutine[Any, Any, bool]:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""

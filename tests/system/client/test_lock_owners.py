@@ -117,6 +117,72 @@ def test_a_lock_with_one_user_can_move_between_threads(client, other):
     asyncio.run(with_a_pool())
 
 
+def test_a_former_holder_cannot_use_what_an_ended_thread_has_acquired(client):
+    lock = Lock(client, "lock", TTL)
+    with lock:
+        client.delete(lock.key)
+        assert lock.wait_lost(WAIT)
+    thread = threading.Thread(target=lock.acquire)
+    thread.start()
+    thread.join()
+    assert not lock.is_acquired()
+
+
+def test_jobs_of_one_pool_pass_a_lock_on_whichever_threads_run_them(client):
+    lock, resume = Lock(client, "lock", TTL), threading.Event()
+
+    def former_holder():
+        with lock:
+            pass
+        released.set()
+        resume.wait(WAIT)
+        return lock.is_acquired()
+
+    def holder():
+        with lock:
+            resume.set()
+            return former.result(WAIT)
+
+    with ThreadPoolExecutor(2) as pool:
+        released = threading.Event()
+        former = pool.submit(former_holder)
+        released.wait(WAIT)
+        assert not pool.submit(holder).result(WAIT), "the holder's job is still running"
+        for calls in range(20):
+            for call in (lock.acquire, *[lock.is_acquired] * (calls % 3), lock.release):
+                assert pool.submit(call).result(WAIT)
+
+
+def test_on_lost_acts_for_the_holder_of_a_shared_lock(client, other):
+    tokens = []
+    lock = Lock(client, "lock", TTL, on_lost=lambda lost: tokens.append(lost.token))
+    with lock:
+        assert not other(lock.acquire, 0)
+        client.delete(lock.key)
+        eventually(lambda: tokens == [lock.token])
+
+
+def test_a_task_acts_for_the_holder_that_has_started_it(cluster):
+    async def program(client, lock):
+        async def write(after=None):
+            if after is not None:
+                await after.wait()
+            return (await client.transaction([lock.held]))[0]
+
+        async def user():
+            async with lock:
+                late.append(asyncio.create_task(write(taken)))
+                return await asyncio.gather(write(), write())
+
+        late, taken = [], asyncio.Event()
+        assert await asyncio.gather(user(), user()) == [[True, True]] * 2
+        async with lock:
+            taken.set()
+            assert [type(each) for each in await asyncio.gather(*late, return_exceptions=True)] == [RuntimeError] * 2
+
+    in_loop(cluster, "subtasks", program)
+
+
 def test_blocks_of_a_shared_lock_that_end_in_another_thread_release_in_order(client, other):
     lock = Lock(client, "lock", TTL)
     lock.__enter__()

@@ -186,6 +186,7 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
         assert [first.leave(0), second.leave(0)] == [False, True]
         waiting = thread.submit(first.enter, WAIT)
         entered()
+        assert second.leave(0), "the key belongs to the next round"
         client.revoke_lease(lease.id)
         assert isinstance(waiting.exception(), errors.LeaseNotFound)
 
@@ -199,7 +200,10 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, caplog, monke
         both_clients(awaited, relay.address, discover=False, timeout=WAIT) as (client, other),
     ):
         lease, other_lease = client.lease(TTL), awaited(other.lease(TTL))
+        leader = Election(client, f"led-{silent}")
+        leader.campaign("v")
         waits = [
+            lambda: leader.campaign("w", 0.1),
             lambda: client.lock("late").acquire(0.1),
             lambda: Lock(client, "late", lease=lease).acquire(0.1),
             lambda: Election(client, "late").campaign("v", 0.1),
