@@ -302,10 +302,15 @@ class RocksEngine:
                 raise
 
     def _write(self, batch: Batch) -> None:
+        self._handles.before_write()
+        self._submit(batch)
+        self._handles.gaps.written(batch)
+        self._ranges.written(batch)
+
+    def _submit(self, batch: Batch) -> None:
         """Wait out a write stop here and not inside RocksDB. If the flush that a writer waits for there runs out of
         space, RocksDB never wakes the writer. Each new attempt raises the flush's error instead."""
         options = self._unlogged_now
-        self._handles.before_write()
         while True:
             rows = WriteBatch(raw_mode=True)  # rocksdict consumes it
             batch.replay(rows.put, rows.delete, rows.delete_range)
@@ -317,8 +322,6 @@ class RocksEngine:
                     raise translated(error) from error
             # Without a stop, writes are only rate-limited. RocksDB's wait for that ends by itself.
             options = self._unlogged_now if self._wait_while_stopped() else self._unlogged
-        self._handles.gaps.written(batch)
-        self._ranges.written(batch)
 
     def _wait_while_stopped(self) -> bool:
         """Wait for the end of a write stop, at most STOP_RETRY_SECONDS. Returns False if there was none."""
@@ -370,7 +373,8 @@ class RocksEngine:
         return self._compactions.check()
 
     def _raise_if_stopped(self) -> None:
-        self._write(Batch())
+        """The compaction thread calls this too, so it must not touch the cursors or the caches, which have no lock."""
+        self._submit(Batch())
 
     def tables(self) -> list[str]:
         return [table["name"].removeprefix("/") for table in self._db.live_files()]

@@ -45,7 +45,7 @@ RETRY_SECONDS = 60.0
 
 
 class Compactions:
-    """Use it from one thread only.
+    """Use it from one thread only. The compaction thread also calls both functions, so they must be thread-safe.
 
     Args:
       set_options: changes options of the open store.

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import random
+import threading
 from collections import Counter
 from contextlib import closing
 from itertools import chain
+from weakref import WeakSet
 
 from storage.engine import gaps, range_cache, rocks_handles
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.protobuf import field
 from tests.storage.memory_engine import MemoryEngine
+from tests.system.harness.cluster import eventually
 
 
 def row(dice):
@@ -91,3 +94,40 @@ def test_a_cached_range_equals_the_store(tmp_path, monkeypatch):
             assert list(map(list, scans[0])) == list(map(list, scans[1]))
             assert len(cached) <= 3
     assert min(seen.values()) >= 5, seen
+
+
+def test_a_scan_that_begins_while_a_compaction_ends_keeps_its_state(tmp_path, monkeypatch):
+    """The compaction thread must not take part in making twins: it could declare that a new scan has one."""
+    monkeypatch.setattr(rocks_handles, "MARKERS_MAX", 3)
+    puts, deletions, late = Batch(), Batch(), Batch()
+    for number in range(50):
+        puts.put(b"k%03d" % number, b"")
+    for number in range(1, 49):
+        deletions.delete(b"k%03d" % number)
+    late.delete(b"k049")
+    paused, may_continue = threading.Event(), threading.Event()
+
+    class Preempted(WeakSet):
+        """Another thread is interrupted when it has looked at all scans."""
+
+        def __iter__(self):
+            yield from super().__iter__()
+            if threading.current_thread() is not threading.main_thread():
+                paused.set()
+                may_continue.wait()
+
+    monkeypatch.setattr(rocks_handles, "WeakSet", Preempted)
+    with closing(RocksEngine(tmp_path)) as engine:
+        engine.write(puts)
+        assert engine.first(b"k", b"l") == (b"k000", b"")
+        pin = engine._handles.snapshot()
+        engine.write(deletions)
+        assert engine.first(b"k", b"l") == (b"k000", b"")
+        engine.begin_defragment()  # `pin` keeps the markers
+        eventually(lambda: paused.is_set() or engine.defragmented())
+        scan = engine.scan(b"k", b"l")
+        may_continue.set()
+        eventually(engine.defragmented)
+        engine.write(late)
+        assert [key for key, _ in scan] == [b"k000", b"k049"]
+        assert pin.get(b"k001") == b""
