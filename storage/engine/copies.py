@@ -1,8 +1,9 @@
 """Makes a directory with one version of a running store, without copying its data.
 
-A data file (a table or a blob file) never changes, and MANIFEST only grows. `assemble` links the data files, copies
-MANIFEST, and links the data files that have appeared since. So all files that this MANIFEST references are there,
-unless the owner has created and deleted one in between. In that case the copy fails to open, and a new one is made.
+A data file (a table or a blob file) never changes, and a MANIFEST only grows until the owner replaces it with a new
+one. `assemble` links the data files, copies the current MANIFEST, and links the data files that have appeared since. So
+all files that this MANIFEST references are there, unless the owner has created and deleted one in between. In that case
+the copy fails to open, and a new one is made.
 """
 
 from __future__ import annotations
@@ -13,7 +14,10 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from storage.engine import manifest
+
 DATA_SUFFIXES = (".sst", ".blob")
+_CONFIG = "rocksdict-config.json"
 _DESCRIPTORS = Path("/proc/self/fd")
 
 
@@ -33,11 +37,23 @@ def assemble(store: Path, copy: Path, link: Callable[[Path, Path], None] = os.li
                     link(path, copy / path.name)
 
     link_new_files()
-    small = ["CURRENT", (store / "CURRENT").read_text().strip(), "rocksdict-config.json"]
-    for name in small:
-        shutil.copyfile(store / name, copy / name)
+    name = _copy_manifest(store, copy)
+    (copy / "CURRENT").write_text(f"{name}\n")  # the store's own may name a later one by now
+    shutil.copyfile(store / _CONFIG, copy / _CONFIG)
     link_new_files()
-    return small
+    return ["CURRENT", name, _CONFIG]
+
+
+def _copy_manifest(store: Path, copy: Path) -> str:
+    """Returns its name."""
+    while True:
+        name = manifest.current(store)
+        try:
+            shutil.copyfile(store / name, copy / name)
+            return name
+        except FileNotFoundError:
+            if manifest.current(store) == name:
+                raise
 
 
 class PinnedCopy:

@@ -3,22 +3,32 @@
     file       blocks of 32 KiB; a rest that is too short for a fragment is zeros
     fragment   u32 checksum of type and data | u16 length | u8 type | data
 
-A record is one or more fragments, and describes one change to the set of files. Every prefix of the records is a
-version that the store once had.
+A record is one or more fragments. One of the first lists all files that the store had when this MANIFEST was begun, and
+each later one describes a change. A prefix of the records that includes the list is a version that the store once had.
+RocksDB refuses a shorter one.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Iterable
+from pathlib import Path
 
 from storage.engine.blob_files import checksum
 from storage.protobuf import varint
 
+TABLE_BYTES, BLOB_BYTES = 128, 32
+"""At most about this much describes a table, besides its first and last key, and a blob file."""
+
 _BLOCK_BYTES = 32 << 10
 _HEAD = struct.Struct("<IHB")
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
-_DELETED_FILE = 6
+_NEXT_FILE_NUMBER, _DELETED_FILE = 3, 6
+
+
+def current(store: Path) -> str:
+    """The name of the MANIFEST that is in use. Raises OSError."""
+    return (store / "CURRENT").read_text(errors="replace").strip()
 
 
 def intact_records(content: bytes) -> list[bytes]:
@@ -50,6 +60,11 @@ def encode(records: Iterable[bytes]) -> bytes:
             content += bytes(_padding(len(content)))
             at, is_first = at + len(data), False
     return bytes(content)
+
+
+def preamble() -> bytes:
+    """A first record for a store that is only read. RocksDB demands the next file number, which the list lacks."""
+    return varint(_NEXT_FILE_NUMBER) + varint(1)
 
 
 def removal(level: int, number: int) -> bytes:

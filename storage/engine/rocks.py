@@ -13,16 +13,22 @@ begin_flush passes the mark to a thread, which flushes everything written so far
 GIL meanwhile, and returns after the sync. A failed flush is never tried again, because it is unknown what the disk
 holds: `flushed` raises from then on, and the process must end.
 
+MANIFEST lists the store's files, and then each change to them. At every opening, and when it exceeds a limit, RocksDB
+*rolls it over*: it writes and syncs a new one, switches CURRENT by a rename, and deletes the old one. If the list alone
+exceeded the limit, every change would rewrite it. So the limit stays at least twice as large as the list. RocksDB
+accepts a new limit only at an opening, so the engine then reopens the store, at most once for each doubling. To a
+crash, that is a flush and a restart.
+
 A view is the store opened read-only by a second process while the owner continues to write. It shows what was on disk
 at one moment: a prefix of the written batches, at least up to the last mark that the owner reported as flushed. That
 holds because
 
-  - a file with data never changes, and MANIFEST only grows, by records with checksums. Its last record describes one
-    installed version of the store, and each flush installs a later one;
+  - a file with data never changes, and each MANIFEST only grows, by records with checksums. Its last record describes
+    one installed version of the store, also if it is rolled over while the view reads it;
   - the view opens all files of the version at once and keeps them open. Files that the owner deletes afterwards can be
     read until the view is closed, and vanish when its process ends. RocksDB would open a blob file only when it needs
     it, so a store that has any is viewed through a pinned copy (storage/engine/copies.py);
-  - if the owner deletes or writes a file between the reading of MANIFEST and the opening, the opening fails and is
+  - if the owner deletes or writes a file between the reading of CURRENT and the opening, the opening fails and is
     tried again.
 
 A view takes no lock and copies no data. (rocksdict writes its configuration again, the same bytes to the same
@@ -48,8 +54,10 @@ from typing import TypeVar, cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
+from kvorum._files import free_bytes
 from storage import formats, row_keys
-from storage.engine import blob_files, references
+from storage.disk_space import FLUSHES_BYTES
+from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Rows
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import PinnedCopy, data_files
@@ -132,7 +140,7 @@ class RocksEngine:
         """A new store that is filled by many batches and hardly read meanwhile. Writes take half of the normal time.
         The memtables take up to MEMTABLES_MAX * IMPORT_MEMTABLE_BYTES."""
         engine = cls(path, import_options())
-        engine._is_import = True
+        engine._is_import, engine._manifest_limit = True, None
         return engine
 
     def __init__(
@@ -150,14 +158,11 @@ class RocksEngine:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
         elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
-        wanted = options or store_options(cache_bytes)
-        # Without `column_families`, rocksdict would open a store with the options with which it was created.
-        self._db: Rdict = _opened(
-            path,
-            lambda: Rdict(
-                str(path), wanted, column_families={"default": wanted}, access_type=access or AccessType.read_write()
-            ),
-        )
+        self._path, self._options = path, options or store_options(cache_bytes)
+        self._changed_options: dict[str, str] = {}
+        self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None
+        self._manifest_checked = ""
+        self._db = self._open(access or AccessType.read_write())
         self._handles = Handles(self._db)
         self._unlogged = WriteOptions()
         self._unlogged.disable_wal = True  # type: ignore[method-assign,assignment]  # a property; the stub is wrong
@@ -182,10 +187,43 @@ class RocksEngine:
                 self._shares, self._describes = True, format == formats.STORE_DESCRIBED
                 if access is None:
                     self._set_options(BLOB_OPTIONS)
+            self._fit_manifest()
         except OSError:
             with suppress(OSError):  # the first error is the cause
                 self.close()
             raise
+
+    def _open(self, access: AccessType) -> Rdict:
+        # Without `column_families`, rocksdict would open a store with the options with which it was created.
+        families = {"default": self._options}
+        return _opened(self._path, lambda: Rdict(str(self._path), self._options, families, access))
+
+    def _fit_manifest(self) -> None:
+        """After a rollover, raise the limit if it is too close to the list of files. That waits for a call at which
+        nothing uses the store and the disk has space. Until then, MANIFEST is only rolled over more often."""
+        if self._manifest_limit is None or not (self._handles.idle and self._flusher.idle and self._compactions.idle):
+            return
+        name = manifest.current(self._path)
+        if name == self._manifest_checked:
+            return
+        listed = self._compactions.list_bytes()
+        if 2 * listed > self._manifest_limit:
+            if free_bytes(self._path) < FLUSHES_BYTES + 2 * listed:
+                return
+            self._manifest_limit = 4 * listed
+            self._options.set_max_manifest_file_size(self._manifest_limit)
+            self._reopen()
+        self._manifest_checked = name
+
+    def _reopen(self) -> None:
+        """No row changes, so the caches and gaps stay valid. After an OSError, the engine is unusable."""
+        _translated(lambda: self._db.flush(True))
+        _translated(self._db.close)
+        self._db = self._open(AccessType.read_write())
+        for user in self._handles, self._flusher, self._compactions:
+            user.attach(self._db)
+        if self._changed_options:
+            self._set_options(self._changed_options)
 
     def _stored(self, key: bytes) -> bytes | None:
         """Like `get`, without resolving a reference."""
@@ -295,6 +333,7 @@ class RocksEngine:
         return True
 
     def _set_options(self, options: dict[str, str]) -> None:
+        self._changed_options.update(options)
         try:
             _translated(lambda: self._db.set_options(options))
         except OSError as error:  # on a full disk the options are in effect, and only their file is not written
@@ -342,6 +381,7 @@ class RocksEngine:
     def flush(self) -> None:
         """Everything written is durable when this returns. Raises OSError."""
         _translated(lambda: self._db.flush(True))
+        self._fit_manifest()
 
     def size_bytes(self) -> int:
         return self._compactions.table_bytes() + self.blob_bytes().total
@@ -368,9 +408,11 @@ class RocksEngine:
         return self._compactions.defragmented()
 
     def check(self) -> int:
-        """Raises the error of an automatic flush or compaction that has stopped the store. Otherwise returns how many
-        compactions have run out of space since the last call."""
-        return self._compactions.check()
+        """Call this regularly. Raises the error of an automatic flush or compaction that has stopped the store, or of a
+        reopening. Otherwise returns how many compactions have run out of space since the last call."""
+        failed = self._compactions.check()
+        self._fit_manifest()
+        return failed
 
     def _raise_if_stopped(self) -> None:
         """The compaction thread calls this too, so it must not touch the cursors or the caches, which have no lock."""
@@ -429,9 +471,19 @@ class _Flusher:
         self._waiting: int | None = None
         self._flushed = 0
         self._failure: Exception | None = None
-        self._closing = False
+        self._closing = self._running = False
         self._thread = threading.Thread(target=self._run, name="rocks-flush", daemon=True)
         self._thread.start()
+
+    @property
+    def idle(self) -> bool:
+        """No flush is waiting, running or has failed."""
+        with self._wake:
+            return self._waiting is None and not self._running
+
+    def attach(self, db: Rdict) -> None:
+        assert self.idle
+        self._db = db
 
     def begin(self, mark: int) -> None:
         with self._wake:
@@ -458,6 +510,7 @@ class _Flusher:
                 if self._closing:
                     return
                 mark, self._waiting = self._waiting, None
+                self._running = True
             began = time.perf_counter()
             try:
                 self._db.flush(True)
@@ -467,5 +520,5 @@ class _Flusher:
                 return
             with self._wake:
                 assert mark is not None
-                self._flushed = mark
+                self._flushed, self._running = mark, False
             self._on_flush(time.perf_counter() - began)

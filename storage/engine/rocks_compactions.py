@@ -29,7 +29,7 @@ from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
 from kvorum import _files
 from storage.disk_space import COMPACTION_BYTES, FLUSHES_BYTES
-from storage.engine import blob_files, blob_garbage
+from storage.engine import blob_files, blob_garbage, manifest
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import data_files
 from storage.engine.marker_waste import MarkerWaste
@@ -67,6 +67,15 @@ class Compactions:
         self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
 
+    @property
+    def idle(self) -> bool:
+        return all(job is None or job.done() for job in (self._defragment, self._collection))
+
+    def attach(self, db: Rdict) -> None:
+        """Continue with the reopened store."""
+        assert self.idle
+        self._db, self._errors_checked = db, 0
+
     def _property(self, name: str) -> int:
         return self._db.property_int_value(f"rocksdb.{name}") or 0
 
@@ -80,6 +89,11 @@ class Compactions:
 
     def listing(self) -> blob_files.Listing:
         return blob_files.listing(self._db.property_value("rocksdb.sstables") or "")
+
+    def list_bytes(self) -> int:
+        """About the size of a new MANIFEST."""
+        keys = [len(table["start_key"]) + len(table["end_key"]) for table in self._db.live_files()]
+        return sum(keys) + len(keys) * manifest.TABLE_BYTES + self._property("num-blob-files") * manifest.BLOB_BYTES
 
     def rewriting_bytes(self) -> int:
         size = 0
@@ -128,7 +142,7 @@ class Compactions:
             if not self._collection.done():
                 return True
             self._end_collection(self._collection)
-        if self._suspended or self._busy or time.monotonic() < self._collect_after:
+        if self._suspended or not self.idle or time.monotonic() < self._collect_after:
             return False
         self._begin_collection(data_bytes)
         if self._collection is None:
@@ -226,13 +240,9 @@ class Compactions:
         if self._property("background-errors") > before:
             raise _no_space()
 
-    @property
-    def _busy(self) -> bool:
-        return any(job is not None and not job.done() for job in (self._defragment, self._collection))
-
     def close(self) -> bool:
         """Returns whether a compaction was cancelled, after which RocksDB does no more background work."""
-        self._closing, cancelled = True, self._busy
+        self._closing, cancelled = True, not self.idle
         if cancelled:
             self._db.cancel_all_background(False)
         self._thread.shutdown()

@@ -67,20 +67,26 @@ class DamagedStore:
             undo.callback(shutil.rmtree, self._links)
             for file in data_files(path):
                 (self._links / file.name).symlink_to(file.absolute())
-            records = manifest.intact_records(_manifest(path).read_bytes())
-            (self._links / _MANIFEST).write_bytes(manifest.encode(records + [manifest.removal(*t) for t in without]))
             (self._links / "CURRENT").write_text(f"{_MANIFEST}\n")
-            options = store_options()
-            options.create_if_missing(False)
-            options.set_paranoid_checks(False)
-            options.set_skip_stats_update_on_db_open(True)
-            try:
-                self._db = Rdict(str(self._links), options, {"default": options}, AccessType.read_only(False))
-            except Exception as error:
-                raise StoreDamaged(f"{_manifest(path)} is unusable: {self._damage(error)}") from error
+            self._db = self._open()
             undo.pop_all()
         self._handles = Handles(self._db)
         self.tables = [Table(table["level"], int(Path(table["name"]).stem)) for table in self._db.live_files()]
+
+    def _open(self) -> Rdict:
+        options = store_options()
+        options.create_if_missing(False)
+        options.set_paranoid_checks(False)
+        options.set_skip_stats_update_on_db_open(True)
+        failures, removals = [], [manifest.removal(*table) for table in self._without]
+        for path in _manifests(self._path):
+            records = [manifest.preamble(), *manifest.intact_records(path.read_bytes()), *removals]
+            (self._links / _MANIFEST).write_bytes(manifest.encode(records))
+            try:
+                return Rdict(str(self._links), options, {"default": options}, AccessType.read_only(False))
+            except Exception as error:
+                failures.append(f"{path} is unusable: {self._damage(error)}")
+        raise StoreDamaged("; ".join(failures) or f"{self._path} has no MANIFEST")
 
     def _damage(self, error: Exception) -> StoreDamaged:
         """Record an error of RocksDB. Raises OSError if the store's files are not its cause."""
@@ -171,10 +177,8 @@ class DamagedStore:
         shutil.rmtree(self._links)
 
 
-def _manifest(store: Path) -> Path:
-    """The file that CURRENT names, or else the newest."""
-    found = sorted(store.glob("MANIFEST-*"), key=lambda path: (len(path.name), path.name))
-    if not found:
-        raise StoreDamaged(f"{store} has no MANIFEST")
-    current = (store / "CURRENT").read_bytes().strip() if (store / "CURRENT").exists() else b""
-    return next((path for path in found if path.name.encode() == current), found[-1])
+def _manifests(store: Path) -> list[Path]:
+    """The file that CURRENT names, and then the others, newest first. A crash in a rollover leaves two, of which the
+    newer can be incomplete."""
+    current = manifest.current(store) if (store / "CURRENT").exists() else ""
+    return sorted(store.glob("MANIFEST-*"), key=lambda path: (path.name == current, len(path.name), path.name))[::-1]

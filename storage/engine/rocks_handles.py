@@ -126,6 +126,15 @@ class Handles:
         self.on_waste: Callable[[bytes, bytes, bytes, float], None] = lambda start, end, bound, seconds: None
         """Called with a range in which markers have cost a scan that time. `bound` is the end of the scan's range."""
 
+    @property
+    def idle(self) -> bool:
+        return not self._alive
+
+    def attach(self, db: Rdict) -> None:
+        """Continue with the reopened store."""
+        assert self.idle
+        self._db = db
+
     def cursor(
         self, start: bytes | None, end: bytes, options: ReadOptions | None = None, *, may_stop: bool = False
     ) -> CursorHandle:

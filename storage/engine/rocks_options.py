@@ -17,6 +17,9 @@ IMPORT_MEMTABLE_BYTES = 64 << 20
 BLOCK_CACHE_BYTES = 16 << 20
 OPEN_FILES_MAX = 1024
 """Tables and blob files together: enough for about 15 GB of large values. Beyond that, reads reopen files."""
+MANIFEST_BYTES = 1 << 20
+"""RocksDB begins a new MANIFEST beyond this size, after about 5,000 flushes. Every opening replays the whole file. The
+engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
 
 
 def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
@@ -64,6 +67,7 @@ def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
     options.set_avoid_unnecessary_blocking_io(True)
     # For blob files, which RocksEngine.share_values enables.
     options.set_min_blob_size(LARGE_BYTES)
+    options.set_max_manifest_file_size(MANIFEST_BYTES)
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)
     options.set_keep_log_file_num(2)
@@ -77,4 +81,5 @@ def import_options() -> Options:
     options.set_memtable_factory(MemtableFactory.vector())  # sorted once, when it is flushed
     options.set_allow_concurrent_memtable_write(False)  # not supported by a vector
     options.set_write_buffer_size(IMPORT_MEMTABLE_BYTES)
+    options.set_max_manifest_file_size(1 << 40)  # an import has no age, and the next opening begins a new MANIFEST
     return options

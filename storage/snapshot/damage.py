@@ -25,7 +25,7 @@ from typing import NamedTuple
 from kvorum._files import sync_dir
 from kvorum._manual import locate
 from storage import row_keys, store_state
-from storage.engine import blob_files, rocks_tables
+from storage.engine import blob_files, manifest, rocks_tables
 from storage.engine.copies import data_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -70,8 +70,8 @@ def verify(store: Path) -> None:
         state = view.get(row_keys.STATE)
     applied = 0 if state is None else store_state.unpack_state(state).applied
     if applied < flushed:
-        manifest = store / (store / "CURRENT").read_text().strip()
-        raise StoreDamaged(f"{manifest} is truncated: it ends at entry {applied}, and entry {flushed} was flushed")
+        path = store / manifest.current(store)
+        raise StoreDamaged(f"{path} is truncated: it ends at entry {applied}, and entry {flushed} was flushed")
 
 
 def report(store: Path, damage: StoreDamaged) -> None:

@@ -37,6 +37,7 @@ EQUAL, GREATER = pb.Compare.EQUAL, pb.Compare.GREATER
 @pytest.fixture(autouse=True)
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rocks_options, "BLOCK_BYTES", 256)
+    monkeypatch.setattr(rocks_options, "MANIFEST_BYTES", 500)
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 3)
 
 
