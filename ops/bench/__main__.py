@@ -30,7 +30,7 @@ from ops.bench.systems import ROOT
 
 SECTIONS = (
     "values", "transactions", "sustained", "keyspace", "throughput", "slow", "large", "kubernetes", "clients",
-    "maintenance", "noisy", "coordination", "failover",
+    "maintenance", "noisy", "coordination", "failover", "age",
 )  # fmt: skip
 REPORTS = ROOT / "build" / "bench"
 SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40

@@ -14,12 +14,10 @@ import random
 import shutil
 import subprocess
 import sys
-import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 import grpc
@@ -28,7 +26,7 @@ from kvorum import etcd_pb2 as pb
 from ops.bench import loads, systems, workloads
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.programs import program
-from ops.bench.systems import KVORUM, STEP_SECONDS_MAX, Cluster, Member, allocated_bytes, descendants, memory_mb
+from ops.bench.systems import KVORUM, STEP_SECONDS_MAX, Cluster, Member, allocated_bytes, peak_memory
 
 GB = 10**9
 VALUE_BYTES, IN_FLIGHT, QUOTA_GIB = 4096, 8, 30
@@ -117,7 +115,7 @@ class Trial:
         seconds = 0.0
         for size in plan.sizes:
             began = time.monotonic()
-            with _peak_memory(node.process) as memory:
+            with peak_memory(node.process) as memory:
                 while self._live < size and self._has_room():
                     keys = (self._live + plan.step) // VALUE_BYTES
                     self._put(random.sample(range(self._keys, keys), keys - self._keys))
@@ -133,7 +131,7 @@ class Trial:
 
     def compact(self) -> None:
         node, windows = self._first, list[list[float]]()
-        with _peak_memory(node.process) as memory, ThreadPoolExecutor(3) as pool:
+        with peak_memory(node.process) as memory, ThreadPoolExecutor(3) as pool:
             self._put(random.sample(range(self._keys), int(OVERWRITTEN * self._keys)))
             self._say("history written")
             compaction = pool.submit(self._compact_all)
@@ -153,7 +151,7 @@ class Trial:
         try:
             began = time.monotonic()
             second.start([first, second])
-            with _peak_memory(first.process) as sending, _peak_memory(second.process) as receiving:
+            with peak_memory(first.process) as sending, peak_memory(second.process) as receiving:
                 second.wait_for_revision(revision, serializable=True)
             self._note("a second member joins: time", "s", time.monotonic() - began)
             self._note("a second member joins: peak memory of the first", "MB", max(sending), MEMORY_GOAL)
@@ -169,7 +167,7 @@ class Trial:
         first, restored, file = self._first, self._restored, self._data / "backup.db"
         expected, revision = fingerprint(first, self._keys), first.revision()
         control = [sys.executable, "-m", "kvorum.ctl.main", "--endpoints", first.native]
-        with _peak_memory(first.process) as memory:
+        with peak_memory(first.process) as memory:
             seconds, _ = self._command([*control, "--command-timeout", "60s", "snapshot", "save", str(file)])
         self._note("backup: time", "s", seconds)
         self._note("backup: size", "GB", file.stat().st_size / GB)
@@ -233,17 +231,7 @@ class Trial:
 
     def _command(self, words: list[str]) -> tuple[float, float]:
         """Run a command. Returns its seconds and its peak memory in MB."""
-        log, began = self._data / "commands.log", time.monotonic()
-        process = systems.spawn(words, log)
-        try:
-            with _peak_memory(process) as memory:
-                code = process.wait(STEP_SECONDS_MAX)
-        finally:
-            process.kill()
-            process.wait()
-        if code:
-            raise RuntimeError(f"{' '.join(words)} exited with {code}:\n{log.read_text(errors='replace')[-2000:]}")
-        return time.monotonic() - began, max(memory)
+        return systems.run_command(words, self._data / "commands.log")
 
     def _verify(self, node: Member, expected: tuple[int, bytes]) -> None:
         found = fingerprint(node, self._keys)
@@ -272,28 +260,3 @@ def p99_with_late(measured: loads.Measured, rate: float, seconds: float) -> floa
 def _key(number: int) -> bytes:
     """As in ops/bench/etcdload, which also expects that a value begins with its key."""
     return b"key-%08d" % number
-
-
-@contextmanager
-def _peak_memory(process: subprocess.Popen[bytes] | None) -> Iterator[list[float]]:
-    """Yields a growing list of samples: the PSS of a process and its descendants, in MB."""
-    assert process is not None
-    root, samples, done = process.pid, [0.0], threading.Event()
-
-    def sample() -> None:
-        while True:
-            total = 0.0
-            for pid in [root, *descendants(root)]:
-                with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
-                    total += memory_mb([pid])
-            samples.append(total)
-            if done.wait(0.5):
-                return
-
-    with ThreadPoolExecutor(1) as pool:
-        sampling = pool.submit(sample)
-        try:
-            yield samples
-        finally:
-            done.set()
-    sampling.result()

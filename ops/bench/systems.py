@@ -19,10 +19,12 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -252,6 +254,21 @@ def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
         )
 
 
+def run_command(words: list[str], log: Path, sample_seconds: float = 0.5) -> tuple[float, float]:
+    """Returns its seconds and its peak memory in MB. Raises RuntimeError if it fails."""
+    began = time.monotonic()
+    process = spawn(words, log)
+    try:
+        with peak_memory(process, sample_seconds) as memory:
+            code = process.wait(STEP_SECONDS_MAX)
+    finally:
+        process.kill()
+        process.wait()
+    if code:
+        raise RuntimeError(f"{' '.join(words)} exited with {code}:\n{log.read_text(errors='replace')[-2000:]}")
+    return time.monotonic() - began, max(memory)
+
+
 def stop(*members: Member) -> None:
     tree = [pid for member in members for pid in member.pids()]
     roots = [member.process for member in members if member.process]
@@ -378,3 +395,28 @@ def memory_mb(pids: list[int]) -> float:
     """PSS (shared pages divided among the processes that share them), in 10^6 bytes."""
     lines = [line for pid in pids for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()]
     return sum(int(line.split()[1]) for line in lines if line.startswith("Pss:")) * 1024 / 1e6
+
+
+@contextlib.contextmanager
+def peak_memory(process: subprocess.Popen[bytes] | None, sample_seconds: float = 0.5) -> Iterator[list[float]]:
+    """Yields a growing list of samples: the PSS of a process and its descendants, in MB."""
+    assert process is not None
+    root, samples, done = process.pid, [0.0], threading.Event()
+
+    def sample() -> None:
+        while True:
+            total = 0.0
+            for pid in [root, *descendants(root)]:
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+                    total += memory_mb([pid])
+            samples.append(total)
+            if done.wait(sample_seconds):
+                return
+
+    with ThreadPoolExecutor(1) as pool:
+        sampling = pool.submit(sample)
+        try:
+            yield samples
+        finally:
+            done.set()
+    sampling.result()

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ops.bench import busy, keyspace, large, loads
+from ops.bench import busy, keyspace, loads, systems
 from ops.bench.systems import Cluster
 from ops.bench.workloads import Plan, Workload
 
@@ -30,9 +30,9 @@ def test_a_failed_load(monkeypatch, fault, message):
 
 
 def test_memory_that_cannot_be_read(monkeypatch):
-    monkeypatch.setattr(large, "descendants", lambda _: [])
-    monkeypatch.setattr(large, "memory_mb", denied)
-    with pytest.raises(PermissionError), large._peak_memory(SimpleNamespace(pid=0)):
+    monkeypatch.setattr(systems, "descendants", lambda _: [])
+    monkeypatch.setattr(systems, "memory_mb", denied)
+    with pytest.raises(PermissionError), systems.peak_memory(SimpleNamespace(pid=0)):
         pass
 
 
