@@ -31,10 +31,10 @@ from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
-from storage.mvcc import compaction, dense_sweep
-from storage.mvcc.history import Change, HistoricalState, events, revision_changes
+from storage.mvcc import compaction, deleted_keys, dense_sweep
+from storage.mvcc.history import Change, HistoricalState, deleted_by, events, revision_changes
 from storage.mvcc.key_counts import KeyCounts
-from storage.mvcc.range_tombstones import RangeTombstones
+from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import Meter, Page, PageCounts, Steps, page_steps
 from storage.mvcc.recent import RecentKeys
 from storage.mvcc.states import LatestState
@@ -124,6 +124,8 @@ class Keyspace:
         self.tombstones = RangeTombstones(engine)
         self.tombstones.uncovered = compaction.uncovered(engine, self._sweep)
         self._opened_at = self.state.revision
+        self._unlisted = [one for one in self.tombstones.all if not deleted_keys.is_listed(engine, one)]
+        self._listing: Iterator[tuple[Batch, bool]] | None = None  # the steps for the first of them
         self.lease_sweeps = int(self.sweeping)
         """Increases whenever a sweep may have processed the range tombstone of a lease."""
         self.key_counts = KeyCounts(engine)
@@ -176,7 +178,9 @@ class Keyspace:
     def sweep_held(self) -> bool:
         """Whether the next step of `sweep` must wait for higher `sweep_limits`."""
         sweep = self._sweep
-        return self._sweep_goal <= sweep.done == sweep.target < self.state.compacted and not self.tombstones.unclean
+        if self.tombstones.unclean or self._unlisted:
+            return False
+        return self._sweep_goal <= sweep.done == sweep.target < self.state.compacted
 
     @property
     def _sweep_goal(self) -> int:
@@ -254,6 +258,7 @@ class Keyspace:
         recent = txn.overlay.recent
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
+            self._unlisted += txn.tombstones
             self.key_counts.reset()
         if recent.created.keys or recent.deleted.keys:
             self._recent.extend(recent)
@@ -366,38 +371,65 @@ class Keyspace:
         if row is not None:
             batch = Batch()
             batch.put(row_keys.KEY_COUNTS, row)
-            batch.put(row_keys.STATE, store_state.pack_state(self.state))  # the applied index is in every batch
-            self.engine.write(batch)
+            self._write_with_state(batch)
 
     def sweep(self) -> bool:
-        """Run one bounded step of background work: clean up after a range tombstone, free compacted space, count keys,
-        or convert large values. Returns False if nothing is left to do."""
-        batch = Batch()
-        if self.tombstones.unclean:
-            tombstone = self.tombstones.unclean[0]
-            ending, by_index = self.tombstones.ending, tombstone.main > self._opened_at
-            self._cleaning = cleaning.step(self.engine, batch, tombstone, ending, self._cleaning, by_index=by_index)
-            batch.put(row_keys.STATE, store_state.pack_state(self.state))
-            self.engine.write(batch)
-            if not self._cleaning:
-                self.tombstones.cleaned(tombstone)
+        """Run one bounded step of background work: list the keys of a range tombstone, clean up after it, free
+        compacted space, count keys, or convert large values. Returns False if nothing is left to do."""
+        if self.tombstones.unclean and self._clean(self.tombstones.unclean[0]):
             return True
+        if self._unlisted:
+            self._list_deleted_keys(self._unlisted[0])
+            return True
+        batch = Batch()
         step = self._sweep_step(batch)
         if step is None:
             self.key_counts.extend()
             return self.sweep_held or not self.key_counts.complete or self.engine.convert_values()
         self.swept_changes += len([row for row in batch.rows if row.startswith(row_keys.REVISIONS)])
         compaction.save(batch, step.after, in_order=not self.tombstones.uncovered)
+        if step.after.done == step.after.target:
+            deleted_keys.drop_before(self.engine, batch, self.tombstones.all[0] if self.tombstones.all else None)
         state = replace(self.state, size=self.state.size - step.freed)
         batch.put(row_keys.STATE, store_state.pack_state(state))  # the applied index is in every batch
         self.engine.write(batch)
         self._sweep, self.state = step.after, state
+        self.tombstones.sweep_target = step.after.target
         if step.after.done == step.after.target:
             self.tombstones.uncovered = {}
         if step.tombstone is not None:
             self.tombstones.remove(step.tombstone)
             self.lease_sweeps += step.tombstone.lease != 0
         return True
+
+    def _clean(self, tombstone: RangeTombstone) -> bool:
+        """Run a step of storage.state.cleaning. Returns False if that needs the tombstone's list first."""
+        by_index = tombstone.lease != 0 and tombstone.main > self._opened_at
+        if not by_index and tombstone in self._unlisted:
+            return False
+        batch, ending = Batch(), self.tombstones.ending
+        self._cleaning = cleaning.step(self.engine, batch, tombstone, ending, self._cleaning, by_index=by_index)
+        self._write_with_state(batch)
+        if not self._cleaning:
+            self.tombstones.cleaned(tombstone)
+        return True
+
+    def _list_deleted_keys(self, tombstone: RangeTombstone) -> None:
+        steps, self._listing = self._listing, None  # after an error, the list resumes at its stored blocks
+        if steps is None:
+            low = deleted_keys.resume_at(self.engine, tombstone)
+            steps = deleted_keys.steps(tombstone, deleted_by(self.engine, self.tombstones, tombstone, low))
+        batch, is_last = next(steps)
+        if batch.rows:
+            self._write_with_state(batch)
+        if is_last:
+            del self._unlisted[0]
+        else:
+            self._listing = steps
+
+    def _write_with_state(self, batch: Batch) -> None:
+        batch.put(row_keys.STATE, store_state.pack_state(self.state))  # the applied index is in every batch
+        self.engine.write(batch)
 
     def _sweep_step(self, batch: Batch) -> compaction.Step | None:
         sweep = compaction.resumed(self._sweep, self._sweep_goal, self.tombstones.all)

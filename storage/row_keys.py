@@ -50,6 +50,8 @@ SWEEP_IN_ORDER = b"\xffsweep"
 """A copy of SWEEP, present if the sweep so far has deleted each key's changes oldest first
 (storage.mvcc.compaction)."""
 KEY_COUNTS = b"\xffcounts"
+DELETED, DELETED_END = b"\xffdeleted/", b"\xffdeleted0"
+"""The lists of storage.mvcc.deleted_keys."""
 SHARING, DESCRIBING = b"\xffsharing", b"\xffdescribing"
 """The cursors of storage.engine.references.convert, in formats 5 and 6."""
 ORIGIN: Final = b"morigin/"

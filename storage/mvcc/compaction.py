@@ -17,10 +17,10 @@ neither can appear in a read or an event at C or later. The sweep starts at revi
 were kept only for being exactly at the previous compaction revision can now be deleted. The result therefore depends
 only on C, not on step sizes, earlier compactions or crashes, and replicas agree byte for byte.
 
-A range tombstone (storage.mvcc.range_tombstones) has no entry in `c`. It *ends* the changes that it hides. The
-tombstones up to the target are processed first, and all older changes of their keys are deleted. If a tombstone is
-exactly at the target, its events are still readable, so the changes that it ended stay, without their values, until the
-next compaction.
+A range tombstone (storage.mvcc.range_tombstones) has no entry in `c`, but a list of the changes that it has ended
+(storage.mvcc.deleted_keys). The tombstones up to the target are processed first: each listed change is deleted with all
+older changes of its key. If a tombstone is exactly at the target, its events are still readable, so the listed changes
+stay, without their values, until the next compaction.
 
 Every state between two steps is correct for every reader, because of one invariant: a change is deleted only after, or
 together with, all older changes of its key. A historical read uses the newest change that it finds, so without the
@@ -45,7 +45,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from storage import row_keys, store_state
-from storage.engine.base import Batch, Engine, is_step_full, step_rows
+from storage.engine.base import Batch, Engine, is_step_full, step_keys, step_rows
+from storage.mvcc import deleted_keys
 from storage.mvcc.range_tombstones import RangeTombstone
 from storage.row_keys import Visit
 from storage.store_state import Sweep
@@ -141,7 +142,7 @@ def _next_tombstone(sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Sweep
 
 
 def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
-    """Visit the next STEP_CHANGES changes in the range of the tombstone at (main, sub)."""
+    """Visit the next STEP_CHANGES changes of the tombstone at (main, sub), whose list must be complete."""
     (tombstone,) = [one for one in tombstones if (one.main, one.sub) == (sweep.main, sweep.sub)]
     if sweep.older:
         return _free_oldest(engine, batch, sweep, 0)
@@ -165,7 +166,7 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
     freed = size = 0
     run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
     run_end = b""
-    for visited, (change, head) in enumerate(engine.scan(sweep.range_cursor, tombstone.high)):
+    for visited, (change, head) in enumerate(deleted_keys.with_older(engine, tombstone, sweep.range_cursor)):
         if run and change >= run_end:
             freed += delete_changes(batch, run)
             run = []
@@ -174,10 +175,8 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
                 return _free_oldest(engine, batch, sweep._replace(range_cursor=run[0][0], older=run_end), freed)
             return Step(sweep._replace(range_cursor=change), freed)
         size += len(change)
-        if run:
-            run.append((change, head))
-        elif tombstone.ended(change, head):
-            run, run_end = [(change, head)], row_keys.older_end(change)
+        run.append((change, head))
+        run_end = row_keys.older_end(change)
     return Step(sweep._replace(range_cursor=b""), freed + delete_changes(batch, run))
 
 
@@ -205,19 +204,15 @@ def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
 
 def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
     """Delete the values that a tombstone exactly at the target has ended. Returns like `_free_ended`."""
-    freed = size = 0
-    for visited, (change, head) in enumerate(engine.scan(sweep.range_cursor, tombstone.high)):
-        if is_step_full(visited, STEP_CHANGES, size):
-            return Step(sweep._replace(range_cursor=change), freed)
-        size += len(change)
+    listed = deleted_keys.listed(engine, tombstone, sweep.range_cursor)
+    changes, freed = step_keys(listed, STEP_CHANGES), 0
+    for change, head in zip(changes, engine.get_many(changes), strict=True):
         main, sub = row_keys.history_position(change)
-        if (
-            main < sweep.target and tombstone.ended(change, head) and head and head[1:2] != b"\0"
-        ):  # it still has its value
+        if main < sweep.target and head and head[1:2] != b"\0":  # it still has its value
             batch.put(change, row_keys.history_head(head[:1] + b"\0", row_keys.lease_in_history(head)))
             batch.delete(row_keys.revision_key(main, sub))
             freed += row_keys.size_in_history(head) - row_keys.CHANGE_BYTES
-    return Step(sweep._replace(range_cursor=b""), freed)
+    return Step(sweep._replace(range_cursor=next(listed, b"")), freed)
 
 
 def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:

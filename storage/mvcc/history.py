@@ -16,8 +16,10 @@ from typing import Final
 
 from storage import protobuf, row_keys
 from storage.engine.base import Engine, Rows, is_step_full
+from storage.mvcc import deleted_keys
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered, tombstone_of
 from storage.mvcc.states import Entries
+from storage.mvcc.survivors import Survivors
 
 SKIPS_MAX: Final = 2
 """After this many unwanted versions of a key, a scan seeks past the others. A seek costs as much as three rows."""
@@ -62,9 +64,10 @@ class HistoricalState:
     def __init__(self, engine: Engine, tombstones: RangeTombstones, revision: int, sub: int = row_keys.SUB_MAX) -> None:
         self._engine = engine
         self._revision, self._sub = revision, sub
-        self._tombstones = tombstones.upto(revision, sub) if tombstones.all else []
+        count = tombstones.count_upto(revision, sub) if tombstones.all else 0
+        self._tombstones, self._coverage = tombstones, tombstones.coverage(count)
         self._uncovered = tombstones.uncovered
-        self._hides = bool(self._tombstones or self._uncovered)
+        self._hides = bool(count or self._uncovered)
         self._bound = row_keys.history_bound(revision, sub)
 
     def get(self, key: bytes) -> bytes | None:
@@ -94,29 +97,37 @@ class HistoricalState:
         return None
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
-        return self._newest(self._history(start, end))
-
-    def _history(self, start: bytes, end: bytes | None) -> Rows:
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
-        return self._engine.rows(row_keys.history_start(start), upper)
+        return self.between(row_keys.history_start(start), upper)
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
         return None
 
-    def covered(self, tombstone: RangeTombstone) -> Entries:
-        """The keys of this state that the range tombstone deletes."""
-        return self._newest(self._engine.rows(tombstone.low, tombstone.high), tombstone.lease)
+    def between(self, low: bytes, high: bytes, lease: int = 0) -> Entries:
+        """Like `entries`, for a range of `h` keys. If `lease` is set, only the keys of that lease are selected."""
+        survivors = None
+        if self._tombstones.all:
+            last = row_keys.revision_key(self._revision, self._sub)
+            survivors = Survivors(self._engine, self._tombstones, self._coverage, low, high, last)
+        return self._newest(self._engine.rows(low, high), lease, survivors)
 
     def _ended(self, change: bytes, head: bytes) -> bool:
-        return is_uncovered(self._uncovered, change) or any(
-            tombstone.ended(change, head) for tombstone in self._tombstones
-        )
+        return is_uncovered(self._uncovered, change) or self._coverage.ended(change, head)
 
-    def _newest(self, entries: Rows, lease: int = 0) -> Entries:
-        """Select each key's visible change from `h` rows. If `lease` is set, select only the keys of that lease."""
+    def _newest(self, entries: Rows, lease: int, survivors: Survivors | None) -> Entries:
+        """Select each key's visible change from `h` rows."""
         bound, done, skips = self._bound, b"", 0
+        current = found = b""  # the last key that was visited, and the last that exists
         for entry, head in entries:
             owner = entry[:-12]
+            if survivors is not None and owner != current:
+                if current != found:
+                    survivors.missed(current)
+                current, following = owner, survivors.skip(owner)
+                if following > owner:
+                    entries.seek(following)
+                    yield None
+                    continue
             if owner == done or entry[-12:] < bound:
                 skips += 1  # superseded, or later than the revision
                 if skips == SKIPS_MAX:
@@ -125,10 +136,17 @@ class HistoricalState:
                 yield None
                 continue
             done, skips = owner, 0
-            if not head or (lease and row_keys.lease_in_history(head) != lease):
+            is_selected = bool(head) and (not lease or row_keys.lease_in_history(head) == lease)
+            if not is_selected or (self._hides and self._ended(entry, head)):
                 yield None
             else:
-                yield None if self._hides and self._ended(entry, head) else (entry, _event_key(entry))
+                found = owner
+                yield entry, _event_key(entry)
+                if survivors is not None:
+                    end = row_keys.older_end(entry)
+                    following = survivors.skip(end)
+                    if following > end:
+                        entries.seek(following)
 
     def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
         rows = [handle for handle in handles if handle[0] == _REVISIONS]
@@ -150,6 +168,20 @@ def _kv(event: bytes | None) -> bytes:
 
 def _event_key(entry: bytes) -> bytes:
     return row_keys.revision_key(*row_keys.history_position(entry))
+
+
+def deleted_by(engine: Engine, tombstones: RangeTombstones, tombstone: RangeTombstone, low: bytes = b"") -> Entries:
+    """The keys that a stored range tombstone has deleted, from the `h` key `low` on, as of this call."""
+    if deleted_keys.is_listed(engine, tombstone):
+        return _entries_of(deleted_keys.listed(engine, tombstone, low))
+    main, sub = (tombstone.main, tombstone.sub - 1) if tombstone.sub else (tombstone.main - 1, row_keys.SUB_MAX)
+    before = HistoricalState(engine, tombstones, main, sub)
+    return before.between(low or tombstone.low, tombstone.high, tombstone.lease)
+
+
+def _entries_of(changes: Iterator[bytes]) -> Entries:
+    for change in changes:
+        yield change, row_keys.revision_key_of(change)
 
 
 def events(
@@ -198,9 +230,7 @@ def revision_changes(
     deleted: dict[bytes, Entries] = {}
     for row, event in rows:
         if protobuf.is_range_tombstone(event):
-            tombstone = tombstone_of(event, row_keys.revision_position(row)[1])
-            main, sub = (revision, tombstone.sub - 1) if tombstone.sub else (revision - 1, row_keys.SUB_MAX)
-            deleted[row] = HistoricalState(engine, tombstones, main, sub).covered(tombstone)
+            deleted[row] = deleted_by(engine, tombstones, tombstone_of(event, row_keys.revision_position(row)[1]))
     before = HistoricalState(engine, tombstones, revision - 1) if prev and revision > compacted else None
     return _changes(engine, rows, deleted, revision, before)
 

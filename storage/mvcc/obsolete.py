@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from storage import row_keys
 from storage.engine.base import Engine
-from storage.mvcc.history import HistoricalState
+from storage.mvcc.history import deleted_by
 from storage.mvcc.range_tombstones import RangeTombstones
 
 Sizes = Iterator[tuple[int, int]]
@@ -54,7 +54,6 @@ def _ended(engine: Engine, tombstones: RangeTombstones, first: int, last: int) -
     for tombstone in tombstones.all:
         if first <= tombstone.main <= last:
             yield tombstone.main, row_keys.CHANGE_BYTES
-            before = (tombstone.main, tombstone.sub - 1) if tombstone.sub else (tombstone.main - 1, row_keys.SUB_MAX)
-            for entry in HistoricalState(engine, tombstones, *before).covered(tombstone):
+            for entry in deleted_by(engine, tombstones, tombstone):
                 head = None if entry is None else engine.get(entry[0])
                 yield tombstone.main, 0 if head is None else row_keys.size_in_history(head)

@@ -7,10 +7,9 @@ more than KEYS_MAX keys writes just two rows:
 
     latest state   the engine deletes the `k` rows of a range in one step. A lease's keys are scattered, so their
                    `k` rows are ignored (`RangeTombstones.ending`) and deleted later (storage.state.cleaning)
-    history        a tombstone *ends* the changes in `h` that it covers, which hides them (storage.mvcc.history)
-    events         one per key, derived on demand from the history, in slices
-                   (storage.mvcc.history.revision_changes)
-    compaction     deletes the changes that the tombstone has ended, and then the tombstone
+    history        a tombstone *ends* the changes in `h` that it covers, which hides them (`Coverage`)
+    events         one per key, from a list that is built in the background (storage.mvcc.deleted_keys)
+    compaction     deletes the listed changes, and then the tombstone
 
 A tombstone is in its transaction's batch, like any other change. So the deletion is atomic, both for readers and across
 a crash. Pure.
@@ -18,12 +17,13 @@ a crash. Pure.
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from storage import protobuf, row_keys, tags
+from storage import protobuf, row_keys, store_state, tags
 from storage.engine.base import Engine
 
 KEYS_MAX = 5000
@@ -32,6 +32,11 @@ KEYS_MAX = 5000
 ONE_BY_ONE: Final = wire.encode(wire.Method.LIMITED, wire.Kind.CALL, 0, 1, b"")
 """An entry whose batch begins with this record creates no range tombstones and has no cost limits. Only a migration
 writes it (storage/migrations/wal_1.py). It differs from limits.MARK in its id."""
+
+NO_TOMBSTONE: Final = row_keys.revision_key(0, 0)
+"""Precedes every change."""
+COVERAGES_MAX = 8
+"""How many results of `RangeTombstones.coverage` are cached."""
 
 _ROWS, _ROWS_END = b"s", b"t"
 _UNCLEAN, _CLEAN = b"\0", b"\1"
@@ -75,6 +80,46 @@ def tombstone_of(event: bytes, sub: int) -> RangeTombstone:
     return RangeTombstone(kv.mod_revision, sub, kv.key, kv.value or None, kv.lease)
 
 
+class Coverage:
+    """What `earlier` and the later `tombstones` hide together. It is never modified.
+
+        bounds   ""      jobs/    jobs/a/    jobs/a0    jobs0       the `h` keys are partitioned into segments
+        newest   none    7.0      9.0        7.0        none        the newest tombstone of a range over each
+
+    A lookup is one binary search, however many tombstones there are.
+    """
+
+    def __init__(self, earlier: Coverage | None = None, tombstones: Sequence[RangeTombstone] = ()) -> None:
+        self._bounds: list[bytes] = [b""] if earlier is None else earlier._bounds.copy()
+        self._newest: list[RangeTombstone | None] = [None] if earlier is None else earlier._newest.copy()
+        self._of_leases: dict[int, tuple[RangeTombstone, ...]] = {} if earlier is None else earlier._of_leases.copy()
+        for tombstone in tombstones:
+            if tombstone.lease:
+                self._of_leases[tombstone.lease] = (tombstone, *self._of_leases.get(tombstone.lease, ()))
+            elif tombstone.low < tombstone.high:
+                first, after = bisect_left(self._bounds, tombstone.low), bisect_right(self._bounds, tombstone.high)
+                self._newest[first:after] = [tombstone, self._newest[after - 1]]
+                self._bounds[first:after] = [tombstone.low, tombstone.high]
+
+    def ended(self, change: bytes, head: bytes) -> bool:
+        """Whether a tombstone hides the change with this `h` row."""
+        newest = self._newest[bisect_right(self._bounds, change) - 1]
+        if newest is not None and change[-12:] > newest.bound:
+            return True
+        if self._of_leases:
+            for tombstone in self._of_leases.get(row_keys.lease_in_history(head), ()):
+                if tombstone.ended(change, head):
+                    return True
+        return False
+
+    def segment(self, change: bytes) -> tuple[bytes, bytes]:
+        """For the segment of this `h` key: the `r` key of its newest tombstone or NO_TOMBSTONE, and its end."""
+        at = bisect_right(self._bounds, change)
+        newest = self._newest[at - 1]
+        end = self._bounds[at] if at < len(self._bounds) else row_keys.HISTORY_END
+        return NO_TOMBSTONE if newest is None else row_keys.revision_key(newest.main, newest.sub), end
+
+
 class RangeTombstones:
     """The committed range tombstones that are still stored, in order."""
 
@@ -88,12 +133,16 @@ class RangeTombstones:
         self.uncovered: dict[bytes, bytes] = {}
         """Maps an `h` key without its position to a change that the sweep has deleted. The key's older changes are
         still stored but must be ignored (storage.mvcc.compaction.uncovered). The dict is replaced, never modified."""
-        for row, value in engine.scan(_ROWS, _ROWS_END):
-            tombstone = tombstone_of(value[1:], row_keys.revision_position(row)[1])
-            if value[:1] == _CLEAN:
-                self.all += (tombstone,)
-            else:
-                self.add([tombstone])
+        sweep = engine.get(row_keys.SWEEP)
+        self.sweep_target = 0 if sweep is None else store_state.unpack_sweep(sweep).target
+        """Every state from the end of this revision on has all its rows."""
+        self._coverages: dict[int, Coverage] = {}  # by the number of tombstones, least recently used first
+        stored = [
+            (tombstone_of(value[1:], row_keys.revision_position(row)[1]), value[:1] == _CLEAN)
+            for row, value in engine.scan(_ROWS, _ROWS_END)
+        ]
+        self.add([tombstone for tombstone, clean in stored if not clean])
+        self.all = tuple([tombstone for tombstone, _ in stored])
 
     def add(self, tombstones: Sequence[RangeTombstone]) -> None:
         """Register newly committed tombstones."""
@@ -111,10 +160,27 @@ class RangeTombstones:
     def remove(self, tombstone: RangeTombstone) -> None:
         """Unregister a tombstone that the sweep has deleted."""
         self.all = tuple([one for one in self.all if one is not tombstone])
+        self._coverages.clear()
 
-    def upto(self, main: int, sub: int) -> list[RangeTombstone]:
-        """The tombstones up to and including change (main, sub)."""
-        return [tombstone for tombstone in self.all if (tombstone.main, tombstone.sub) <= (main, sub)]
+    def count_upto(self, main: int, sub: int = row_keys.SUB_MAX) -> int:
+        """The number of tombstones up to and including change (main, sub)."""
+        return bisect_right(self.all, (main, sub), key=_position)
+
+    def coverage(self, count: int = -1) -> Coverage:
+        """That of the first `count` tombstones, by default of all. It extends the nearest one that is cached."""
+        cached, count = self._coverages, len(self.all) if count < 0 else count
+        found = cached.pop(count, None)
+        if found is None:
+            known = max([each for each in cached if each < count], default=0)
+            found = Coverage(cached.get(known), self.all[known:count])
+            if len(cached) >= COVERAGES_MAX:
+                del cached[next(iter(cached))]
+        cached[count] = found
+        return found
+
+
+def _position(tombstone: RangeTombstone) -> tuple[int, int]:
+    return tombstone.main, tombstone.sub
 
 
 def is_uncovered(uncovered: dict[bytes, bytes], change: bytes) -> bool:

@@ -88,7 +88,7 @@ class RecentState(HistoricalState):
         super().__init__(engine, tombstones, revision)
         self._latest = LatestState(engine, tombstones.ending, key_counts)
         self._recent = recent
-        self._later = [one for one in tombstones.all if one.main > revision]
+        self._later = tombstones.all[tombstones.count_upto(revision) :]
 
     def _is_logged(self, start: bytes, end: bytes | None) -> bool:
         """Whether `recent` has all deletions in the range."""
@@ -107,7 +107,9 @@ class RecentState(HistoricalState):
         if len(deleted) > DELETIONS_MAX or not self._is_logged(start, end):
             return super().entries(start, end)
         latest = self._latest.entries(start, end, brief=True)
-        return self._undone(latest, sorted(set(deleted), reverse=True), self._history(start, end))
+        upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
+        history = self._engine.rows(row_keys.history_start(start), upper)
+        return self._undone(latest, sorted(set(deleted), reverse=True), history)
 
     def _undone(self, latest: Entries, deleted: list[bytes], history: Rows) -> Entries:
         """`deleted` is in descending order."""

@@ -18,12 +18,10 @@ from storage import row_keys
 from storage.engine.base import Engine
 from storage.mvcc import pages
 from storage.mvcc.pages import KeyRange
-from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered
+from storage.mvcc.range_tombstones import RangeTombstones, is_uncovered
 
 LARGEST_MAX: Final = 1000
 _NEWEST: Final = bytes(row_keys.POSITION_SIZE)
-_CHECK_COST: Final = pages.ROW_COST // 8
-"""The cost of testing a key against one range tombstone."""
 
 
 class _Sum:
@@ -32,21 +30,6 @@ class _Sum:
     def __init__(self, name: bytes) -> None:
         self.name = name
         self.keys = self.live = self.history = 0
-
-
-class _Covering:
-    """Finds the range tombstones that cover each of a series of ascending `h` keys."""
-
-    def __init__(self, tombstones: Sequence[RangeTombstone]) -> None:
-        self._ahead = sorted(tombstones, key=lambda one: one.low, reverse=True)
-        self._current: list[RangeTombstone] = []
-
-    def at(self, row: bytes) -> list[RangeTombstone]:
-        while self._ahead and self._ahead[-1].low <= row:
-            self._current.append(self._ahead.pop())
-        if self._current:
-            self._current = [one for one in self._current if row < one.high]
-        return self._current
 
 
 def page(
@@ -77,7 +60,7 @@ def _measure(
 ) -> tuple[list[_Sum], bytes]:
     """The sum of each key in the page, and the next cursor."""
     position, first = cursor[: row_keys.POSITION_SIZE], cursor[row_keys.POSITION_SIZE :]
-    covering, uncovered = _Covering(tombstones.all), tombstones.uncovered
+    coverage, uncovered = tombstones.coverage(), tombstones.uncovered
     keys: list[_Sum] = []
     cost = 0
     for start, end in pages.clipped(ranges, first, None):
@@ -99,11 +82,7 @@ def _measure(
             if not same:
                 owner, total = row[:-12], _Sum(row_keys.history_user_key(row))
                 keys.append(total)
-                live = bool(head) and not (uncovered and is_uncovered(uncovered, row))
-                for tombstone in covering.at(row):
-                    cost += _CHECK_COST
-                    live = live and not tombstone.ended(row, head)
-                if live:
+                if head and not (uncovered and is_uncovered(uncovered, row)) and not coverage.ended(row, head):
                     total.keys, total.live = 1, size
                     continue
             total.history += size

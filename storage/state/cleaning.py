@@ -9,7 +9,7 @@ Cleaning can therefore simply restart after a crash. The last step marks the tom
 
 The index is the only fast way to find the `k` rows of an ended lease, so no other code may delete those entries.
 Earlier releases do delete them when a later lease with the same id ends. So for a tombstone that existed when the store
-was opened, the keys come from the history of its range, as they always do for a range deletion. Pure.
+was opened, the keys come from its list (storage.mvcc.deleted_keys), as they always do for a range deletion. Pure.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from storage import protobuf, row_keys
-from storage.engine.base import Batch, Engine, step_keys, step_rows
+from storage.engine.base import Batch, Engine, step_keys
+from storage.mvcc import deleted_keys
 from storage.mvcc.overlay import FETCH_KEYS
 from storage.mvcc.range_tombstones import RangeTombstone, is_ended
 from storage.state.leases import INDEX, INDEX_END, key_of_lease, keys_end
@@ -34,12 +35,13 @@ def step(
     Args:
       ending: RangeTombstones.ending.
       cursor: the result of the previous step, or b"" for the first.
-      by_index: the index still has all keys of the tombstone's lease. Must be the same for all steps of a tombstone.
+      by_index: the tombstone is a lease's, and the index still has all its keys. Otherwise its list must be complete.
+        Must be the same for all steps of a tombstone.
     """
-    if tombstone.lease and by_index:
+    if by_index:
         after = _by_index(engine, batch, tombstone, ending, cursor)
     else:
-        after = _by_history(engine, batch, tombstone, ending, cursor)
+        after = _by_list(engine, batch, tombstone, ending, cursor)
     if not after:
         batch.put(*tombstone.row(clean=True))
     return after
@@ -59,16 +61,16 @@ def _by_index(engine: Engine, batch: Batch, tombstone: RangeTombstone, ending: d
     return next(index, b"")
 
 
-def _by_history(
-    engine: Engine, batch: Batch, tombstone: RangeTombstone, ending: dict[int, int], cursor: bytes
-) -> bytes:
+def _by_list(engine: Engine, batch: Batch, tombstone: RangeTombstone, ending: dict[int, int], cursor: bytes) -> bytes:
     if not tombstone.lease and engine.first(INDEX, INDEX_END) is None:
         return b""  # no key has a lease
-    rows = engine.scan(cursor or tombstone.low, tombstone.high)
+    listed = deleted_keys.listed(engine, tombstone, cursor)
+    changes = step_keys(listed, STEP_ROWS)
     leased = []
-    for change, head in step_rows(rows, STEP_ROWS):
+    for change, head in zip(changes, engine.get_many(changes), strict=True):
+        assert head is not None, "the sweep has overtaken the cleaning"
         lease = row_keys.lease_in_history(head)
-        if lease and tombstone.ended(change, head):
+        if lease:
             leased.append((lease, row_keys.history_user_key(change)))
     for (lease, key), kv in zip(leased, _values(engine, [b"k" + key for _, key in leased]), strict=True):
         if kv is not None and protobuf.lease_of(kv) == lease:
@@ -76,7 +78,7 @@ def _by_history(
                 continue  # it was put again
             batch.delete(b"k" + key)
         batch.delete(key_of_lease(lease, key))
-    return next(rows, (b"", b""))[0]
+    return next(listed, b"")
 
 
 def _values(engine: Engine, rows: list[bytes]) -> Iterator[bytes | None]:

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 import storage.mvcc.compaction
+import storage.mvcc.deleted_keys
 import storage.mvcc.ended_rows
 import storage.mvcc.history
 import storage.mvcc.key_counts
@@ -27,6 +28,7 @@ import storage.mvcc.range_tombstones
 import storage.mvcc.reads
 import storage.mvcc.recent
 import storage.mvcc.sorted_runs
+import storage.mvcc.survivors
 import storage.state.cleaning
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -169,6 +171,10 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.recent, "LOG_BYTES", 700)  # seven keys
     monkeypatch.setattr(storage.mvcc.recent, "DELETIONS_MAX", 4)
     monkeypatch.setattr(storage.mvcc.sorted_runs, "RUN_ITEMS", 2)
+    monkeypatch.setattr(storage.mvcc.range_tombstones, "COVERAGES_MAX", 2)
+    monkeypatch.setattr(storage.mvcc.deleted_keys, "STEP_ROWS", 8)
+    monkeypatch.setattr(storage.mvcc.deleted_keys, "BLOCK_BYTES", 40)  # two keys
+    monkeypatch.setattr(storage.mvcc.survivors, "ROWS_PER_MISS", 20)
 
 
 class Trial:

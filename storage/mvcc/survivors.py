@@ -1,0 +1,113 @@
+"""Lets a scan of `h` seek past the keys that range tombstones have deleted, and past those that come later.
+
+    h   jobs/07 (run 3)   jobs/1c (run 1)   jobs/2e (run 2)   jobs/90 (run 1) ...    every key that the prefix has had
+    r   ... tombstone of run 1 │ puts of run 2 │ tombstone of run 2 ...              the keys of one run are together
+
+A key in the range of a tombstone exists only if it was put after it. So the `r` rows from the tombstone to the state's
+revision name all *survivors*, and without a tombstone before that revision, the `r` rows from the beginning do. These
+rows also have the changes of all other keys, so which way is cheaper is not known in advance. The scan therefore
+begins in `h`, and each key that it visits in vain pays for a few `r` rows. Once those are complete, it seeks from
+survivor to survivor. It costs a small multiple of the cheaper way. A part of the range with an older tombstone needs
+the `r` rows before those too, and pays for them itself.
+
+The survivors only guide the scan: `h` decides what exists. Giving up is therefore always correct. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import heappop, heappush
+from typing import Final
+
+from storage import protobuf, row_keys
+from storage.engine.base import Engine
+from storage.engine.rocks_errors import StoreDamaged
+from storage.mvcc.range_tombstones import NO_TOMBSTONE, Coverage, RangeTombstones
+
+ROWS_PER_MISS = 2
+ROW_BYTES: Final = 256
+"""This many bytes cost as much as a row."""
+BYTES_MAX = 16 << 20
+"""The memory for the survivors of one scan: about 150,000 short keys."""
+_KEY_BYTES: Final = 80
+
+
+class Survivors:
+    """For one scan of the `h` rows in [low, high), in the state after the change with the `r` key `last`. `before` has
+    the tombstones up to that change."""
+
+    def __init__(
+        self, engine: Engine, tombstones: RangeTombstones, before: Coverage, low: bytes, high: bytes, last: bytes
+    ) -> None:
+        self._engine, self._tombstones, self._before = engine, tombstones, before
+        self._position, self._high, self._last = low, high, last
+        self._ever = tombstones.coverage()  # only misses in these ranges count
+        self._reached = last + b"\0"  # the `r` rows from this key on are collected
+        self._goal = b""  # the start of `_rows`, which end at `_reached`
+        self._rows: Iterator[tuple[bytes, bytes]] | None = None
+        self._credit = self._size = 0
+        self._has_given_up = False
+        self._heap: list[bytes] = []  # the survivors from `_position` on
+        self._known: set[bytes] = set()  # the same keys
+
+    def missed(self, change: bytes) -> None:
+        """The scan has visited the key of this `h` row in vain."""
+        if self._has_given_up or self._ever.segment(change)[0] == NO_TOMBSTONE:
+            return
+        since = self._before.segment(change)[0]
+        if since >= self._reached:
+            return
+        self._credit += ROWS_PER_MISS
+        try:
+            if self._rows is None or since > self._goal:
+                self._begin(since)
+            while self._rows is not None and self._credit > 0:
+                self._collect(next(self._rows, None))
+        except StoreDamaged:  # the scan needs no value; whoever needs this one reports it
+            self._give_up()
+
+    def skip(self, start: bytes) -> bytes:
+        """No key exists from `start` up to the result. Both are bounds between the `h` rows of two keys, and `start`
+        must not decrease."""
+        heap, self._position = self._heap, start
+        while heap and heap[0] < start:
+            self._size -= _KEY_BYTES + len(heap[0])
+            self._known.remove(heappop(heap))
+        if self._has_given_up or self._reached > self._last:
+            return start
+        since, end = self._before.segment(start)
+        if since < self._reached:
+            return start
+        return min(heap[0], end) if heap else end
+
+    def _begin(self, since: bytes) -> None:
+        """Open the `r` rows from `since` on, once the credit suffices for one row of each revision."""
+        self._rows, swept = None, self._tombstones.sweep_target
+        if self._last < row_keys.revision_key(swept, row_keys.SUB_MAX):
+            self._give_up()  # the sweep may have deleted `r` rows of this state
+        elif self._credit >= _revision(self._reached) - max(_revision(since), swept):
+            self._goal, self._credit = since, ROWS_PER_MISS
+            self._rows = self._engine.scan(since, self._reached)
+
+    def _collect(self, row: tuple[bytes, bytes] | None) -> None:
+        if row is None:
+            self._reached, self._rows = self._goal, None
+            return
+        event = row[1]
+        self._credit -= 1 + len(event) // ROW_BYTES
+        if protobuf.is_deletion(event) or protobuf.is_range_tombstone(event):
+            return
+        key = row_keys.history_start(protobuf.event_key(event))
+        if self._position <= key < self._high and key not in self._known:
+            self._known.add(key)
+            heappush(self._heap, key)
+            self._size += _KEY_BYTES + len(key)
+            if self._size > BYTES_MAX:
+                self._give_up()
+
+    def _give_up(self) -> None:
+        self._has_given_up, self._rows, self._heap, self._known = True, None, [], set()
+
+
+def _revision(row: bytes) -> int:
+    return row_keys.revision_position(row)[0]
