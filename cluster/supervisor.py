@@ -53,6 +53,7 @@ from cluster.runtime.run_dir import RunDir
 from cluster.startup import migration, node_key, node_log
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
+from cluster.startup.renewal import Renewal
 from storage.failpoint import hit
 
 CHILDREN = {
@@ -165,6 +166,7 @@ class Supervisor:
         run_dir.missing()
 
     def run(self) -> int:
+        self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
         if self.config.tls is not None or self.config.peer_tls.certificate:
             checked = self._run_first("cluster.startup.certificates")
             if checked:

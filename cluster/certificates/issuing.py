@@ -67,6 +67,24 @@ def extend(ca: Pair, chain: bytes, *, now: float, days: int = DAYS) -> bytes:
     return _again(ca, old, now, days, old.parsed.public_key())
 
 
+def extend_self_signed(pair: Pair, *, now: float, days: int) -> bytes:
+    """The same self-signed certificate with a new end. Its beginning does not move forward, so it is also valid if
+    `now` is wrongly in the future. Raises CertificateError."""
+    old, key = reading.certificates(pair.certificate)[0], _key(pair.key)
+    if old.issuer != old.subject:
+        raise CertificateError(f"it was issued by {old.issuer}")
+    builder = (
+        x509.CertificateBuilder(extensions=list(old.parsed.extensions))
+        .subject_name(old.parsed.subject)
+        .issuer_name(old.parsed.subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_time(min(old.starts, now - BACKDATED_SECONDS)))
+        .not_valid_after(_time(_end(now, days)))
+    )
+    return _sign(builder, key)
+
+
 def _again(ca: Pair, old: reading.Certificate, now: float, days: int, key: PublicKey) -> bytes:
     if old.has_key(_key(ca.key)):
         raise CertificateError("it is the CA's own certificate; a CA is replaced by a rotation")

@@ -1,7 +1,7 @@
 """Reads certificates and keys in PEM format, and answers questions about chains.
 
 A *chain* is a certificate followed by the intermediate CAs that signed it. A *bundle* is a set of trusted CAs. Times
-are seconds since the Unix epoch. A node never imports this package, because `cryptography` costs each process memory.
+are seconds since the Unix epoch. No lasting process of a node imports this package: `cryptography` costs memory.
 """
 
 from __future__ import annotations

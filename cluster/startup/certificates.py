@@ -5,20 +5,16 @@ setting does (cluster/runtime/exits.py), and the supervisor need not keep OpenSS
 unusable later, for example while certificates are being renewed, the node keeps running; a gateway that starts at that
 moment exits and is restarted.
 
---auto-tls and --peer-auto-tls: a self-signed certificate is generated here once, in DATA-DIR/fixtures/client and
-.../peer as with etcd, and then reused. The key and the certificate are moved into place one after the other; if only
-one of them exists, both are generated again.
+The certificates of --auto-tls and --peer-auto-tls are first created or renewed (self_signed.py).
 """
 
 from __future__ import annotations
 
-import ipaddress
 import os
-import re
 import sys
+import time
 from collections.abc import Sequence
 
-from cluster.config import listeners
 from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
@@ -26,7 +22,6 @@ from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
 from cluster.startup.tls_watch import TlsWatch
-from native import edge
 from native._edge import ffi, lib
 from native.edge import Edge, TlsError
 
@@ -64,34 +59,6 @@ class TlsLog:
         self._watch.check()
 
 
-def generate_self_signed(tls: Tls | PeerTls, urls: Sequence[str]) -> None:
-    """Generate a certificate and key for the hosts of `urls`, unless both exist. Raises OSError, TlsError."""
-    if os.path.exists(tls.certificate) and os.path.exists(tls.key):
-        return
-    certificate, key = edge.self_signed(_alternative_names(urls), 365 * tls.make_years)
-    os.makedirs(os.path.dirname(tls.key), mode=0o700, exist_ok=True)
-    for path, text in ((tls.key, key), (tls.certificate, certificate)):
-        fd = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with open(fd, "wb") as file:
-            file.write(text)
-        os.rename(f"{path}.new", path)
-
-
-def _alternative_names(urls: Sequence[str]) -> str:
-    names: dict[str, None] = {}
-    for url in urls:
-        if path := listeners.path(url):  # etcd's clients expect the file's name in the certificate
-            if re.fullmatch(r"[A-Za-z0-9._-]+", os.path.basename(path)):
-                names[f"DNS:{os.path.basename(path)}"] = None
-            continue
-        host = url.partition("://")[2].rpartition(":")[0].strip("[]")
-        try:
-            names[f"IP:{ipaddress.ip_address(host)}"] = None
-        except ValueError:
-            names[f"DNS:{host}"] = None
-    return ",".join(names) or "DNS:localhost"
-
-
 def main(argv: Sequence[str]) -> int:
     die_with_parent()
     config = NodeConfig.load(argv[0])
@@ -99,17 +66,15 @@ def main(argv: Sequence[str]) -> int:
     tls, peers = config.tls, config.peer_tls
     front = Edge([])
     try:
-        if tls and tls.make_years:
-            metrics = filter(listeners.encrypted, config.listen_metrics)
-            generate_self_signed(tls, (*config.listen_gateway, *config.advertise_client_urls, *metrics))
+        if (tls and tls.make_years) or peers.make_years:
+            from cluster.startup import self_signed  # the gateway imports this module, and must not load `cryptography`
+
+            self_signed.maintain(config, time.time())
         if tls:
             load(front, tls)
         for crl in filter(None, dict.fromkeys((tls.crl if tls else "", peers.crl if peers.certificate else ""))):
             if not os.path.exists(crl):
                 log.warn(f"TLS: the CRL {crl} does not exist; until it does, every certificate is refused")
-        if peers.make_years:
-            own = next(member for member in config.members if member.id == config.member_id)
-            generate_self_signed(peers, (*config.listen_peers, *own.addresses))
         if peers.certificate:
             load(front, peers)
         if peers.client_certificate:

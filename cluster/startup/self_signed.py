@@ -1,0 +1,108 @@
+"""Creates and renews the certificates of auto-TLS: `python -m cluster.startup.self_signed NODE_JSON`.
+
+They are in DATA-DIR/fixtures/client and .../peer, as with etcd. The check before the node's start calls `maintain`, and
+renewal.py runs this module afterwards. The node's processes reload the files.
+
+Why a crash between any two steps is harmless: each file is replaced atomically and durably. A renewal keeps the key, so
+it replaces only the certificate. A new pair is written after the old certificate has been removed, and its certificate
+last, so the next run finds either a pair that fits or no certificate.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from cluster.certificates import files, issuing, reading
+from cluster.certificates.reading import CertificateError
+from cluster.config import listeners
+from cluster.config.node import NodeConfig
+from cluster.config.peer_tls import PeerTls
+from cluster.config.tls import Tls
+from cluster.runtime import log
+from cluster.runtime.child import die_with_parent
+from kvorum._files import sync_dir
+from native import edge
+from native.edge import TlsError
+
+RENEWAL_DAYS = 45
+"""Before `check health` warns, but no earlier than necessary: a client that trusts a copy needs the new certificate."""
+
+
+def maintain(config: NodeConfig, now: float) -> None:
+    """Raises OSError and TlsError if a pair cannot be created. A failed renewal is only logged."""
+    if config.tls and config.tls.make_years:
+        metrics = filter(listeners.encrypted, config.listen_metrics)
+        _maintain(config.tls, (*config.listen_gateway, *config.advertise_client_urls, *metrics), now)
+    if config.peer_tls.make_years:
+        own = next(member for member in config.members if member.id == config.member_id)
+        _maintain(config.peer_tls, (*config.listen_peers, *own.addresses), now)
+
+
+def _maintain(tls: Tls | PeerTls, urls: Sequence[str], now: float) -> None:
+    days = 365 * tls.make_years
+    try:
+        pair = issuing.Pair(Path(tls.certificate).read_bytes(), Path(tls.key).read_bytes())
+        old = reading.certificates(pair.certificate)[0]
+        if not old.has_key(reading.private_key(pair.key)):
+            raise CertificateError(f"it does not belong to {tls.key}")
+    except FileNotFoundError:
+        _create(tls, urls, days)
+        return
+    except CertificateError as error:
+        log.warn(f"TLS: replacing the self-signed certificate {tls.certificate} and its key: {error}")
+        _create(tls, urls, days)
+        return
+    if old.ends - now < RENEWAL_DAYS * issuing.DAY:
+        try:
+            files.write(tls.certificate, issuing.extend_self_signed(pair, now=now, days=days), 0o600)
+        except (OSError, CertificateError) as error:
+            log.warn(f"TLS: cannot renew the self-signed certificate {tls.certificate}: {error}")
+        else:
+            log.info(f"TLS: renewed the self-signed certificate {tls.certificate} for {days} days")
+
+
+def _create(tls: Tls | PeerTls, urls: Sequence[str], days: int) -> None:
+    certificate, key = edge.self_signed(_alternative_names(urls), days)
+    folder = Path(tls.key).parent
+    os.makedirs(folder, mode=0o700, exist_ok=True)
+    Path(tls.certificate).unlink(missing_ok=True)
+    sync_dir(folder)
+    files.write(tls.key, key, 0o600)
+    files.write(tls.certificate, certificate, 0o600)
+
+
+def _alternative_names(urls: Sequence[str]) -> str:
+    names: dict[str, None] = {}
+    for url in urls:
+        if path := listeners.path(url):  # etcd's clients expect the file's name in the certificate
+            if re.fullmatch(r"[A-Za-z0-9._-]+", os.path.basename(path)):
+                names[f"DNS:{os.path.basename(path)}"] = None
+            continue
+        host = url.partition("://")[2].rpartition(":")[0].strip("[]")
+        try:
+            names[f"IP:{ipaddress.ip_address(host)}"] = None
+        except ValueError:
+            names[f"DNS:{host}"] = None
+    return ",".join(names) or "DNS:localhost"
+
+
+def main(argv: Sequence[str]) -> int:
+    die_with_parent()
+    config = NodeConfig.load(argv[0])
+    log.inherit(config.name)
+    try:
+        maintain(config, time.time())
+    except (TlsError, OSError) as error:
+        log.warn(f"TLS: {error}")
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
