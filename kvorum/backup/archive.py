@@ -4,20 +4,25 @@ Listing needs no private key. It is safe beside a running writer, because it rea
 heads, then manifests, then snapshot files and segments. Whatever it has seen refers to objects that already exist.
 Only retention can remove an object meanwhile. It removes a chain's manifest first, so a missing piece is damage only if
 the manifest is still there afterwards.
+
+A catalogue for one target lists only the segments that excerpt.py chooses, so their number does not grow with the age
+of the archive.
 """
 
 from __future__ import annotations
 
+import bisect
 import gzip
 import hashlib
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, suppress
+from itertools import groupby, pairwise
 from typing import IO, Any, NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import conflicts, encryption, layout
+from kvorum.backup import conflicts, encryption, excerpt, layout
 from kvorum.backup.chains import Chain as Chain
 from kvorum.backup.chains import Linker, between
 from kvorum.backup.conflicts import Conflict
@@ -26,6 +31,7 @@ from kvorum.backup.layout import DamagedPiece as DamagedPiece
 from kvorum.backup.layout import Head, History, Position, RecordedHash, Segment, SegmentBody, Snapshot
 from kvorum.backup.layout import Index as Index
 from kvorum.backup.objects import ObjectMissing, Store, StoredObject
+from kvorum.backup.targets import Target
 
 READ_AHEAD_SEGMENTS = 8
 ATTEMPTS = 3
@@ -49,6 +55,8 @@ class Catalogue(NamedTuple):
     conflicts: list[Conflict]
     reach: Mapping[History, int]
     """The highest revision that any object of a history shows, also beyond damage."""
+    is_excerpt: bool = False
+    """Whether it lacks chains, or the later parts of some, and the damage there."""
 
     @property
     def highest_revision(self) -> int:
@@ -56,6 +64,29 @@ class Catalogue(NamedTuple):
 
     def chains_of(self, history: History) -> list[Chain]:
         return [chain for chain in self.chains if chain.snapshot.history == history]
+
+
+class _Linked(NamedTuple):
+    chains: list[Chain]
+    ends: list[Segment]
+    """The last segments of chains."""
+    reach: dict[History, int]
+
+    def reaches(self, segment: Segment) -> None:
+        end = segment.end.position
+        self.reach[segment.history] = max(self.reach.get(segment.history, 0), end.revision + bool(end.sub_revision))
+
+
+def _parsed(
+    objects: Iterable[StoredObject], kept: list[StoredObject] | None = None
+) -> Iterator[tuple[Segment, DamagedPiece | None]]:
+    """The segments among `objects`, each with the damage that its size shows. Their objects are added to `kept`."""
+    for stored in objects:
+        if segment := layout.parse_segment_name(stored.name, stored.modified):
+            if kept is not None:
+                kept.append(stored)
+            intact = stored.size == segment.size
+            yield segment, None if intact else layout.wrong_size(segment.name, stored.size, segment.size)
 
 
 class Archive:
@@ -72,6 +103,8 @@ class Archive:
         self.encrypted: bool | None = None
         """What archive.json says. None if it is missing or damaged, which does not prevent a restore."""
         self._marker_damage: list[DamagedPiece] = []
+        self._superseded: dict[StoredObject, Snapshot] = {}
+        """The manifests of the last index, except for the newest of each history."""
         try:
             self.encrypted = layout.decode_marker(self._read(layout.MARKER))
         except DamagedPiece as damage:
@@ -79,7 +112,10 @@ class Archive:
 
     # ---- listing
 
-    def index(self) -> Index:
+    def index(self, *, reread: bool = True) -> Index:
+        """Without `reread`, a manifest that the last call has read is trusted while its size and time are the same,
+        unless it was the newest of its history."""
+        known = {} if reread else self._superseded
         damage: list[DamagedPiece] = []
         times: dict[str, float] = {}
         reach: dict[History, int] = {}
@@ -97,13 +133,15 @@ class Archive:
             if found:
                 end, times[layout.head_name(history)], heads[history] = max(found)
                 reach[history] = end.revision
-        snapshots = []
+        manifests: dict[Snapshot, StoredObject] = {}
         for stored in self.store.list(layout.SNAPSHOTS):
             if stored.name.endswith(".json") and (named := layout.parse_snapshot_name(stored.name)):
                 history, position = named
                 try:
-                    snapshots.append(layout.decode_manifest(stored.name, history, self._read(stored.name)))
-                    position = snapshots[-1].point.position
+                    snapshot = known.get(stored) or layout.decode_manifest(
+                        stored.name, history, self._read(stored.name)
+                    )
+                    manifests[snapshot], position = stored, snapshot.point.position
                 except _Missing:
                     continue
                 except DamagedPiece as error:
@@ -112,7 +150,7 @@ class Archive:
                 reach[history] = max(reach.get(history, 0), position.revision)
         sizes = {stored.name: stored.size for stored in self.store.list(layout.SNAPSHOTS)}
         complete = []
-        for snapshot in snapshots:
+        for snapshot in manifests:
             size = sizes.get(snapshot.name)
             if size == snapshot.size:
                 complete.append(snapshot)
@@ -121,6 +159,7 @@ class Archive:
             elif snapshot.manifest in sizes:
                 damage.append(DamagedPiece(snapshot.name, "is missing"))
         complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point, snapshot.name))
+        self._superseded = {manifests[one]: one for one, later in pairwise(complete) if one.history == later.history}
         generation = max((history.generation for history in reach), default=0)
         return Index(complete, heads, damage, generation, times, reach)
 
@@ -140,17 +179,22 @@ class Archive:
             return isinstance(damage, _Missing)
         return False
 
-    def catalogue(self) -> Catalogue:
-        """Raises ArchiveError if there is no trace of a backup."""
+    def catalogue(self, target: Target | None = None) -> Catalogue:
+        """All chains, or only those that `target` needs and the newest of each history.
+
+        Raises:
+          ArchiveError: there is no trace of a backup.
+          excerpt.Undecided: a target with a revision or a time needs all chains.
+        """
         for _ in range(ATTEMPTS):
             index = self.index()
             if not index.generation:
                 raise ArchiveError(f"{self.location} has no backup" + ("" if self.encrypted is None else " yet"))
-            linked, reach = self._link_all(index)
-            chains = [chain for chain in linked if not (chain.broken and self.has_expired(chain.snapshot))]
-            if {chain.snapshot.history for chain in chains} == {chain.snapshot.history for chain in linked}:
+            linked = self._link_all(index, target)
+            chains = [chain for chain in linked.chains if not (chain.broken and self.has_expired(chain.snapshot))]
+            if {chain.snapshot.history for chain in chains} == {chain.snapshot.history for chain in linked.chains}:
                 break
-        found = conflicts.find(index, chains)
+        found = conflicts.find(index, linked.ends)
         damage = self._marker_damage + (self.index().damage if index.damage else [])
         # Retention removes a history that an older one has outlived, although it can have the highest generation.
         accounted = {chain.snapshot.history for chain in chains} | {conflict.newer for conflict in found}
@@ -158,52 +202,86 @@ class Archive:
             if history.generation == index.generation:
                 damage.append(DamagedPiece(f"{layout.SNAPSHOTS}{history}-*", "is missing: the history has no snapshot"))
         damage += {chain.broken.name: chain.broken for chain in chains if chain.broken}.values()
-        return Catalogue(chains, damage, index.generation, sorted(index.reach), found, reach)
+        is_excerpt = len(linked.chains) < len(index.snapshots)
+        return Catalogue(chains, damage, index.generation, sorted(index.reach), found, linked.reach, is_excerpt)
 
-    def _link_all(self, index: Index) -> tuple[list[Chain], dict[History, int]]:
-        """All chains, and the highest revision of each history."""
-        reach = dict(index.reach)
-        linkers: dict[History, list[Linker]] = {}
-        for snapshot in index.snapshots:
-            linkers.setdefault(snapshot.history, []).append(Linker(snapshot))
-        for segment, damage in self._listed(layout.CHANGES):
-            end = segment.end.position
-            reach[segment.history] = max(reach.get(segment.history, 0), end.revision + bool(end.sub_revision))
-            for linker in linkers.get(segment.history, ()):
-                linker.offer(segment, damage)
-        for stored in self.store.list(layout.HASHES):
-            if hashed := layout.parse_hash_name(stored.name):
-                reach[hashed[0]] = max(reach.get(hashed[0], 0), hashed[1])
-        chains = [
-            linker.finish(index.heads.get(history), newest=linker is its[-1])
-            for history, its in linkers.items()
-            for linker in its
-        ]
-        return chains, reach
+    def _link_all(self, index: Index, target: Target | None) -> _Linked:
+        linked = _Linked([], [], dict(index.reach))
+        listed = set()
+        for history, group in groupby(index.snapshots, lambda snapshot: snapshot.history):
+            snapshots = list(group)
+            listed.add(layout.segments_prefix(history))
+            # After a clock was set back, the end of any chain can show a conflict with a later history.
+            is_set_back = any(each.point.time > snapshots[-1].point.time for each in snapshots)
+            if target is None or (is_set_back and history != max(index.reach)):
+                self._link_run(snapshots, None, index.heads.get(history), linked, keep=False)
+                continue
+            for run in excerpt.runs(snapshots, index.stored, target):
+                limit = snapshots[run.stop].point.position if run.stop < len(snapshots) else None
+                self._link_run(snapshots[run.start : run.stop], limit, index.heads.get(history), linked, keep=True)
+        for folder in self.store.folders(layout.CHANGES):
+            if folder not in listed:
+                for segment, _ in _parsed(self.store.list(folder)):
+                    linked.reaches(segment)
+        reach = {f"{layout.HASHES}{history}/": revision for history, revision in linked.reach.items()}
+        for folder in self.store.folders(layout.HASHES):
+            for stored in self.store.list(folder, after=f"{folder}{reach.get(folder, 0):019d}"):
+                if hashed := layout.parse_hash_name(stored.name):
+                    linked.reach[hashed[0]] = max(linked.reach.get(hashed[0], 0), hashed[1])
+        return linked
 
-    def link(self, snapshots: Sequence[Snapshot], head: Head | None) -> list[Chain]:
-        """The chains of a history's last snapshots, which are given oldest first."""
-        linkers = [Linker(snapshot) for snapshot in snapshots]
-        for segment, damage in self.listed(snapshots[0].history, snapshots[0].point.position):
+    def _link_run(
+        self, snapshots: list[Snapshot], limit: Position | None, head: Head | None, linked: _Linked, *, keep: bool
+    ) -> None:
+        """Add the chains of consecutive snapshots, up to the first segment that passes `limit`."""
+        linkers, start = [Linker(snapshot) for snapshot in snapshots], snapshots[0].point.position
+        listing: list[StoredObject] = []
+        is_cut = False
+        for segment, damage in _parsed(self._objects(snapshots[0].history, start), listing if keep else None):
+            linked.reaches(segment)
             for linker in linkers:
                 linker.offer(segment, damage)
-        return [linker.finish(head, newest=linker is linkers[-1]) for linker in linkers]
+            if is_cut := limit is not None and segment.end.position > limit:
+                break
+        for linker in linkers:
+            is_before_head = is_cut and head is not None and head.after > linker.end.position
+            chain = linker.finish(None if is_before_head else head, newest=limit is None and linker is linkers[-1])
+            if is_cut and chain.broken:
+                raise excerpt.Undecided(f"a later segment may replace {chain.broken.name}")
+            linked.chains.append(chain._replace(listing=listing) if keep else chain)
+            if chain.last and not (limit and is_cut and chain.end.position > limit):
+                linked.ends.append(chain.last)
+        if (
+            limit is None and not linked.chains[-1].last
+        ):  # an earlier chain can end at the snapshot, and be stored later
+            linked.ends.extend(each for each, _ in _parsed(listing[:1]) if each.end.position == start)
+
+    def link(self, snapshot: Snapshot, head: Head | None) -> Chain:
+        """The chain of a history's newest snapshot, with its listing."""
+        linked = _Linked([], [], {})
+        self._link_run([snapshot], None, head, linked, keep=True)
+        return linked.chains[0]
 
     def listed(self, history: History, start: Position) -> Iterator[tuple[Segment, DamagedPiece | None]]:
         """The segments that end at or after `start`, each with the damage that its size shows."""
-        prefix = layout.segments_prefix(history)
-        return self._listed(prefix, f"{prefix}{start}")
+        return _parsed(self._objects(history, start))
 
-    def _listed(self, prefix: str, after: str = "") -> Iterator[tuple[Segment, DamagedPiece | None]]:
-        for stored in self.store.list(prefix, after=after):
-            if segment := layout.parse_segment_name(stored.name, stored.modified):
-                intact = stored.size == segment.size
-                yield segment, None if intact else layout.wrong_size(segment.name, stored.size, segment.size)
+    def _objects(self, history: History, start: Position) -> Iterator[StoredObject]:
+        prefix = layout.segments_prefix(history)
+        return self.store.list(prefix, after=f"{prefix}{start}")
+
+    def candidates(self, chain: Chain) -> Iterator[tuple[Segment, DamagedPiece | None]]:
+        """Like listed(), from the chain's snapshot on."""
+        history, start = chain.snapshot.history, chain.snapshot.point.position
+        if chain.listing is None:
+            return self.listed(history, start)
+        after = f"{layout.segments_prefix(history)}{start}"
+        return _parsed(chain.listing[bisect.bisect(chain.listing, after, key=lambda stored: stored.name) :])
 
     def segments(self, chain: Chain) -> Iterator[Segment]:
         """The segments of a chain in order. They can overlap."""
         linker = Linker(chain.snapshot)
-        for segment, damage in self.listed(chain.snapshot.history, chain.snapshot.point.position):
+        for segment, damage in self.candidates(chain):
             if linker.end.position >= chain.end.position:
                 return
             if linker.offer(segment, damage):
@@ -298,7 +376,7 @@ class Archive:
         ahead: deque[tuple[Segment, Future[SegmentBody]]] = deque()
         pool = ThreadPoolExecutor(READ_AHEAD_SEGMENTS)
         try:
-            for segment, _ in self.listed(chain.snapshot.history, start):
+            for segment, _ in self.candidates(chain):
                 if segment.end.position > chain.end.position:
                     break
                 if start < segment.end.position:

@@ -14,12 +14,13 @@ chain: a segment that does not fit can only become usable through one that ends 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import layout
 from kvorum.backup.layout import DamagedPiece, Head, Point, Position, Segment, Snapshot
+from kvorum.backup.objects import StoredObject
 
 HEAD_LAG_SECONDS = 90.0
 """A head can be this much older than the end of its chain. A still earlier time shows that a clock was set back."""
@@ -35,6 +36,8 @@ class Chain(NamedTuple):
     segments: int
     change_bytes: int
     last: Segment | None
+    listing: Sequence[StoredObject] | None = None
+    """The objects from which it was linked, if they were kept. Otherwise reading the chain lists them again."""
 
     @property
     def generation(self) -> int:

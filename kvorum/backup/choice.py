@@ -17,6 +17,7 @@ from typing import NamedTuple
 from kvorum.backup import timeline
 from kvorum.backup.archive import Archive, Catalogue, DamagedPiece
 from kvorum.backup.conflicts import AGREEMENT_SECONDS
+from kvorum.backup.excerpt import Undecided
 from kvorum.backup.layout import MARKER, History, Point
 from kvorum.backup.targets import Ambiguous, Broken, ExactPoint, Outside, Target, Uncertain, history_text, show_time
 
@@ -33,7 +34,8 @@ class Choice(NamedTuple):
 
 
 def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[[str], None]) -> Choice:
-    """Raises Outside, Broken, and the errors of the archive's store and of decryption."""
+    """Raises Outside, Broken, and the errors of the archive's store and of decryption. For an excerpt it also raises
+    Undecided, and only a result is final."""
     allowed = [history for history in catalogue.histories if target.allows(history)]
     live = None
     if target.live and target.generation is None:
@@ -85,10 +87,12 @@ def _is_lost(catalogue: Catalogue, history: History) -> bool:
 def _may_have(catalogue: Catalogue, history: History, revision: int) -> bool:
     if revision > catalogue.reach[history]:
         return False
-    return _is_lost(catalogue, history) or any(
-        chain.snapshot.point.revision <= revision and (revision <= chain.end.revision or chain.broken)
-        for chain in catalogue.chains_of(history)
-    )
+    earlier = [chain for chain in catalogue.chains_of(history) if chain.snapshot.point.revision <= revision]
+    if _is_lost(catalogue, history) or any(revision <= chain.end.revision or chain.broken for chain in earlier):
+        return True
+    if earlier and catalogue.is_excerpt:
+        raise Undecided(f"an earlier chain may lead to revision {revision}")
+    return False
 
 
 def _locate(
@@ -100,7 +104,11 @@ def _locate(
     except DamagedPiece as damage:
         return damage
     if not isinstance(found, timeline.Beyond):
+        if found and catalogue.is_excerpt and (found.overruled or moment > time.time() + AGREEMENT_SECONDS):
+            raise Undecided("a clock was wrong")
         return found
+    if catalogue.is_excerpt and found.chain.end != catalogue.chains_of(history)[-1].end:
+        raise Undecided("a later segment may have the time")
     is_replaced = any(
         chain.snapshot.history not in rivals(catalogue, history) and chain.snapshot.point.time <= moment
         for chain in catalogue.chains

@@ -18,8 +18,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from kvorum.backup import layout
-from kvorum.backup.chains import Chain
-from kvorum.backup.layout import History, Index
+from kvorum.backup.layout import History, Index, Segment
 
 STORAGE_RESOLUTION_SECONDS = 1.0
 AGREEMENT_SECONDS = 30.0
@@ -51,9 +50,9 @@ class _Sign(NamedTuple):
         return self.stored > other.stored + STORAGE_RESOLUTION_SECONDS
 
 
-def find(index: Index, chains: Iterable[Chain] = ()) -> list[Conflict]:
-    """The conflicts, oldest first. With `chains`, also those that only segments show, because a head is missing or
-    could not be replaced."""
+def find(index: Index, ends: Iterable[Segment] = ()) -> list[Conflict]:
+    """The conflicts, oldest first. With `ends`, the last segments of chains, also those that only segments show,
+    because a head is missing or could not be replaced."""
     first: dict[History, _Sign] = {}
     last: dict[History, list[_Sign]] = {}
     for snapshot in index.snapshots:
@@ -64,9 +63,8 @@ def find(index: Index, chains: Iterable[Chain] = ()) -> list[Conflict]:
         sign = _Sign(head.end.time, index.stored.get(layout.head_name(history)))
         first.setdefault(history, sign)
         last.setdefault(history, []).append(sign)
-    for chain in chains:
-        if chain.last is not None:
-            last[chain.snapshot.history].append(_Sign(chain.last.end.time, chain.last.stored))
+    for segment in ends:
+        last[segment.history].append(_Sign(segment.end.time, segment.stored))
     return [
         Conflict(older, newer)
         for older, newer in combinations(sorted(first), 2)

@@ -12,6 +12,8 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
+import sys
 import tempfile
 import time
 from collections.abc import Generator, Iterable, Iterator, Sequence
@@ -35,6 +37,9 @@ PARTIAL_PREFIX = ".partial-"
 PARTIAL_IDLE_SECONDS = 60
 """A partial file is kept for this long after its last write, even without a lock: a writer locks it after creating it,
 and locks may not reach other hosts."""
+BATCH_NAMES = 1 << 15
+"""A folder has no order, so a listing reads all its names. It keeps only the first, and reads them again if the caller
+wants more, each time for four times as many."""
 
 _TRANSIENT = {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EMFILE, errno.ENFILE}
 _UNSUPPORTED = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOLCK, errno.EINVAL}
@@ -96,6 +101,16 @@ class DirectoryStore(Store):
             self._check_root()
             yield from self._walk("", prefix, after)
 
+    def folders(self, parent: str) -> Iterator[str]:
+        with self._errors("list"):
+            self._check_root()
+            yield from (parent + entry for entry in self._entries(parent, "") if entry.endswith("/"))
+
+    def confirms(self, objects: Iterable[StoredObject]) -> bool:
+        with self._errors("list"):
+            self._check_root()
+            return all(self._status(stored.name) == stored for stored in objects)
+
     def delete(self, name: str) -> None:
         check_name(name)
         path = self._root / name
@@ -150,22 +165,35 @@ class DirectoryStore(Store):
 
     def _walk(self, folder: str, prefix: str, after: str) -> Iterator[StoredObject]:
         """`folder` is empty or ends with a slash. So do the sort keys of folders, which gives the order of names."""
-        try:
-            with os.scandir(self._root / folder) as entries:
-                names = sorted(folder + each.name + "/" * each.is_dir() for each in entries if is_name(each.name))
-        except FileNotFoundError:
-            self._check_root()
-            return
-        for name in names:
+        start = after.removeprefix(folder).partition("/")[0] if after.startswith(folder) else ""
+        for entry in self._entries(folder, start):
+            name = folder + entry
             if name.endswith("/"):
                 if (name.startswith(prefix) or prefix.startswith(name)) and (name > after or after.startswith(name)):
                     yield from self._walk(name, prefix, after)
-            elif name.startswith(prefix) and name > after:
-                try:
-                    status = (self._root / name).stat()
-                except FileNotFoundError:
-                    continue
-                yield StoredObject(name, status.st_size, status.st_mtime)
+            elif name.startswith(prefix) and name > after and (stored := self._status(name)):
+                yield stored
+
+    def _status(self, name: str) -> StoredObject | None:
+        try:
+            status = os.stat(f"{self._root}/{name}")
+        except FileNotFoundError:
+            return None
+        return StoredObject(name, status.st_size, status.st_mtime)
+
+    def _entries(self, folder: str, start: str) -> Iterator[str]:
+        """The sort keys of a folder's entries from `start` on, in order."""
+        count = BATCH_NAMES
+        while True:
+            try:
+                batch = _first_entries(self._root / folder, start, count)
+            except (FileNotFoundError, NotADirectoryError):
+                self._check_root()
+                return
+            yield from (entry for entry in batch if is_name(entry.removesuffix("/")))
+            if len(batch) < count:
+                return
+            start, count = batch[-1] + "\0", 4 * count
 
     def _check_root(self) -> None:
         """A missing root, such as that of an unmounted disk, must not pass for an empty archive."""
@@ -183,6 +211,22 @@ class DirectoryStore(Store):
         except OSError as error:
             kind = StoreUnavailable if error.errno in _TRANSIENT else StoreError
             raise kind(f"cannot {action} {self._describe(name)}: {error.strerror or error}") from error
+
+
+def _first_entries(folder: Path, start: str, count: int) -> list[str]:
+    """The first `count` sort keys from `start` on. Most entries of a large folder cost only a comparison."""
+    found: list[str] = []
+    end = chr(sys.maxunicode)
+    lowest = re.split(r"[^0-9A-Za-z]", start)[0]  # the key "a/" follows "a.b", although the name "a" does not
+    with os.scandir(folder) as entries:
+        for entry in entries:
+            if lowest <= entry.name < end and (key := entry.name + "/" * entry.is_dir()) >= start:
+                found.append(key)
+                if len(found) > count + count // 4:
+                    found.sort()
+                    del found[count:]
+                    end = found[-1]
+    return sorted(found)[:count]
 
 
 @contextmanager

@@ -70,6 +70,22 @@ class Store(ABC):
     def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
         """The objects whose names start with `prefix` and are greater than `after`, ordered by name."""
 
+    def folders(self, parent: str) -> Iterator[str]:
+        """The folders in `parent`, in order, without listing their content. All these names end with a slash."""
+        after = ""
+        while (name := self._first(parent, after)) is not None:
+            folder, slash, _ = name.removeprefix(parent).partition("/")
+            after = f"{parent}{folder}/~" if slash else name  # a name has no greater character
+            if slash:
+                yield f"{parent}{folder}/"
+
+    def confirms(self, objects: Iterable[StoredObject]) -> bool:
+        """Whether these objects are unchanged. False also if a listing is the cheaper way to find out."""
+        return False
+
+    def _first(self, prefix: str, after: str) -> str | None:
+        return next((stored.name for stored in self.list(prefix, after=after)), None)
+
     @abstractmethod
     def delete(self, name: str) -> None:
         """Remove an object, if it exists."""

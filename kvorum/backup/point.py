@@ -8,10 +8,14 @@ reference to a clock or to the end of the archive, so it means the same while an
 
 No other point is ever read in place of the target. If a chain's snapshot is damaged, an older chain of the same history
 is tried. Otherwise the error names the damaged piece and the last good point.
+
+The first attempt lists only the segments near the target (excerpt.py). If it fails, all are listed: another chain may
+do, and an error names all available ranges.
 """
 
 from __future__ import annotations
 
+import functools
 import tempfile
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
@@ -185,6 +189,9 @@ def read(archive: Archive, target: Target, consume: Callable[[Reading], T], warn
 
     Raises Outside, Broken, and the errors of the archive's store and of decryption.
     """
+    warn = functools.cache(warn)  # attempts repeat their warnings
+    with suppress(Unavailable):
+        return _read(archive, archive.catalogue(target), target, consume, warn)
     for _ in range(ATTEMPTS - 1):
         catalogue = archive.catalogue()
         try:

@@ -276,21 +276,14 @@ class Retention:
     ) -> None:
         """Lists each history only up to the first segment that stays. The empty segments with which the runs of `own`
         began stay too: they show when it began, and that its gaps are no damage."""
-        after: str | None = ""
 
-        def obsolete(start: str) -> Iterator[str]:
-            nonlocal after
-            for stored in self._store.list(layout.CHANGES, after=start):
+        def obsolete(folder: str) -> Iterator[str]:
+            for stored in self._store.list(folder):
                 if segment := layout.parse_segment_name(stored.name):
-                    following = layout.segments_prefix(segment.history) + "z"
-                    if after not in (None, following):
-                        return
-                    after = following
                     if not is_obsolete(stored, segment.history, segment.end.position):
                         return
                     if not (segment.first and segment.history == own):
                         yield stored.name
 
-        while after is not None:
-            start, after = after, None
-            remover.remove_all(obsolete(start))
+        for folder in self._store.folders(layout.CHANGES):
+            remover.remove_all(obsolete(folder))

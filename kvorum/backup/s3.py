@@ -108,12 +108,18 @@ class S3Store(Store):
                 raise chunk
 
     def list(self, prefix: str = "", *, after: str = "") -> Iterator[StoredObject]:
+        return self._list(prefix, after, PAGE_OBJECTS)
+
+    def _first(self, prefix: str, after: str) -> str | None:
+        return next((stored.name for stored in self._list(prefix, after, 1)), None)
+
+    def _list(self, prefix: str, after: str, page_objects: int) -> Iterator[StoredObject]:
         # SeaweedFS omits objects unless the prefix is a whole folder, and the start lies within it and is no folder.
         # So the request asks for a little more, and the result is filtered.
         folder = prefix[: prefix.rfind("/") + 1]
         position = {"StartAfter": self._prefix + _just_before(after)} if after and after.startswith(folder) else {}
         while True:
-            page = self._list_page(folder, PAGE_OBJECTS, **position)
+            page = self._list_page(folder, page_objects, **position)
             for entry in page.get("Contents", []):
                 name = entry["Key"].removeprefix(self._prefix)
                 if entry["Key"].startswith(self._prefix + prefix) and is_name(name) and name > after:
@@ -123,7 +129,7 @@ class S3Store(Store):
             token = page.get("NextContinuationToken")
             if not token or token == position.get("ContinuationToken"):
                 raise StoreError(f"cannot list {self.location}: the server does not support ListObjectsV2's paging")
-            position = {"ContinuationToken": token}
+            position, page_objects = {"ContinuationToken": token}, PAGE_OBJECTS
 
     def delete(self, name: str) -> None:
         check_name(name)

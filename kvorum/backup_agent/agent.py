@@ -37,7 +37,7 @@ from typing import NamedTuple, Protocol
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import conflicts, layout
-from kvorum.backup.archive import Archive, Index
+from kvorum.backup.archive import Archive, Chain, Index
 from kvorum.backup.layout import ArchiveError, DamagedPiece, Head, History, Point, Position, RecordedHash, Snapshot
 from kvorum.backup.objects import StoreError, StoreUnavailable
 from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS, Writer
@@ -114,6 +114,8 @@ class _Run:
     """The times of the history's snapshots, or of the ends of this run's uploads, by name. Any of them can be wrong."""
     snapshot_seen_at: float = 0.0
     """When the last snapshot appeared."""
+    chain: Chain | None = None
+    """The newest chain when it was last listed."""
     has_hole: bool = False
     buffer: bytearray = field(default_factory=bytearray)
     buffered_at: float = 0.0
@@ -250,14 +252,13 @@ class Agent:
         index = self._archive.index()
         self._check_encryption(index)
         now = self._source.changes(None)
-        history = self._history(index, now)
+        history, chain = self._history(index, now)
         snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
-        if not snapshots:
+        if chain is None:
             self._metrics.restorable(0, 0)
             reason = "the cluster has a new history" if index.snapshots else "the archive has none"
             return self._begin_anew(history, now, reason)
-        snapshot = snapshots[-1]
-        (chain,) = self._archive.link([snapshot], index.heads.get(history))
+        snapshot = chain.snapshot
         self._metrics.restorable(chain.end.revision, chain.end.time)
         try:
             serialized = self._archive.body(chain.last).resume if chain.last else snapshot.resume
@@ -270,7 +271,7 @@ class Agent:
         self._mark()
         log.info("continuing after revision %d", chain.end.revision)
         run = _Run(history, _Stored(Position.of(resume), resume), resume, snapshot)
-        run.change_bytes = chain.change_bytes
+        run.chain, run.change_bytes = chain, chain.change_bytes
         self._note_snapshots(run, snapshots)
         if snapshot.recipients != self._writer.fingerprint:
             run.snapshot_wanted = "the recipients have changed"
@@ -282,25 +283,27 @@ class Agent:
         self._writer.segment(history, start.position, start, b"", now.position.SerializeToString(), first=True)
         return _Run(history, _Stored(start.position, now.position), now.position, None, snapshot_wanted=reason)
 
-    def _history(self, index: Index, now: pb.ChangesResponse) -> History:
-        """The history that the cluster's changes belong to. All agents find the same."""
+    def _history(self, index: Index, now: pb.ChangesResponse) -> tuple[History, Chain | None]:
+        """The history that the cluster's changes belong to, and its newest chain. All agents find the same."""
         id = int.from_bytes(now.position.history, "big")
         known = {snapshot.history for snapshot in index.snapshots} | index.heads.keys()
         own = [each for each in [*known, self.history] if each is not None and each.id == id]
         if not own and index.snapshots and not self._adopt:
             self._check_related(index, known, now)
         history = max(own, default=History(index.generation + 1, id))
-        while self._has_diverged(index, history):
+        while True:
+            snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
+            chain = self._archive.link(snapshots[-1], index.heads.get(history)) if snapshots else None
+            if not self._has_diverged(history, chain):
+                return history, chain
             history = History(max(history.generation, index.generation) + 1, id)
-        return history
 
-    def _has_diverged(self, index: Index, history: History) -> bool:
+    def _has_diverged(self, history: History, chain: Chain | None) -> bool:
         """Whether the cluster may lack something of this history. It can have the same ID nevertheless, after a return
         to old copies of its data directories."""
-        snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == history]
-        start = snapshots[-1].point.position if snapshots else Position(0)
-        positions = [pb.ChangePosition.FromString(snapshot.witness) for snapshot in snapshots[-1:]]
-        for segment, _ in deque(self._archive.listed(history, start), maxlen=1):
+        positions = [pb.ChangePosition.FromString(chain.snapshot.witness)] if chain else []
+        listed = self._archive.candidates(chain) if chain else self._archive.listed(history, Position(0))
+        for segment, _ in deque(listed, maxlen=1):
             try:
                 positions.append(pb.ChangePosition.FromString(self._archive.body(segment).resume))
             except DamagedPiece as damage:
@@ -437,10 +440,10 @@ class Agent:
     def _check_chain(self, run: _Run) -> Index:
         """Compare the newest chain of the run's history with what the run has stored."""
         before, stored, change_bytes = run.snapshot, run.stored.position, run.change_bytes
-        index = self._archive.index()
+        index = self._archive.index(reread=False)
         self._check_encryption(index)
         snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
-        chain = self._archive.link(snapshots[-1:], Head(stored, Point(stored, 0.0)))[0] if snapshots else None
+        chain = self._current_chain(run, snapshots[-1], stored) if snapshots else None
         with self._lock:
             if run.snapshot is not before or run is not self._run or run.has_hole:  # the listing is out of date
                 return index
@@ -460,6 +463,15 @@ class Agent:
                 run.snapshot, run.bytes_at_snapshot = chain.snapshot, change_bytes - chain.change_bytes
                 self._note_snapshots(run, snapshots)
         return index
+
+    def _current_chain(self, run: _Run, snapshot: Snapshot, stored: Position) -> Chain:
+        """While nothing is written, a directory can confirm the last listing without reading all names."""
+        chain = run.chain
+        is_complete = chain is not None and chain.snapshot == snapshot and chain.end.position >= stored
+        if is_complete and chain and chain.listing is not None and self._archive.store.confirms(chain.listing):
+            return chain
+        run.chain = chain = self._archive.link(snapshot, Head(stored, Point(stored, 0.0)))
+        return chain
 
     def _report_conflicts(self, index: Index) -> None:
         numbers = sorted(history.generation for history in conflicts.histories(index))

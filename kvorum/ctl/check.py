@@ -12,6 +12,7 @@ from kvorum.backup import choice
 from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.objects import StoreError
 from kvorum.backup.store import open_store
+from kvorum.backup.targets import Target
 from kvorum.ctl import go_format, load
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
@@ -74,7 +75,7 @@ def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
     began = time.time()  # listing a large archive takes a while
     try:
         with open_store(location, wait=False) as store:
-            catalogue = Archive(store).catalogue()
+            catalogue = Archive(store).catalogue(Target())
     except (ArchiveError, StoreError) as error:
         yield Problem("", f"The backup cannot be read: {error}.", doubt)
         return

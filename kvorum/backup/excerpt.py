@@ -1,0 +1,63 @@
+"""Chooses the snapshots of a history whose segments must be listed for one target. Pure.
+
+    S1 ──── S2 ──── S3 ──── S4 ──── S5 ──── S6 ────▶
+                    ├─ R ───┤               ├──────▶     a revision
+            ├───────── T ───────────┤       ├──────▶     a time
+
+What follows the newest snapshot is always listed: it shows the history's highest revision, and its conflicts.
+
+A clock that was set back shows a time twice. So a time also needs the intervals between snapshots that are within one
+usual interval of it, and further ones that have lasted longer by the storage's clock than by the cluster's. It needs
+all if the snapshots' times go back. A wrong time in any other interval is contradicted by the snapshots on both sides.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+
+from kvorum._time_marks import ERROR_FACTOR
+from kvorum.backup.layout import Position, Snapshot
+from kvorum.backup.targets import Target, Unavailable
+
+
+class Undecided(Unavailable):
+    """The result depends on segments that were not listed."""
+
+
+def runs(snapshots: Sequence[Snapshot], stored: Mapping[str, float], target: Target) -> list[range]:
+    """Ranges of indexes into the snapshots of one history, oldest first. Each is listed from its first snapshot to the
+    one after its last. `stored` is that of the Index."""
+    count = len(snapshots)
+    wanted = range(0)
+    if target.allows(snapshots[0].history):
+        if target.revision is not None:
+            wanted = _for_revision(snapshots, target.revision, target.log_index)
+        elif target.time is not None:
+            wanted = _for_time(snapshots, stored, target.time)
+    if wanted and wanted.stop >= count - 1:
+        return [range(wanted.start, count)]
+    return [run for run in (wanted, range(count - 1, count)) if run]
+
+
+def _for_revision(snapshots: Sequence[Snapshot], revision: int, log_index: int | None) -> range:
+    stop = sum(each.point.revision <= revision for each in snapshots)
+    if log_index is None:
+        return range(max(stop - 1, 0), stop)
+    earlier = sum(each.point.position <= Position(revision, 0, log_index) for each in snapshots)
+    return range(max(earlier - 1, 0), stop)
+
+
+def _for_time(snapshots: Sequence[Snapshot], stored: Mapping[str, float], time: float) -> range:
+    intervals = list(pairwise(snapshots))
+    lengths = [end.point.time - start.point.time for start, end in intervals]
+    if min(lengths, default=0) < 0:
+        return range(len(snapshots))
+    usual, near = statistics.median_high(lengths or [0.0]), []
+    for number, (start, end) in enumerate(intervals):
+        lost = max(stored[end.manifest] - stored[start.manifest] - lengths[number], 0)
+        margin = usual + ERROR_FACTOR * lost
+        if start.point.time - margin <= time <= end.point.time + margin:
+            near.append(number)
+    return range(near[0], near[-1] + 1) if near else range(0)
