@@ -19,14 +19,14 @@ G = TypeVar("G")
 
 class _Guard(Generic[G]):
     def __init__(self, start: Callable[[], G], restarts: bool) -> None:
-        self._start, self._restarts = start, restarts
+        self._start = start if restarts else None  # its arguments may hold a stream, which must end with the generator
         self._generator = start()
         self._failure: BaseException | None = None
 
     def _usable(self) -> G:
         if self._failure is None:
             return self._generator
-        if self._restarts:
+        if self._start is not None:
             self._generator, self._failure = self._start(), None
             return self._generator
         if isinstance(self._failure, KvorumError):

@@ -18,7 +18,6 @@ from collections.abc import Iterator
 
 import kvorum
 from kvorum import errors
-from kvorum.core.watch import Watch
 from tests.conftest import slowness
 from tests.system.harness.cluster import PROCESSES, Cluster, eventually
 from tests.system.harness.promises import allowed
@@ -102,7 +101,7 @@ def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading
     key = f"honest/{run}/{node}"
     try:
         with kvorum.client([cluster.endpoint(node)], discover=False, timeout=15.0 * slowness()) as client:
-            events = client._read(Watch(key))
+            events = client._start_watch(key, {}, client.timeout)
             for number in itertools.count():
                 if over.wait(STEP_SECONDS):
                     return
