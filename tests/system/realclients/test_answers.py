@@ -167,7 +167,6 @@ ANSWERS: dict[str, list[Ask]] = {
     "lock": [
         grant(2001),
         lock(b"m", 2001),
-        lock(b"m", 2001),
         _generic(LOCK, "Unlock", pb.UnlockRequest(key=b"m/7d1")),
         _generic(LOCK, "Unlock", pb.UnlockRequest(key=b"m/7d1")),
         revoke(2001),
@@ -178,7 +177,6 @@ ANSWERS: dict[str, list[Ask]] = {
         _generic(ELECTION, "Leader", pb.LeaderRequest(name=b"e")),
         _generic(ELECTION, "Proclaim", pb.ProclaimRequest(leader=NOBODY, value=b"new")),
         _generic(ELECTION, "Resign", pb.ResignRequest(leader=NOBODY)),
-        campaign(b"e", 3001, b"other"),
         revoke(3001),
     ],
     "auth": [
@@ -390,6 +388,28 @@ def test_kvorum_answers_as_etcd_does(sides: tuple[Side, Side], row: str) -> None
     for number, ask in enumerate(ANSWERS[row]):
         mine, real = ours.ask(ask), theirs.ask(ask)
         assert mine == real, (row, number, ask.name)
+
+
+def test_a_repeated_lock_call_differs_from_etcds_only_by_one_write(sides: tuple[Side, Side]) -> None:
+    """See docs/from-etcd.md."""
+    ours, theirs = sides
+    for ask in (grant(2002), lock(b"again", 2002)):
+        assert ours.ask(ask) == theirs.ask(ask)
+    theirs.ask(kv(pb.PutRequest(key=b"again/7d2", lease=2002)))
+    for ask in (lock(b"again", 2002), kv(pb.RangeRequest(key=b"again/7d2")), revoke(2002)):
+        assert ours.ask(ask) == theirs.ask(ask)
+
+
+def test_a_campaign_with_another_value_has_the_header_of_that_write(sides: tuple[Side, Side]) -> None:
+    """etcd's response has the revision before it."""
+    ours, theirs = sides
+    for ask in (grant(3002), campaign(b"again", 3002)):
+        assert ours.ask(ask) == theirs.ask(ask)
+    mine, real = (side.ask(campaign(b"again", 3002, b"other")) for side in sides)
+    real["header"]["revision"] += 1
+    assert mine == real
+    for ask in (kv(pb.RangeRequest(key=b"again/bba")), revoke(3002)):
+        assert ours.ask(ask) == theirs.ask(ask)
 
 
 WRONG_IN_3_5_1 = {
