@@ -50,6 +50,7 @@ class RaftReporter:
         self._retention, self._stats = retention, wal.stats()
         self.full = False
         """Whether the WAL has no space for proposals."""
+        self._counted_term = core.term  # a term has one leader, and a restart must not count it again
 
     def tick(self, now: int) -> None:
         """`now` counts ticks."""
@@ -64,7 +65,8 @@ class RaftReporter:
         core = self._core
         self._cluster_log.leader(core.leader, core.term, self._peers.urls)
         self._metrics.has_leader.set(core.leader != 0)
-        if core.leader:
+        if core.leader and core.term > self._counted_term:
+            self._counted_term = core.term
             self._metrics.leader_changes.add()
 
     def _report_state(self) -> None:
