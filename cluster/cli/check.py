@@ -167,7 +167,7 @@ class _Check:
         trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
         path = reading.path(chain, trusted)
         is_for_peers = isinstance(tls, PeerTls)
-        for one in () if isinstance(tls, PeerTls) and tls.unchecked else path:
+        for one in () if tls.make_years or (isinstance(tls, PeerTls) and tls.unchecked) else path:  # a start renews
             what = f"{tls.certificate if one in chain else tls.ca}: the certificate {one.subject!r}"
             if one.ends < now:
                 self.errors.append(f"{what} expired on {time.strftime('%F %T UTC', time.gmtime(one.ends))}")

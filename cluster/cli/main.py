@@ -34,7 +34,7 @@ from cluster.config.sources import gather
 from cluster.config.values import boolean
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_setting
 
 
 class _Parser(argparse.ArgumentParser):
@@ -351,6 +351,7 @@ def _node(arguments: dict[str, object]) -> int:
     try:
         from cluster import supervisor
         from cluster.config.discovery import find_members
+        from cluster.config.initial_cluster import Unresolved
         from cluster.runtime.process_manager import reset_signals
         from cluster.startup import configuration
     except ValueError as error:  # KVORUM_FAILPOINT is invalid
@@ -360,7 +361,14 @@ def _node(arguments: dict[str, object]) -> int:
     if os.environ.get("KVORUM_PARENT"):
         die_with_parent(signal.SIGTERM)  # `kvorum local` was killed before it could stop this node
     notes: list[str] = []
-    config = configuration.configuration(find_members(_gathered(arguments, notes.append)))
+    values = _gathered(arguments, notes.append)
+    try:
+        config = configuration.configuration(find_members(values))
+    except ConfigError as error:
+        if arguments["check"]:
+            raise
+        print(f"kvorum: {error}", file=sys.stderr)
+        return Exit.UNAVAILABLE if isinstance(error, Unresolved) else exit_for_setting(error)
     if arguments["check"]:
         from cluster.cli import check
 

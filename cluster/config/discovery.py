@@ -15,6 +15,7 @@ import socket
 from collections.abc import Callable, Mapping
 
 from cluster.config.etcd_settings import NO_DISCOVERY
+from cluster.config.initial_cluster import Unresolved
 from cluster.config.settings import BY_NAME, ConfigError
 
 Lookup = Callable[[str], list[tuple[str, int]]]
@@ -40,7 +41,7 @@ def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dic
     services = {scheme: f"_{name}{suffix and '-'}{suffix}._tcp.{domain}" for scheme, name in _SERVICES.items()}
     found = {record: scheme for scheme, service in services.items() for record in lookup(service)}
     if not found:
-        raise ConfigError(f"--discovery-srv {domain}: DNS has no SRV records {' or '.join(services.values())}")
+        raise Unresolved(f"--discovery-srv {domain}: DNS has no SRV records {' or '.join(services.values())}")
     return {**values, **_cluster(found, values, domain)}
 
 
@@ -61,7 +62,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
         own = [record for record in found if here & _addresses(record[0], str(record[1]))]
     if len(own) != 1:
         records = ", ".join(f"{host}:{port}" for host, port in found)
-        raise ConfigError(
+        raise (ConfigError if own else Unresolved)(
             f"--discovery-srv {domain}: {len(own)} of the records ({records}) are for this member, {peer}"
         )
     name = values.get("name") or BY_NAME["name"].default
@@ -86,5 +87,5 @@ def _srv(name: str) -> list[tuple[str, int]]:
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
         return []
     except dns.exception.DNSException as error:
-        raise ConfigError(f"--discovery-srv: the DNS query for {name} failed: {error}") from error
+        raise Unresolved(f"--discovery-srv: the DNS query for {name} failed: {error}") from error
     return sorted((str(record.target).rstrip("."), int(record.port)) for record in response)

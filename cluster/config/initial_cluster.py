@@ -30,7 +30,7 @@ PEER_URLS_MAX = 8
 
 
 class Unresolved(ConfigError):
-    """A host name that must be compared does not resolve. It may resolve soon, as the name of a new pod does."""
+    """DNS lacks a name or a record that a first start needs. It may appear soon, as the name of a new pod does."""
 
 
 class Member(NamedTuple):

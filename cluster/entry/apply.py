@@ -36,7 +36,7 @@ from cluster.config.node import NodeConfig
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.transport import ApplyLink
 from cluster.runtime import log
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import KEPT_SECONDS, Heap
 from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
@@ -181,12 +181,12 @@ def _serve(
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:
-        return process.fatal(Exit.USAGE, str(error))
+        return process.fatal(exit_for_setting(error), str(error))
     jwt_options = tokens.parse(config.auth_token)
     try:
         jwt = None if jwt_options is None else JwtTokens(jwt_options)
     except (OSError, ValueError) as unusable:
-        return process.fatal(Exit.USAGE, f"--auth-token: {unusable}")
+        return process.fatal(exit_for_setting(unusable), f"--auth-token: {unusable}")
     audit_file, audit = _audit_log(config, metrics)
     exporter = Exporter(config.store_dir, link.wake_on)
     measurements, member_list = Measurements(config, keyspace), MemberListFile(config.run_dir)

@@ -20,7 +20,7 @@ from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, c
 from cluster.replica.peer_logs import PeerLogs
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime import log as logger
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.startup.data_dir import UnusableDataDir
@@ -153,7 +153,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         link = RaftLink(node, metrics, wal.fileno())
     except OSError as error:
-        return process.fatal(Exit.USAGE, str(error))
+        return process.fatal(exit_for_setting(error), str(error))
     opened = time.monotonic()
     try:
         attach = _first_attach(process, link)

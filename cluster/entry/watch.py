@@ -13,7 +13,7 @@ from cluster.ipc.message_types import AuditLines
 from cluster.ipc.transport import WatchLink
 from cluster.runtime import log
 from cluster.runtime.cpu_wait import CpuWait
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import exit_for_setting
 from cluster.runtime.metrics import WatchMetrics, metrics_directory
 from cluster.runtime.process import Process
 from cluster.watch.pacing import Pacer
@@ -30,7 +30,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         link = WatchLink(zmq.Context(), config, metrics)
     except OSError as error:
-        return process.fatal(Exit.USAGE, str(error))
+        return process.fatal(exit_for_setting(error), str(error))
     audit = None
     if config.audit_log:
         from cluster.audit import Audit  # imported late: it costs 3 MB, and most nodes have no audit log

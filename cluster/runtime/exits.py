@@ -3,15 +3,17 @@
     0                             the process stopped on request
     USAGE, DAMAGED, REMOVED,      a restart cannot help and may do harm: the whole node stops with the same code; the
     DISK_FAILED                   last line on stderr is the reason
-    NO_RESPONSE, NO_SPACE, any      the supervisor restarts the process after a pause, which grows while the process
-    other code, any signal        keeps failing; systemd restarts the node
+    NO_RESPONSE, UNAVAILABLE,     the supervisor restarts the process after a pause, which grows while the process
+    NO_SPACE, any other code,     keeps failing; systemd restarts the node
+    any signal
 
-The numbers are those of BSD's sysexits.h (EX_USAGE, EX_DATAERR, EX_NOHOST, EX_UNAVAILABLE, EX_IOERR, EX_TEMPFAIL),
-which people and tools recognise.
+The numbers are those of BSD's sysexits.h (EX_USAGE, EX_DATAERR, EX_NOHOST, EX_UNAVAILABLE, EX_OSERR, EX_IOERR,
+EX_TEMPFAIL), which people and tools recognise.
 """
 
 from __future__ import annotations
 
+import errno
 import signal
 from enum import IntEnum
 
@@ -27,6 +29,8 @@ class Exit(IntEnum):
     """This node is trying to join a cluster, but no member responds. A later attempt may succeed."""
     REMOVED = 69
     """This member was removed from its cluster. Its data is no longer usable."""
+    UNAVAILABLE = 71
+    """The machine lacks something that may still come: an address, a name, a free port or lock, a file or a mount."""
     DISK_FAILED = 74
     """A write or fsync failed. The state of the page cache is then unknown, so the operation is not retried."""
     NO_SPACE = 75
@@ -42,9 +46,35 @@ _MEANING = {
     Exit.DAMAGED: " (damaged or foreign data)",
     Exit.NO_RESPONSE: " (no response from the cluster)",
     Exit.REMOVED: " (removed from the cluster)",
+    Exit.UNAVAILABLE: " (an address, port or file is not available)",
     Exit.DISK_FAILED: " (the disk failed)",
     Exit.NO_SPACE: " (no space on the disk)",
 }
+
+_LASTING = frozenset(
+    {
+        errno.EACCES,
+        errno.EPERM,
+        errno.EINVAL,
+        errno.EISDIR,
+        errno.ENOTDIR,
+        errno.EEXIST,
+        errno.ENAMETOOLONG,
+        errno.ELOOP,
+    }
+)
+"""Errors of the operating system that only a person can correct."""
+
+
+def exit_for_setting(error: BaseException) -> Exit:
+    """The exit code if what a setting names cannot be used. It depends on the first error of the operating system
+    among `error` and its causes. Without one, the setting or the content of its file is invalid."""
+    cause: BaseException | None = error
+    while cause is not None and not (isinstance(cause, OSError) and cause.errno):
+        cause = cause.__cause__
+    if cause is None or cause.errno in _LASTING:
+        return Exit.USAGE
+    return Exit.UNAVAILABLE
 
 
 def describe(returncode: int) -> str:

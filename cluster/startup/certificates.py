@@ -10,6 +10,7 @@ The certificates of --auto-tls and --peer-auto-tls are first created or renewed 
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 import time
@@ -20,7 +21,7 @@ from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.startup.tls_watch import TlsWatch
 from native._edge import ffi, lib
 from native.edge import Edge, TlsError
@@ -81,7 +82,8 @@ def main(argv: Sequence[str]) -> int:
             load(front, peers._replace(certificate=peers.client_certificate, key=peers.client_key))
     except (TlsError, OSError) as error:
         log.final_error(f"TLS: {error}")
-        return Exit.USAGE
+        # The edge's errors have only a text. A missing file may still be mounted or issued.
+        return Exit.UNAVAILABLE if os.strerror(errno.ENOENT) in str(error) else exit_for_setting(error)
     finally:
         front.close()
     return 0

@@ -45,7 +45,7 @@ from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.runtime import log
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.startup import etcd_data, ownership
 from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
@@ -57,6 +57,8 @@ FORMAT = 1
 
 MEMBER_RESTORING = "member.json.restoring"
 
+ADMITTED = "log.json"
+"""See cluster/startup/own_log.py."""
 _HARMLESS = {"LOCK", "lost+found", "member.json.new", "epoch.new", f"{MEMBER_RESTORING}.new"}
 
 
@@ -88,9 +90,12 @@ class DataDir:
             _create(config.data_dir)
             data = cls(config, lock(os.path.join(config.data_dir, "LOCK")))
         except BlockingIOError:
-            raise UnusableDataDir(Exit.USAGE, f"{config.data_dir} is in use by another process") from None
+            raise UnusableDataDir(Exit.UNAVAILABLE, f"{config.data_dir} is in use by another process") from None
         except OSError as error:
-            raise UnusableDataDir(Exit.USAGE, f"cannot use {config.data_dir}: {error.strerror}") from error
+            # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
+            is_late = isinstance(error, PermissionError) and is_vacant(config.data_dir)
+            code = Exit.UNAVAILABLE if is_late else exit_for_setting(error)
+            raise UnusableDataDir(code, f"cannot use {config.data_dir}: {error.strerror}") from error
         try:
             data._claim()
             _make_private(config.data_dir)
@@ -150,7 +155,9 @@ class DataDir:
             try:
                 self._check_empty(self.config)
             except OSError as error:
-                raise UnusableDataDir(Exit.USAGE, f"cannot use {error.filename}: {error.strerror}") from error
+                raise UnusableDataDir(
+                    exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}"
+                ) from error
             return None, False
         if found["format"] != FORMAT:
             raise UnusableDataDir(
@@ -158,6 +165,7 @@ class DataDir:
             )
         _check_no_second_restore(self.config)
         self._adopt(found)
+        self._check_wal_is_mounted()
         if "members" not in found and not migrating:
             self._check_first_wal()
         return found, bool(migrating)
@@ -219,6 +227,19 @@ class DataDir:
             "the --initial-cluster and the --initial-cluster-token that it ran with for one start, also with "
             "--force-new-cluster" + (f". {config.initial_cluster_error}" if config.initial_cluster_error else ""),
         )
+
+    def _check_wal_is_mounted(self) -> None:
+        """A WAL directory of its own that has vanished since the member last ran may be on a late file system. Nothing
+        may be created there: a new WAL would look like a lost one."""
+        wal_dir = self.config.wal_dir
+        is_separate = not Path(wal_dir).is_relative_to(self.path)
+        if is_separate and is_vacant(wal_dir) and os.path.exists(os.path.join(self.path, ADMITTED)):
+            raise UnusableDataDir(
+                Exit.UNAVAILABLE,
+                f"member {self.config.member_id:x} has already been bootstrapped, but {wal_dir} is missing or empty. "
+                "Mount its file system, or give the --wal-dir that the member had last. If the WAL is lost, remove the "
+                "member with `kvorumctl member remove` and add a new one",
+            )
 
     def _check_first_wal(self) -> None:
         """Release 03e358d has neither log.json nor peers.json. If its store was never flushed, nothing else would
@@ -287,7 +308,7 @@ def due_import(config: NodeConfig) -> tuple[Path, NodeConfig] | None:
             DataDir(config, -1)._check_empty(config, imports=True)
         owner = etcd_data.owner(found, config)
     except OSError as error:
-        raise UnusableDataDir(Exit.USAGE, f"cannot use {error.filename}: {error.strerror}") from error
+        raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
     except ConfigError as error:
         raise UnusableDataDir(Exit.USAGE, f"cannot import the cluster that etcdutl restored: {error}") from error
     if reason := ownership.mismatch_reason(owner, config):
@@ -315,6 +336,14 @@ def entries(directory: Path) -> set[str]:
     """The names in `directory`, without lost+found, LOCK and temporary files; empty if it is missing. Raises
     OSError."""
     return set(os.listdir(directory)) - _HARMLESS if directory.is_dir() else set()
+
+
+def is_vacant(path: str) -> bool:
+    """Whether `path` is missing or an empty directory, as it is before its file system is mounted."""
+    try:
+        return not os.listdir(path)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
 
 
 def content(config: NodeConfig) -> set[str]:

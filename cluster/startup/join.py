@@ -41,7 +41,7 @@ class CannotJoin(Exception):
 
 
 class NoResponse(Exception):
-    """No member of the cluster responds. A later attempt may succeed."""
+    """No member of the cluster responds, or the name of one does not resolve. A later attempt may succeed."""
 
 
 class _JoinResponse(NamedTuple):
@@ -56,13 +56,13 @@ def join(config: NodeConfig) -> NodeConfig:
     others = _peer_addresses(config)
     if not others:
         raise CannotJoin("--initial-cluster-state existing: --initial-cluster must name the cluster's members, too")
-    difference: CannotJoin | None = None
+    difference: CannotJoin | NoResponse | None = None
     deadline = time.monotonic() + TIMEOUT_SECONDS
     for response in _responses(others, config.peer_tls):
         if response is not None:
             try:
                 return _joined(config, response)
-            except CannotJoin as found:
+            except (CannotJoin, NoResponse) as found:
                 if difference is None:
                     deadline = time.monotonic() + MISMATCH_SECONDS
                 difference = found
@@ -133,7 +133,7 @@ def _peer_addresses(config: NodeConfig) -> list[str]:
 
 
 def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Member]:
-    """The entry in --initial-cluster of each member, given by id and addresses. Raises CannotJoin."""
+    """The entry in --initial-cluster of each member, given by id and addresses. Raises CannotJoin or NoResponse."""
     written = {frozenset(entry.addresses): entry for entry in config.members}
     matched = {id: written.pop(frozenset(urls)) for id, urls in members.items() if frozenset(urls) in written}
     differences = []
@@ -149,9 +149,10 @@ def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Mem
         return matched
     missing = sorted(",".join(sorted(members[id])) for id in members.keys() - matched.keys())
     unknown = sorted(",".join(entry.addresses) for entry in written.values())
+    refusal = NoResponse if differences else CannotJoin  # a name may resolve later
     differences += [f"{address} is missing in --initial-cluster" for address in missing]
     differences += [f"{address} is no member of the cluster (add it with `member add`)" for address in unknown]
-    raise CannotJoin(f"--initial-cluster doesn't match the cluster's members: {'; '.join(dict.fromkeys(differences))}")
+    raise refusal(f"--initial-cluster doesn't match the cluster's members: {'; '.join(dict.fromkeys(differences))}")
 
 
 def _joined(config: NodeConfig, response: _JoinResponse) -> NodeConfig:

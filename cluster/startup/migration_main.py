@@ -56,7 +56,7 @@ def explain(error: Exception, config: NodeConfig) -> tuple[Exit, str]:
             "again: this member then gets a new store from its peers. Otherwise restore a snapshot"
         )
     if isinstance(error, BlockingIOError):
-        return Exit.USAGE, f"{error.strerror}. Stop it first"
+        return Exit.UNAVAILABLE, f"{error.strerror}. Stop it first"
     if isinstance(error, PermissionError):
         return Exit.USAGE, str(error)
     if isinstance(error, OSError):

@@ -20,9 +20,9 @@ import os
 
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import UnusableDataDir, replace_file
+from cluster.startup.data_dir import ADMITTED, UnusableDataDir, replace_file
 
-ADMITTED, REFUSED = "log.json", "refused.json"
+REFUSED = "refused.json"
 
 
 class OwnLog:

@@ -50,9 +50,24 @@ def test_a_directory_accessible_to_others_is_made_private(tmp_path: Path) -> Non
 def test_a_directory_in_use_is_refused(tmp_path: Path) -> None:
     data = DataDir.open(config(tmp_path))
     code, reason = refusal(config(tmp_path))
-    assert (code, "in use by another process" in reason) == (Exit.USAGE, True)
+    assert (code, "in use by another process" in reason) == (Exit.UNAVAILABLE, True)
     data.close()
     DataDir.open(config(tmp_path)).close()
+
+
+@pytest.mark.parametrize("has_mount_point", [False, True])
+def test_a_late_wal_directory_is_awaited_and_left_alone(tmp_path: Path, has_mount_point: bool) -> None:
+    wal = tmp_path / "wal"
+    wanted = config(tmp_path, wal_dir=str(wal))
+    DataDir.open(wanted).close()
+    (tmp_path / "data/log.json").write_text('{"log_id": "1"}')
+    if has_mount_point:
+        wal.mkdir()
+    code, reason = refusal(wanted)
+    assert (code, "Mount its file system" in reason, wal.exists()) == (Exit.UNAVAILABLE, True, has_mount_point)
+    wal.mkdir(exist_ok=True)
+    (wal / "0000000000000001.wal").touch()
+    DataDir.open(wanted).close()
 
 
 def test_a_directory_of_another_cluster_or_member_is_refused_and_left_as_it_was(tmp_path: Path) -> None:

@@ -1,30 +1,26 @@
-"""Exit codes, for people and for the supervisor."""
+"""Which errors of the machine are final."""
 
-from __future__ import annotations
-
-import os
-import signal
+import errno
+import socket
 
 import pytest
 
-from cluster.runtime.exits import FINAL, Exit, describe
+from cluster.runtime.exits import FINAL, exit_for_setting
 
 
 @pytest.mark.parametrize(
-    ("code", "words"),
+    ("cause", "is_final"),
     [
-        (0, "ended with code 0 (a normal exit)"),
-        (3, "ended with code 3"),
-        (Exit.DISK_FAILED, "ended with code 74 (the disk failed)"),
-        (-signal.SIGKILL, "was killed by SIGKILL"),
-        (-99, "was killed by signal 99"),
+        *(
+            (OSError(number, ""), False)
+            for number in (errno.EADDRNOTAVAIL, errno.EADDRINUSE, errno.ENOENT, errno.EROFS)
+        ),
+        (socket.gaierror(socket.EAI_NONAME, "no such interface"), False),
+        (OSError(errno.EACCES, ""), True),
+        (ValueError("no valid key"), True),
     ],
 )
-def test_exit_codes_are_described_in_words(code: int, words: str) -> None:
-    assert describe(code) == words
-
-
-def test_codes_are_final_when_a_restart_cannot_help() -> None:
-    """docs/architecture.md: a failed fsync ends the node; a full disk may have space again."""
-    assert {Exit.USAGE, Exit.DAMAGED, Exit.REMOVED, Exit.DISK_FAILED} == FINAL
-    assert (Exit.USAGE, Exit.DAMAGED, Exit.DISK_FAILED) == (os.EX_USAGE, os.EX_DATAERR, os.EX_IOERR)
+def test_only_what_cannot_pass_is_final(cause, is_final):
+    error = OSError("a message for the operator")
+    error.__cause__ = cause
+    assert (exit_for_setting(error) in FINAL) == is_final

@@ -120,9 +120,9 @@ def _check(step: Json, bin: str) -> None:
 
 def _put_config(step: Json) -> None:
     quoted = (path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") for path in step["directories"])
-    lines = "".join(f'ReadWritePaths="{path}"\n' for path in quoted)
+    lines = "".join(f'[Unit]\nRequiresMountsFor="{path}"\n[Service]\nReadWritePaths="{path}"\n' for path in quoted)
     if lines or os.path.exists(_ACCESS):
-        write(_ACCESS, f"[Service]\n{lines}" if lines else None)
+        write(_ACCESS, lines or None)
         run("systemctl", "daemon-reload")
     if (old := read(CONFIG)) != step["config"]:
         write(f"{CONFIG}.previous", old, 0o600)
