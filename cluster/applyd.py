@@ -181,6 +181,7 @@ class Applyd:
         self._maintenance = maintenance = Maintenance(
             session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure
         )
+        self._readiness = maintenance.readiness
         self._membership = changes = MembershipChanges(
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )
@@ -455,7 +456,7 @@ class Applyd:
     def _report(self) -> None:
         """Report progress to raft, which can then send more entries. This wakes raft, so not every batch does it."""
         self._unreported = 0
-        self.raft.report(self.space.flushes.durable)
+        self.raft.report(self.space.flushes.durable, self._readiness.is_impaired)
 
     # ---- reads
 
@@ -477,6 +478,8 @@ class Applyd:
                 self._reads.reader.confirmed(read)
         if not self._reads.pending.recovering:
             self.feed.recovered(self.raft.high_water.term)
+        if self._reads.pending.wants_index:
+            self._readiness.update()
 
     # ---- time
 
@@ -493,8 +496,9 @@ class Applyd:
         self._calls.origins.tick()
         self._auth_sharing.tick()
         self.space.quota.tick()
+        self._readiness.update()
         self._expire()
-        self._client_sessions.tick()
+        self._client_sessions.tick(self._readiness.refuses)
         self._admission.queue.tick(cut_off=self._client_sessions.cut_off)
         self._tend_clients()
         self._change_feed.tick()
@@ -535,10 +539,16 @@ class Applyd:
             for caller in pending.callers:
                 self._calls.replies.fail(caller, error())
         self._reads.pending.retry_request(raft.ticks - raft.election_ticks)
-        for read in self._reads.pending.expire(limit):
-            self.metrics.slow_read_indexes.add()
+        refuses = self._readiness.refuses
+        for read in self._reads.pending.expire(raft.ticks if refuses else limit):
+            self.metrics.slow_read_indexes.add(not refuses)
             if isinstance(read.caller, Confirmation):
                 self._lessor.unconfirmed(read.caller)
             else:
                 self._reads.reader.release(read)
-                self._calls.replies.fail(read.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())
+                self._calls.replies.fail(read.caller, self._read_error())
+
+    def _read_error(self) -> errors.KvorumError:
+        if self._readiness.refuses:
+            return errors.Unavailable(f"kvorum: this member is not ready: {self._readiness.problem}")
+        return errors.TimedOut() if self.raft.status.leader else errors.NoLeader()

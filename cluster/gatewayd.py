@@ -10,6 +10,8 @@ apply or watch exits, or apply hangs, all calls in flight there fail with etcd's
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
 process drops the failed streams when it resumes.
 
+While the member is not ready and the others serve, gRPC clients get no usable connection (cluster/apply/readiness.py).
+
 A turn forwards what has arrived, which costs microseconds for each record, and then runs jobs for a few milliseconds:
 everything that costs more is a job (cluster/gateway/jobs.py).
 
@@ -46,7 +48,7 @@ from cluster.http.access import ALL, Access
 from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts, log
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import exit_for_setting
 from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
 from cluster.runtime.process import Process
 from cluster.scheduler import Scheduler
@@ -65,7 +67,7 @@ COUNT_TICKS = 10
 DEFERRED_TICKS_MAX: Final = 4
 """Must stay well below the timeouts for unsent frames and for snapshots."""
 STATUS_SECONDS = 0.5
-"""Interval between leader checks. While there is no leader, the gateway checks on every tick."""
+"""Interval between checks of the leader and of readiness. While either is lacking, the gateway checks on every tick."""
 HANG_SECONDS = 30.0
 """Apply is treated as disconnected after this long without a response. Its own request timeouts are much shorter."""
 GRACE_SECONDS = 2.0
@@ -84,6 +86,7 @@ class Front(call_counter.Front, Protocol):
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
     def fail(self, status: int, text: str, methods: bytes) -> int: ...
     def share(self, held: int) -> int: ...
+    def hold(self, holding: bool) -> None: ...
 
 
 class Gateway:
@@ -145,9 +148,13 @@ class Gateway:
     def deferred_ticks(self) -> int:
         """The number of upcoming ticks that have no work and can be processed late. Waking up for every tick would
         account for most of an idle gateway's CPU time."""
-        if not (self._ticks and self.dispatcher.leader.known) or not (self._json is None or self._json.unused):
+        if not (self._ticks and self._is_settled) or not (self._json is None or self._json.unused):
             return 0
         return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
+
+    @property
+    def _is_settled(self) -> bool:
+        return self.dispatcher.leader.known and not self.dispatcher.redirects
 
     @property
     def has_sent_all(self) -> bool:
@@ -253,9 +260,15 @@ class Gateway:
 
     # ---- apply and watch
 
+    def hold(self) -> None:
+        """Send gRPC clients to other members until apply reports that this one should serve them."""
+        self.dispatcher.redirects = True
+        self.front.hold(True)
+
     def _on_lost(self, process: str) -> None:
         if process == "apply":
             self.front.fail(CONNECTION_LOST.code, CONNECTION_LOST.text, bytes(wire.METHODS.keys() - {Method.WATCH}))
+            self.hold()
         self.dispatcher.on_lost(process)
         # Deliver at once: a restarted apply can assign another user to a token slot that the edge still uses.
         self.front.deliver(self.dispatcher.responses.drain())
@@ -279,7 +292,7 @@ class Gateway:
             self._write_counts()
             self._check_edge()
         self.dispatcher.tick(self._ticks)
-        if self._ticks % self._status_ticks == 0 or not self.dispatcher.leader.known:
+        if self._ticks % self._status_ticks == 0 or not self._is_settled:
             if not self._status_requested:
                 self._status_requested = self._ticks
                 self.dispatcher.check_leader(self._on_status)
@@ -298,6 +311,7 @@ class Gateway:
 
     def _on_status(self, has_leader: bool) -> None:
         self._status_requested = 0
+        self.front.hold(self.dispatcher.redirects)
 
     def _write_counts(self) -> None:
         counts = self._counter.changed_counts()
@@ -334,7 +348,9 @@ def main(argv: Sequence[str]) -> int:
         listeners.open_all(front, config.listen_http, first=first, several=several, http_only=True)
     except OSError as error:
         setting = "listen-client-http-urls" if error.filename in config.listen_http else "listen-client-urls"
-        return process.fatal(Exit.USAGE, f"cannot listen on {error.filename} (--{setting}): {error.strerror}")
+        return process.fatal(
+            exit_for_setting(error), f"cannot listen on {error.filename} (--{setting}): {error.strerror}"
+        )
     tracer: Tracer | None = None
     if config.tracing is not None:
         from cluster.gateway.tracing import Tracer  # 15 MB
@@ -360,6 +376,7 @@ def main(argv: Sequence[str]) -> int:
         counts_file=call_counts.CountsFile(counts_path),
         node_token=config.node_token.encode(),
     )
+    gateway.hold()
     process.freeze_heap()
     while not process.stopping:
         calls = link.wait(ms_max=gateway.wait_ms, relayed=gateway.has_sent_all, deferred_ticks=gateway.deferred_ticks)

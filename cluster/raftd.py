@@ -194,6 +194,7 @@ class Raftd:
         self._contact = LeaderContact(core)
         self._crashes = CrashDetector(core)
         self._has_old_members = False
+        self._is_store_impaired = False
         self._retention = LogRetention(core.config.id, catch_up_entries)
         self._released = 0
         self._newest_segment = 0
@@ -291,9 +292,9 @@ class Raftd:
             case ReadIndex(session, context):
                 if self._check_session(session):
                     self.core.read_index(self._ids.id_of(context))
-            case Applied(session, index, durable, has_old_members, is_upgraded):
+            case Applied(session, index, durable, has_old_members, is_upgraded, is_impaired):
                 if self._check_session(session):
-                    self._has_old_members = bool(has_old_members)
+                    self._has_old_members, self._is_store_impaired = bool(has_old_members), bool(is_impaired)
                     if is_upgraded:
                         self.link.require_sessions()
                     self._applied(index, durable)
@@ -534,6 +535,7 @@ class Raftd:
         has_changed = handover.update_eligibility(
             participates=self._participation.participates,
             serves=self._attached and self._silent_ticks <= patience and self._snapshots.store_applies,
+            is_impaired=self._is_store_impaired,
             write_ticks=self._write_ticks,
             free_bytes=self.wal.free_bytes(),
         )
@@ -553,11 +555,19 @@ class Raftd:
         if core.leader != before.leader:
             self._reporter.leader()
         if always or core.term != before.term or core.leader != before.leader:
-            alone = core.alone and not self._peers.urls  # so no other member can ask for a change
-            full, out_of_touch = int(self._reporter.full), self._contact.out_of_touch
-            voter, learner = int(core.id in self._peers.newest.voters), int(core.id in self._peers.newest.learners)
             self._status = Status(
-                self._session, core.term, core.leader, core.commit, full, int(alone), out_of_touch, voter, learner
+                self._session,
+                core.term,
+                core.leader,
+                core.commit,
+                full=int(self._reporter.full),
+                alone=int(core.alone and not self._peers.urls),  # so no other member can ask for a change
+                out_of_touch=self._contact.out_of_touch,
+                is_voter=int(core.id in self._peers.newest.voters),
+                is_learner=int(core.id in self._peers.newest.learners),
+                leaderless=self._contact.leaderless,
+                others_can_serve=int(self._handover.others_can_serve()),
+                wal_impaired=int(self._handover.is_wal_impaired),
             )
             self.link.to_apply(self._status)
 

@@ -26,7 +26,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import math
 import os
 import resource
 import secrets
@@ -38,7 +37,7 @@ from cluster.config import exposure, listeners
 from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
 from cluster.monitoring.server import MonitoringServer
 from cluster.runtime import crash_loops, log, systemd
-from cluster.runtime.exits import FINAL, Exit, describe
+from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.forks import Fork, Forks, NoForkServer
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.process_manager import (
@@ -68,9 +67,6 @@ GRACE_SECONDS = 5.0
 """The time between SIGTERM and SIGKILL."""
 PREDECESSOR_SECONDS_MAX = 10.0
 """How long to wait for the processes of a supervisor that was killed."""
-PUBLISH_SECONDS_MAX = 10.0
-"""How long readiness waits for the member list. A cluster that cannot commit, as with full disks, still serves
-reads."""
 WATCH_SECONDS = 1.0
 """How often the run directory, the crash loops and other nodes' requests for ports are checked."""
 _PORT_USERS = {
@@ -95,7 +91,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         config = node_log.start(config, notes)
     except OSError as error:
         log.error(f"cannot write the log to {error.filename} (--log-outputs): {error.strerror}")
-        return Exit.USAGE
+        return exit_for_setting(error)
     if config.quota_backend_bytes > QUOTA_BYTES_MAX:
         quota = config.quota_backend_bytes
         log.warn(f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes")
@@ -131,7 +127,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
             supervisor = Supervisor(data, ports, environment)
         except OSError as error:
             log.error(str(error))
-            return Exit.USAGE
+            return exit_for_setting(error)
         try:
             return supervisor.run()
         finally:
@@ -323,8 +319,6 @@ class Supervisor:
 
     def _on_exit(self, name: str, code: int) -> int:
         self._metric_sets[name].reset_gauges(os.path.join(metrics_directory(self.config.run_dir), name))
-        if code == Exit.USAGE and self.run_dir.missing():
-            return RESTART  # it could not bind its sockets, and `_watch` creates a new run directory
         if code in FINAL:
             log.error(f"{name} {describe(code)}: this node stops")
             return code
@@ -337,22 +331,15 @@ class Supervisor:
         """Report readiness to the log and to systemd. Then notify systemd's watchdog periodically, as long as no
         process hangs. Yields the seconds until the next check.
 
-        The node serves when clients can connect, there is a leader, and the store has applied all entries that were
-        committed at that time. It is ready, as in etcd, when the member list also has its name and URLs.
+        cluster/apply/readiness.py decides whether the member is ready.
         """
         while not self._accepts_clients():
             yield 0.05
             self.run_dir.missing()  # records new files sooner than `_watch`
-        committed = math.inf
-        while self._metric("apply", "etcd_server_proposals_applied_total") < committed:
-            if self._metric("raft", "etcd_server_has_leader"):
-                committed = self._metric("raft", "etcd_server_proposals_committed_total") or math.inf
+        while not self._metric("apply", "kvorum_member_ready"):
             yield 0.05
             self.run_dir.missing()
         log.info(f"member {self.config.member_id:x} serves on {self.config.listen_native}")
-        deadline = time.monotonic() + PUBLISH_SECONDS_MAX
-        while not self._metric("apply", "kvorum_member_published") and time.monotonic() < deadline:
-            yield 0.05
         log.info("ready to serve client requests")  # etcd's message, which scripts wait for
         systemd.notify("READY=1")
         pause = systemd.watchdog_seconds() / 3

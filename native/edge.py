@@ -307,6 +307,10 @@ class Edge:
         """
         return int(lib.edge_drain(self._edge, int(grace * 1000)))
 
+    def hold(self, holding: bool) -> None:
+        """Make gRPC clients use other servers, or let them use this one again. No call is refused."""
+        lib.edge_hold(self._edge, holding)
+
     def trace(self, per_million: int) -> None:
         """Report calls with TRACED: those that their client samples, and `per_million` of the others. -1 turns tracing
         off."""

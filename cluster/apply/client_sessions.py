@@ -44,6 +44,7 @@ class ClientSessions:
         self._supported_ticks = 0  # for how long all published levels have included sessions
         self._patience = session.timeout_ticks  # the ticks left without a leader; more at the start, for a bootstrap
         self._period, self._period_ends = -1, 0.0
+        self._is_refusing = False
 
     def _supported(self) -> bool | None:
         """Whether all members apply session records. None if that is not known yet."""
@@ -59,7 +60,7 @@ class ClientSessions:
 
     @property
     def cut_off(self) -> bool:
-        return self._patience <= 0 and not self._raft.status.leader
+        return self._is_refusing or (self._patience <= 0 and not self._raft.status.leader)
 
     # ---- calls
 
@@ -108,8 +109,9 @@ class ClientSessions:
 
     # ---- time
 
-    def tick(self) -> None:
-        raft = self._raft
+    def tick(self, is_refusing: bool) -> None:
+        """`is_refusing`: see cluster/apply/readiness.py."""
+        raft, self._is_refusing = self._raft, is_refusing
         self._supported_ticks = self._supported_ticks + 1 if raft.features.level() >= SESSIONS else 0
         self._patience = raft.election_ticks if raft.status.leader else self._patience - 1
         if self._waiting:

@@ -13,6 +13,7 @@ from cluster import version
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.membership import list_members, lowest_version
+from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
@@ -57,6 +58,14 @@ class Maintenance:
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
         self.is_published = False
+        self.readiness = Readiness(
+            session,
+            reads.pending,
+            catch_up.health,
+            is_disk_full=lambda: space.quota.disk_full,
+            is_replacing=lambda: catch_up.receiving or space.defragmenter.needs_reopen,
+            is_published=lambda: self.is_published,
+        )
         self.cluster_version = ""
 
     @property
@@ -105,6 +114,8 @@ class Maintenance:
             metrics=self._measure() if request.metrics else (),
             cluster_version=self.cluster_version if request.cluster else "",
         )
+        if request.cluster:
+            reply.not_ready, reply.redirects = self.readiness.problem, self.readiness.redirects
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)

@@ -55,6 +55,9 @@ class Dispatcher:
         self.leader = HasLeader(election_ticks)
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
+        self.redirects = False
+        """Whether clients should use other members (cluster/apply/readiness.py). Also true while apply is not
+        running."""
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)
         self.internal = InternalCalls(outgoing, metrics.reads_abandoned.add, node_token)
@@ -288,6 +291,8 @@ class Dispatcher:
     def _on_status(self, status: int, body: bytes) -> None:
         response = pb.StatusResponse() if status else pb.StatusResponse.FromString(body)
         known = self.leader.known = response.leader != 0
+        if not status:
+            self.redirects = response.redirects
         self.cluster_version = response.cluster_version or self.cluster_version
         callbacks, self._leader_callbacks = self._leader_callbacks, []
         for callback in callbacks:

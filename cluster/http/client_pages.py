@@ -56,8 +56,8 @@ class ClientPages:
         self._ticks = 0
         self._calls: dict[int, tuple[_Request, Callable[[str], Any]]] = {}  # pending calls, with error handlers
         self._last_call = 0
-        self._publication_ticks = max(1, int(pages.PUBLICATION_SECONDS / tick_seconds))
-        self._unpublished: list[tuple[_Request, int]] = []  # with the tick until which each waits
+        self._readiness_ticks = max(1, int(pages.READINESS_SECONDS / tick_seconds))
+        self._unready: list[tuple[_Request, int]] = []  # with the tick until which each waits
 
     def get(self, method: str, target: str, response: ResponseWriter) -> None:
         request = _Request(pages.page(method, target, self._checks), response, self._ticks + self._ticks_max)
@@ -82,9 +82,9 @@ class ClientPages:
                     self._continue(request, True)
                 else:  # a leader can have been elected since the last check
                     self._call(request, Method.STATUS, pb.StatusRequest(), _has_leader, lambda failure: False)
-            case pages.UnpublishedQuery():
-                if self._checks.is_unpublished():
-                    self._unpublished.append((request, self._ticks + self._publication_ticks))
+            case pages.UnreadyQuery():
+                if self._checks.is_unready():
+                    self._unready.append((request, self._ticks + self._readiness_ticks))
                 else:
                     self._continue(request, False)
             case pages.VersionQuery():
@@ -92,7 +92,8 @@ class ClientPages:
             case pages.CrashLoopQuery():
                 self._continue(request, crash_loops.read(self._run_dir))
             case pages.StatusQuery():
-                self._call(request, Method.STATUS, pb.StatusRequest(), _status, lambda why: (why, pb.StatusResponse()))
+                status = pb.StatusRequest(cluster=True)
+                self._call(request, Method.STATUS, status, _status, lambda why: (why, pb.StatusResponse()))
 
     def _call(
         self,
@@ -119,13 +120,13 @@ class ClientPages:
         for number in [number for number, (request, _) in self._calls.items() if request.deadline <= self._ticks]:
             request, failed = self._calls.pop(number)
             self._continue(request, failed(DEADLINE_EXCEEDED))
-        waiting, self._unpublished = self._unpublished, []
-        unpublished = bool(waiting) and self._checks.is_unpublished()
+        waiting, self._unready = self._unready, []
+        unready = bool(waiting) and self._checks.is_unready()
         for request, until in waiting:
-            if unpublished and self._ticks < until:
-                self._unpublished.append((request, until))
+            if unready and self._ticks < until:
+                self._unready.append((request, until))
             else:
-                self._continue(request, unpublished)
+                self._continue(request, unready)
 
 
 def _has_leader(payload: bytes) -> bool:

@@ -23,7 +23,7 @@ from cluster import version
 from cluster.runtime.health_checks import PROBES, HealthChecks
 from kvorum import etcd_pb2 as pb
 
-PUBLICATION_SECONDS = 1.0
+READINESS_SECONDS = 1.0
 CHECK_SECONDS_MAX = 5.0
 """The time limit for all queries of one page together."""
 QUERY_FIELDS_MAX = 64
@@ -49,9 +49,9 @@ class LeaderQuery(NamedTuple):
     """The result is whether this member has a leader."""
 
 
-class UnpublishedQuery(NamedTuple):
-    """The result is whether the replicated member list still lacks this member's present name and URLs, after
-    waiting for them for up to PUBLICATION_SECONDS. A new member serves its first requests a few ticks earlier."""
+class UnreadyQuery(NamedTuple):
+    """The result is whether the member is still not ready (cluster/apply/readiness.py), after waiting for up to
+    READINESS_SECONDS. A new member serves its first requests a few ticks earlier."""
 
 
 class VersionQuery(NamedTuple):
@@ -67,7 +67,7 @@ class MetricsQuery(NamedTuple):
 
 
 T = TypeVar("T")
-Query = ReadQuery | StatusQuery | LeaderQuery | UnpublishedQuery | VersionQuery | CrashLoopQuery | MetricsQuery
+Query = ReadQuery | StatusQuery | LeaderQuery | UnreadyQuery | VersionQuery | CrashLoopQuery | MetricsQuery
 Steps = Generator[Query, Any, T]
 
 _NOT_FOUND: Page = (404, TEXT, b"404 page not found\n")
@@ -124,8 +124,10 @@ def _health(exclude: Sequence[str], *, serializable: bool) -> Steps[Page]:
         reason = f"ALARM {active[0] if active[0] in ('NOSPACE', 'CORRUPT') else 'UNKNOWN'}"
     elif not serializable and not (yield LeaderQuery()):
         reason = "RAFT NO LEADER"
-    elif failure := failure or (yield from _read(serializable=serializable)):
+    elif failure := failure or (yield ReadQuery(serializable)):
         reason = f"RANGE ERROR:{failure}"
+    elif not (serializable or _alarms_in(status)) and (failure := (yield from _check_readiness())):
+        reason = f"RANGE ERROR:{failure}"  # an excluded alarm may be the cause, and must not count
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":")).encode()
     return (503, TEXT, body + b"\n") if reason else (200, JSON, body)
 
@@ -164,14 +166,15 @@ def _run_check(check: str) -> Steps[str]:
         return failure or ("not supported for learner" if status.isLearner else "")
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
-    return (yield from _read(serializable=check == "serializable_read"))
+    failure = yield ReadQuery(check == "serializable_read")
+    return failure or ("" if check == "serializable_read" else (yield from _check_readiness()))
 
 
-def _read(*, serializable: bool) -> Steps[str]:
-    failure: str = yield ReadQuery(serializable)
-    if not failure and not serializable and (yield UnpublishedQuery()):
-        return "kvorum: the member list does not have this member's name and URLs yet"
-    return failure
+def _check_readiness() -> Steps[str]:
+    if not (yield UnreadyQuery()):
+        return ""
+    failure, status = yield StatusQuery()
+    return str(failure or (status.not_ready and f"kvorum: this member is not ready: {status.not_ready}"))
 
 
 def _alarms_in(status: pb.StatusResponse) -> list[str]:

@@ -201,13 +201,15 @@ class Applied(NamedTuple):
     every REPORT_TICKS ticks as a heartbeat.
 
     `has_old_members` is 1 while another member runs a release without client sessions. `is_upgraded` is 1 once the
-    store has a format that such a release cannot read."""
+    store has a format that such a release cannot read. `is_impaired` is 1 while the store is damaged or its disk is
+    full."""
 
     session: int
     upto: int
     durable: int
     has_old_members: int = 0
     is_upgraded: int = 0
+    is_impaired: int = 0
 
 
 class Damaged(NamedTuple):
@@ -315,7 +317,11 @@ class Status(NamedTuple):
     can be ahead of the entries that Committed has delivered. `full` is 1 while the disk of the log is full, and `alone`
     is 1 while this is a single-member cluster according to both the core and the store. `out_of_touch` is in
     ticks (cluster/replica/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest membership
-    that raft has heard of; both are 0 until a new member has heard of its own addition."""
+    that raft has heard of; both are 0 until a new member has heard of its own addition.
+
+    For cluster/apply/readiness.py: `leaderless` counts the ticks since the last contact with a leader that has a
+    majority. `others_can_serve` is 1 unless the other voters that can lead are too few for a majority. `wal_impaired`
+    is 1 while the WAL's disk is nearly full or hangs."""
 
     session: int
     term: int
@@ -326,6 +332,9 @@ class Status(NamedTuple):
     out_of_touch: int = NEVER_IN_TOUCH
     is_voter: int = 0
     is_learner: int = 0
+    leaderless: int = NEVER_IN_TOUCH
+    others_can_serve: int = 1
+    wal_impaired: int = 0
 
 
 class Upcoming(NamedTuple):

@@ -24,12 +24,12 @@ class MalformedFrame(ValueError):
 
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (types.ReadIndex, struct.Struct("<QQ")),
-    4: (types.Applied, struct.Struct("<QQQBB")),
+    4: (types.Applied, struct.Struct("<QQQBBB")),
     5: (types.MoveLeader, struct.Struct("<QQB")),
     27: (types.Replay, struct.Struct("<QQQ")),
     10: (types.Attached, struct.Struct("<Q")),
     11: (types.Fenced, struct.Struct("<Q")),
-    13: (types.Status, struct.Struct("<QQQQBBQBB")),
+    13: (types.Status, struct.Struct("<QQQQBBQBBQBB")),
     14: (types.ReadReady, struct.Struct("<QQQ")),
     15: (types.ReadFailed, struct.Struct("<QQ")),
     19: (types.ChangeRefused, struct.Struct("<QQQ")),

@@ -42,7 +42,7 @@ class NodeCaller:
 
     def status(self, deadline: float) -> tuple[str, pb.StatusResponse]:
         """Returns the error text ("" on success) and the member's status."""
-        failure, body = self.call(Method.STATUS, b"", deadline)
+        failure, body = self.call(Method.STATUS, pb.StatusRequest(cluster=True).SerializeToString(), deadline)
         return failure, pb.StatusResponse() if failure else pb.StatusResponse.FromString(body)
 
     def call(self, method: Method, request: bytes, deadline: float, url: str = "") -> tuple[str, bytes]:

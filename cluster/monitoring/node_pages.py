@@ -68,11 +68,11 @@ class NodePages:
                 return crash_loops.read(self._config.run_dir)
             case pages.LeaderQuery():
                 return self._has_leader()
-            case pages.UnpublishedQuery():
-                end = time.monotonic() + pages.PUBLICATION_SECONDS
-                while (unpublished := self._checks.is_unpublished()) and time.monotonic() < end:
+            case pages.UnreadyQuery():
+                end = time.monotonic() + pages.READINESS_SECONDS
+                while (unready := self._checks.is_unready()) and time.monotonic() < end:
                     time.sleep(0.05)
-                return unpublished
+                return unready
             case pages.ReadQuery(serializable):
                 return self._call_node().read(serializable, deadline)
             case pages.VersionQuery():

@@ -3,6 +3,7 @@
     its apply process is silent, or its store lacks entries ──▶ it never campaigns. As the leader it hands over,
     a WAL write has been in flight for too long             ──▶ preferably to a member that can lead
     its log's disk is nearly full                           ──▶ as the leader it hands over, if another member can lead
+    its store is damaged, or that disk is full              ──▶ the same
 
 Members send each other their eligibility periodically, and immediately when it changes.
 
@@ -29,6 +30,13 @@ class Handover:
         self._unable: set[int] = set()  # the other members that have reported that they can't lead
         self.problem = ""
         """Why this member should not lead; "" if it can."""
+        self.is_wal_impaired = False
+
+    def others_can_serve(self) -> bool:
+        """Whether the other voters that have not reported a problem are a majority, or the voters are not known yet."""
+        voters = self._peers.newest.voters
+        able = [voter for voter in voters if voter != self._core.id and voter not in self._unable]
+        return not voters or 2 * len(able) > len(voters)
 
     def record_eligibility(self, member: int, can_lead: bool) -> None:
         """Record whether `member` has reported that it can lead."""
@@ -37,11 +45,14 @@ class Handover:
         else:
             self._unable.add(member)
 
-    def update_eligibility(self, *, participates: bool, serves: bool, write_ticks: int, free_bytes: int) -> bool:
+    def update_eligibility(
+        self, *, participates: bool, serves: bool, is_impaired: bool, write_ticks: int, free_bytes: int
+    ) -> bool:
         """Determine whether this member can lead. Returns whether `problem` has changed.
 
         Args:
           serves: its apply process is serving clients.
+          is_impaired: its store is damaged, or that disk is full.
           write_ticks: how long the oldest WAL write has been in flight.
           free_bytes: the WAL's guaranteed free space, in bytes.
         """
@@ -55,6 +66,9 @@ class Handover:
         self._core.eligible = participates and not self.problem
         if not self.problem and free_bytes < HANDOVER_BYTES:
             self.problem = "the disk of its log is nearly full"
+        elif not self.problem and is_impaired:
+            self.problem = "its store is damaged, or that disk is full"
+        self.is_wal_impaired = write_ticks > self._hang_ticks or free_bytes < HANDOVER_BYTES
         return self.problem != before
 
     def successor(self, tick: int) -> int:

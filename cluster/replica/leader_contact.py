@@ -8,7 +8,8 @@ follower that is cut off together with its leader for up to four. So the time is
   any member   the last tick at which its store had all entries known to be committed, or applied one of them. This
                covers a full or hanging disk, and the wait for a snapshot
 
-The result only makes watchers move to another member (cluster/watch/leader.py). Safety does not depend on it. Pure.
+The result only makes clients move to another member (cluster/watch/leader.py, cluster/apply/readiness.py). Safety does
+not depend on it. Pure.
 """
 
 from __future__ import annotations
@@ -37,6 +38,11 @@ class LeaderContact:
     def out_of_touch(self) -> int:
         """In ticks, at most NEVER_IN_TOUCH."""
         return min(self._now - min(self._contact_at, self._applied_at), NEVER_IN_TOUCH)
+
+    @property
+    def leaderless(self) -> int:
+        """Like `out_of_touch`, but whatever the state of the store."""
+        return min(self._now - self._contact_at, NEVER_IN_TOUCH)
 
     def on_message(self, m: Message) -> None:
         """Record a message that the core has just processed."""

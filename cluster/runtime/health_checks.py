@@ -74,10 +74,10 @@ class HealthChecks:
     def _apply(self) -> ApplyMetrics:
         return ApplyMetrics()
 
-    def is_unpublished(self) -> bool:
-        """Whether apply reports that the member list lacks this member's present name and URLs."""
+    def is_unready(self) -> bool:
+        """Whether apply reports that this member is not ready."""
         path = os.path.join(metrics_directory(self._run_dir), "apply")
-        return os.path.exists(path) and not self._apply.value(path, "kvorum_member_published")
+        return os.path.exists(path) and not self._apply.value(path, "kvorum_member_ready")
 
     def health(self, healthy: bool) -> None:
         self._metrics.responses[healthy].add()

@@ -175,6 +175,7 @@ class ApplyMetrics(MemberMetricSet):
         self.durable_index = self.gauge(
             "kvorum_apply_durable_index", "Index of the last applied entry that the store has flushed to disk."
         )
+        self.ready = self.gauge("kvorum_member_ready", "1 if this member has caught up and can write, else 0.")
         self.published = self.gauge(
             "kvorum_member_published", "1 once this member's name and client URLs are in the member list, else 0."
         )

@@ -369,6 +369,7 @@ def test_a_certificate_does_not_end(member: Member) -> None:
     member.send(certificate("ada"), put_in(2, SECRET))
     member.now += 100 * TTL
     member.tick(logins.PURGE_TICKS)
+    member.catch_up()
     assert member.ask(get(b"a"))[0] == 0
     assert member.ask(pb.AuthUserChangePasswordRequest(name="ada", password="new"), 2)[0] == 0
     assert member.ask(get(b"a"))[0] == 0

@@ -18,6 +18,7 @@ def recovered() -> PendingReads:
     """Of a process that has caught up with what was shown before it."""
     reads = PendingReads()
     reads.end_recovery()
+    reads.wants_index = False
     return reads
 
 

@@ -2,8 +2,8 @@
 
 Each start takes the first line of the file: `exit N` exits with that code, `stubborn` ignores SIGTERM. With an empty
 line or without the file, the process runs until SIGTERM. It appends "NAME EPOCH PID" to <data dir>/../lives, listens at
-the same address as the real process, and writes the metrics by which the supervisor sees that it works. `leaderless`
-has a raft process find no leader.
+the same address as the real process, and writes the metrics by which the supervisor sees that it works. `behind`
+keeps an apply process from becoming ready.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from cluster.config.node import NodeConfig
 from cluster.runtime.child import die_with_parent
-from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, metric_sets, metrics_directory
+from cluster.runtime.metrics import ApplyMetrics, metric_sets, metrics_directory
 
 
 def main(name: str, argv: Sequence[str]) -> int:
@@ -44,12 +44,8 @@ def main(name: str, argv: Sequence[str]) -> int:
     host, _, port = urls[name].removeprefix("tcp://").partition(":")
     metrics = metric_sets(config.gateways)[name]
     metrics.open(f"{metrics_directory(config.run_dir)}/{name}")
-    if isinstance(metrics, RaftMetrics):
-        metrics.has_leader.set(verb != "leaderless")
-        metrics.proposals_committed.set(1)
-    elif isinstance(metrics, ApplyMetrics):
-        metrics.proposals_applied.set(1)
-        metrics.published.set(1)
+    if isinstance(metrics, ApplyMetrics):
+        metrics.ready.set(verb != "behind")
     with socket.create_server((host, int(port))):
         while not stopped:
             metrics.last_turn.set_to_current_time()

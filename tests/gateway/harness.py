@@ -70,6 +70,9 @@ class Front:
     def share(self, held: int) -> int:
         return 0
 
+    def hold(self, holding: bool) -> None:
+        self.is_holding = holding
+
     def fail(self, status: int, text: str, methods: bytes) -> int:
         self.failed += methods
         return 0

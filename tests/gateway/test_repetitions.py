@@ -91,7 +91,7 @@ def processes_die(node: Node) -> None:
     with closing(Client(node)) as client:
         begin_calls(client, SOME)
         node.link.arriving += [Disconnected("apply"), Disconnected("watch")]
-        client.turn()
+        client.work()  # h2 cannot read the responses that follow a GOAWAY
 
 
 def json_clients_leave(node: Node) -> None:

@@ -129,24 +129,26 @@ def test_health_with_a_leader_that_was_just_elected(world: World, client: Client
     assert said(client.got()) == (200, b"ok\n")
 
 
-def test_a_member_is_not_ready_before_the_member_list_has_it(
+def test_readyz_gives_the_reason_why_a_member_is_not_ready(
     world: World, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(HealthChecks, "is_unpublished", lambda self: True)
+    monkeypatch.setattr(HealthChecks, "is_unready", lambda self: True)
     for path, expected in (("/readyz/linearizable_read", 503), ("/livez", 200)):
         client.get(path)
         world.applied(world.link.apply[-1], b"")
         for _ in range(10):
             world.arrives(Tick())
+        if expected == 503:
+            world.applied(world.link.apply[-1], pb.StatusResponse(not_ready="its disk is full").SerializeToString())
         status, body = said(client.got())
-        assert (status, b"member list" in body) == (expected, expected == 503)
+        assert (status, b"not ready: its disk is full" in body) == (expected, expected == 503)
 
     client.get("/readyz/linearizable_read")
     world.applied(world.link.apply[-1], b"")
     world.arrives(Tick())
-    monkeypatch.setattr(HealthChecks, "is_unpublished", lambda self: False)
+    monkeypatch.setattr(HealthChecks, "is_unready", lambda self: False)
     world.arrives(Tick())
-    assert said(client.got())[0] == 200, "a probe right after the first request waits for the list"
+    assert said(client.got())[0] == 200, "a probe right after the first request waits a moment"
 
 
 def test_an_endpoint_may_be_written_with_a_slash_at_its_end(world: World, client: Client) -> None:

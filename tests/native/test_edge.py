@@ -407,6 +407,23 @@ def test_draining_lets_calls_end_and_sends_clients_elsewhere(running: Service, c
     )
 
 
+def test_a_hold_keeps_new_calls_away_and_fails_none(running: Service, channel: grpc.Channel) -> None:
+    outgoing: queue.Queue[bytes | None] = queue.Queue()
+    answers = channel.stream_stream("/test.Echo/Chat")(iter(outgoing.get, None), timeout=WAIT)
+    running.until(lambda a: a.edge.stats()["streams"] == 1)
+    running.call(lambda e: e.hold(True))
+    outgoing.put(b"during")
+    assert next(answers) == b"during"
+    waiting = channel.unary_unary("/test.Echo/Echo").future(b"x", timeout=WAIT)
+    running.until(lambda a: a.edge.stats()["connections"] == 2)
+    outgoing.put(None)
+    assert list(answers) == []
+    running.until(lambda a: a.edge.stats()["connections"] == 1)
+    assert not waiting.done()
+    running.call(lambda e: e.hold(False))
+    assert waiting.result() == b"x"
+
+
 def test_draining_does_not_wait_for_ever(running: Service, channel: grpc.Channel) -> None:
     answers = channel.stream_stream("/test.Echo/Chat")(iter(queue.Queue().get, None), timeout=WAIT)
     running.until(lambda a: a.edge.stats()["streams"] == 1)

@@ -232,16 +232,26 @@ def test_a_read_index_is_answered_or_fails() -> None:
     assert harness.sent_to_apply(ReadFailed) == []
 
 
+def test_a_restart_counts_no_leader_change() -> None:
+    harness = RaftdHarness(terms=[4], hard_state=HardState(4, 2, 0))
+    harness.attach()
+    counts = []
+    for term, leader in ((4, 2), (5, 3), (5, 3)):
+        harness.turn(peer.Message(MessageType.APPEND, 1, leader, term))
+        counts.append(harness.metrics.leader_changes.value)
+    assert counts == [0, 1, 1]
+
+
 def test_apply_gets_a_new_leader_at_once_and_the_whole_status_at_each_tick() -> None:
     harness = RaftdHarness()
     session = harness.attach()
     harness.sent_to_apply(Status)
     harness.turn(append(4))
-    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=0, is_voter=1)]
+    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=0, is_voter=1, leaderless=0)]
     harness.turn(append(4))
     assert harness.sent_to_apply(Status) == []
     harness.turn(Tick())
-    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=1, is_voter=1)]
+    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=1, is_voter=1, leaderless=1)]
 
 
 def test_a_leader_whose_apply_is_silent_hands_leadership_over() -> None:

@@ -22,6 +22,7 @@ class Check(Enum):
     STORE_KEPT = r"gives up its store for one at"
     ONE_HISTORY = r"begins a second history"
     WRITES_RESUME = r"answer no write .* after healing"
+    STORES_REPAIRED = r"the stores of .* are not repaired"
 
     FRESH_READ = r"stale: revision \d+ was in an answer before"
     RISING_REVISION = r"serves revision \d+ after"

@@ -104,7 +104,7 @@ class DamageRounds:
         run.let(3 * SECOND)
         if not run.leader or not all(node.engine.unreadable in (None, ROWS[-1]) and node.kept is None for node in up):
             return
-        if len(damaged) < len(up) or 2 * sum(_continues(run.leader, node) for node in up) > len(self._nodes):
+        if not run.leader.is_damaged or 2 * sum(_continues(run.leader, node) for node in up) > len(self._nodes):
             self._seen["writes on damaged stores"] += 1
             self._expect_writes([run.leader.id])
 

@@ -296,13 +296,13 @@ def test_a_disk_that_stalls_for_a_second_costs_no_election(seed: int) -> None:
 
 @SEEDS
 def test_a_leader_with_a_full_disk_hands_over(seed: int) -> None:
-    """The other members take writes again at once. It refuses those of its own clients, since it can't apply them."""
+    """The other members take writes again at once. It sends its own clients there, since it can't apply theirs."""
     with _healthy_cluster(seed) as (run, leader):
         leader.disk.full = True
         assert _until_a_write(run, _others(run, leader)) <= ELECTION
         run.let(ELECTION)
         assert run.leader is not leader
-        assert isinstance(_refusal(run, leader.id), errors.NoSpace)
+        assert isinstance(_refusal(run, leader.id), errors.NoLeader)
         term = leader.term
         leader.disk.full = False
         assert _until_a_write(run, [leader.id]) <= ELECTION

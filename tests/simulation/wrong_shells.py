@@ -7,7 +7,7 @@ from dataclasses import astuple, replace
 from typing import Any
 
 from cluster.apply.calls.replies import Replies
-from cluster.apply.reads.read_index import PendingReads
+from cluster.apply.reads.read_index import PendingReads, _Request
 from cluster.apply.session.callers import Caller
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Pending, Proposals
@@ -57,7 +57,7 @@ class AnswersBeforeTheCommit(Applyd):
 
 class _NeverAsks(PendingReads):
     def start_request(self, now: int) -> int | None:
-        self._confirmed.append((0, self._arrived))
+        self._confirmed.append((0, _Request(0, self._arrived, now)))
         self._arrived = []
         return None
 

@@ -55,13 +55,17 @@ class PendingReads:
     def __init__(self) -> None:
         self.recovering = True
         """The store can still be older than what this node revealed before its restart."""
+        self.wants_index = True
+        """A read index is to be requested even if no read waits (cluster/apply/readiness.py)."""
+        self.applied_request_at = -(1 << 30)
+        """The tick in which the latest request was sent whose index is applied."""
         self.waiting = 0
         """The number of waiting reads."""
         self._context = 0
         self._arrived: list[Read] = []
         self._serializable: list[Read] = []  # wait for the end of the recovery
         self._in_flight: _Request | None = None
-        self._confirmed: deque[tuple[int, list[Read]]] = deque()  # by index
+        self._confirmed: deque[tuple[int, _Request]] = deque()  # by index
 
     def add(self, read: Read, *, serializable: bool = False) -> None:
         """Let a read wait. Serializable reads wait only while `recovering`."""
@@ -70,7 +74,7 @@ class PendingReads:
 
     def start_request(self, now: int) -> int | None:
         """Begin a request for all reads that have arrived. Returns its context, or None if no request is needed now."""
-        if self._in_flight is not None or not (self._arrived or (self.recovering and not self._confirmed)):
+        if self._in_flight is not None or not (self._arrived or (self.wants_index and not self._confirmed)):
             return None
         self._context += 1
         self._in_flight = _Request(self._context, self._arrived, now)
@@ -86,7 +90,7 @@ class PendingReads:
             at = len(self._confirmed)  # normally a later request has a higher index
             while at and self._confirmed[at - 1][0] > upto:
                 at -= 1
-            self._confirmed.insert(at, (upto, request.reads))
+            self._confirmed.insert(at, (upto, request))
 
     def failed(self, context: int) -> None:
         """The reads of this request wait for the next one."""
@@ -108,7 +112,9 @@ class PendingReads:
             return []
         ready: list[Read] = []
         while self._confirmed and self._confirmed[0][0] <= applied:
-            ready += self._confirmed.popleft()[1]
+            request = self._confirmed.popleft()[1]
+            ready += request.reads
+            self.applied_request_at = max(self.applied_request_at, request.sent)
             self.end_recovery()
         if self._serializable and not self.recovering:
             ready += self._serializable
@@ -118,7 +124,7 @@ class PendingReads:
 
     def confirmed_upto(self, index: int) -> list[Read]:
         """The waiting reads whose read index is at most `index`. They keep waiting."""
-        return [read for upto, reads in self._confirmed if upto <= index for read in reads]
+        return [read for upto, request in self._confirmed if upto <= index for read in request.reads]
 
     def end_recovery(self) -> None:
         self.recovering = False
@@ -134,7 +140,7 @@ class PendingReads:
 
     def _lists(self) -> list[list[Read]]:
         request = self._in_flight.reads if self._in_flight is not None else []
-        return [self._arrived, self._serializable, request, *[reads for _, reads in self._confirmed]]
+        return [self._arrived, self._serializable, request, *[one.reads for _, one in self._confirmed]]
 
     def _remove(self, lists: list[list[Read]], matches: Callable[[Read], bool]) -> list[Read]:
         removed: list[Read] = []
@@ -144,5 +150,5 @@ class PendingReads:
         if removed:
             self.waiting -= len(removed)
             first = list(self._confirmed)[:1] if self.recovering else []  # the recovery still needs this index
-            self._confirmed = deque([one for one in self._confirmed if one[1]] or first)
+            self._confirmed = deque([one for one in self._confirmed if one[1].reads] or first)
         return removed

@@ -80,7 +80,7 @@ class RaftClient:
         self._alone_since = NEVER  # the commit index at which raft reported a single-member cluster
         self._change_requested = False
         self._last_status_tick = 0  # the tick of the last status
-        self._reported = (0, 0)
+        self._reported = (0, 0, False)
         self._reported_at = 0
 
     @property
@@ -106,6 +106,11 @@ class RaftClient:
     def out_of_touch(self) -> int:
         """For how many ticks this member has been out of touch with a leader. Raft's own silence counts too."""
         return self.status.out_of_touch + self.ticks - self._last_status_tick
+
+    @property
+    def others_serve(self) -> bool:
+        """Whether the cluster can commit writes without this member."""
+        return bool(self.status.others_can_serve) and self.status.leaderless < self.election_ticks
 
     @property
     def overloaded(self) -> bool:
@@ -153,16 +158,16 @@ class RaftClient:
         self._change_requested, self._alone_since = True, NEVER
         self.send(ChangeMembership(self.session, number, request))
 
-    def report(self, durable: int) -> None:
+    def report(self, durable: int, is_impaired: bool) -> None:
         """Send raft the applied and the durable index. This wakes raft, so unchanged values are sent only every
         REPORT_TICKS, or if raft is silent: it may have restarted, and then responds that the session is unknown."""
-        now = (self._keyspace.applied[0], durable)
+        now = (self._keyspace.applied[0], durable, is_impaired)
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
             self._reported, self._reported_at = now, self.ticks
             has_old_members = self.features.others_level() < SESSIONS
             is_upgraded = self._keyspace.state.format > formats.STORE
-            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded)))
+            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
         """Propose a request that no client waits for. Returns the number of its batch

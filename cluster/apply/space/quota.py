@@ -1,11 +1,16 @@
 """Decides whether there is space for a write, and raises the NOSPACE alarm.
 
     disk    less free space than a recovery needs,
-            or the WAL's disk is full          ──▶ this member refuses writes until space is free again
+            or the WAL's disk is full          ──▶ this member sends its clients to the others
+            (cluster/apply/readiness.py),
+                                                   or, if these cannot serve them, refuses writes until space is free
+                                                   again
     quota   the data has reached its quota     ──▶ NOSPACE, as a Raft log entry ──applied──▶ all members refuse writes
                                                    that are proposed from then on (storage/state/alarms.py)
 
-A member that refuses writes because of the disk lists a NOSPACE alarm of its own (Alarms.local), so that /health,
+While the others serve, refusing a write would save no space, because their writes reach this disk too.
+
+A member whose disk is full lists a NOSPACE alarm of its own (Alarms.local), so that /health,
 `endpoint health` and `alarm list` show the reason, and it logs a warning. So does a member whose proposals the leader
 refuses because the disk of the leader's log is full. The alarm is not in the log: one full disk must not stop a cluster
 that works without it. A member whose own log is full could not even respond: the others commit a write without it, and
@@ -106,7 +111,7 @@ class Quota:
 
     @property
     def disk_full(self) -> bool:
-        """Whether this member refuses writes because of its disk."""
+        """Whether this member's disk has no space for writes."""
         return self._disk_full
 
     def headroom(self) -> int:
@@ -124,9 +129,17 @@ class Quota:
         later."""
         if growth <= self.headroom():
             return True
-        if growth > self._disk_headroom:
+        lacks_disk = growth > self._disk_headroom
+        if lacks_disk:
             self._update_disk_alarms(disk_full=True)
-        if growth > self._disk_headroom or self._alarm_active or len(self._waiting) >= WAITING_MAX:
+        if lacks_disk and self._raft.others_serve:
+            if self._raft.status.full:
+                self._replies.fail(caller, errors.NoLeader())  # the one error after which every client tries another
+                return False
+            if not self.quota_bytes or self._keyspace.size_bytes + growth < self.quota_bytes:
+                return True
+            lacks_disk = False
+        if lacks_disk or self._alarm_active or len(self._waiting) >= WAITING_MAX:
             self._replies.fail(caller, errors.NoSpace())
         else:
             self._waiting.append((caller, self._raft.ticks))

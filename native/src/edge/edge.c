@@ -429,6 +429,14 @@ uint64_t edge_drain(struct edge *e, int grace_ms) {
     return e->stats.connections;
 }
 
+void edge_hold(struct edge *e, int holding) {
+    if (e->holding == !!holding || e->draining) return;
+    e->now = edge_milliseconds();
+    e->holding = holding;
+    for (struct edge_connection *k = e->connections; k; k = k->next) edge_connection_hold(k);
+    finish_answers(e);
+}
+
 /* ---- statistics */
 
 void edge_trace(struct edge *e, int per_million) {

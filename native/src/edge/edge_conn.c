@@ -4,8 +4,8 @@
  *                           |            |     +-- anything else ------> HTTP/1: bytes pass through
  *                           +-- handshake_ms --> closed
  *
- * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake. Handshakes wait in a queue, of which each
- * poll serves a few, so that a flood of new connections does not delay the calls of the others.
+ * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake. Handshakes wait in a queue, of which
+ * each poll serves a few, so that a flood of new connections does not delay the calls of the others.
  *
  * To close a connection, send everything, then FIN, then wait for the peer's FIN, at most EDGE_LINGER_MS. If a socket
  * is closed with unread bytes in it, the kernel resets the connection, and the peer may never read the last bytes. An
@@ -152,9 +152,9 @@ static bool is_idle(const struct edge_connection *k) {
 }
 
 /* All places are taken. Of the connections that were looked at least recently, the first idle one is closed for the new
- * one. A stranger can begin a call on each connection, and never end it. So if there is none, one goes whose address has the
- * most places, and more than the new one's would have; and if that is the new one's own, one that is not known, but only
- * where there are users. Returns false if none was found. */
+ * one. A stranger can begin a call on each connection, and never end it. So if there is none, one goes whose address
+ * has the most places, and more than the new one's would have; and if that is the new one's own, one that is not known,
+ * but only where there are users. Returns false if none was found. */
 static bool make_room(struct edge *e, uint16_t address) {
     struct edge_connection *found = NULL, *stranger = NULL;
     uint32_t most = e->places[address] + 1;
@@ -468,6 +468,10 @@ void edge_connection_timer(struct edge_connection *k) {
         k->shut = true;
         if (k->session) edge_http2_shutdown(k, true);
         if (edge_timer_set(e, &k->timer, e->drain_at)) e->failed = true;
+    } else if (k->dismissed && !k->shut) {
+        k->shut = true;
+        edge_http2_shutdown(k, true);
+        keep_alive(k);
     } else if (k->session) {
         ask(k);
     }
@@ -477,7 +481,7 @@ void edge_connection_drain(struct edge_connection *k) {
     struct edge *e = k->edge;
     edge_connection_await_reader(k);
     if (k->gone || k->closing) return;
-    if (k->mode < MODE_HTTP2) {
+    if (k->mode < MODE_HTTP2 || k->held) {
         edge_lose(k, EDGE_BY_US);
         return;
     }
@@ -487,4 +491,18 @@ void edge_connection_drain(struct edge_connection *k) {
         if (e->now + EDGE_NOTICE_MS < at) at = e->now + EDGE_NOTICE_MS;
     }
     if (edge_timer_set(e, &k->timer, at)) e->failed = true;
+}
+
+void edge_connection_hold(struct edge_connection *k) {
+    struct edge *e = k->edge;
+    if (k->gone || k->closing || !k->session || k->dismissed) return;
+    if (!e->holding) {
+        k->held = false;
+        edge_ready(k);
+        return;
+    }
+    k->dismissed = true;
+    k->asked = 0;
+    edge_http2_shutdown(k, false);
+    if (edge_timer_set(e, &k->timer, e->now + EDGE_NOTICE_MS)) e->failed = true;
 }

@@ -79,6 +79,7 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
     /* The last GOAWAY may still wait for the socket, and nghttp2 accepts streams until it is sent. The client will send
      * this call again elsewhere. The stream is closed with the GOAWAY. */
     if (k->shut || k->closing) return 0;
+    k->held = false;
     struct edge_call *c = edge_call_new(k, frame->hd.stream_id);
     if (!c) return NGHTTP2_ERR_CALLBACK_FAILURE;
     nghttp2_session_set_stream_user_data(session, frame->hd.stream_id, c);
@@ -149,11 +150,11 @@ static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const
 
 /* ---- pings
  *
- * grpc-go estimates the bandwidth-delay product (BDP) to size its window: it sends a PING when data arrives, unless its last
- * one is unanswered, and counts the bytes until the answer. With one small call after the other, that is a PING for each
- * call, and two more wake-ups at both ends. The client learns nothing from them, because it widens its window only after
- * a count above 42 KiB. So such a PING is answered when BDP_BYTES were sent since the last answer, or after bdp_ping_ms.
- * A connection with much data gets the answer at once. So does every other PING. */
+ * grpc-go estimates the bandwidth-delay product (BDP) to size its window: it sends a PING when data arrives, unless its
+ * last one is unanswered, and counts the bytes until the answer. With one small call after the other, that is a PING
+ * for each call, and two more wake-ups at both ends. The client learns nothing from them, because it widens its window
+ * only after a count above 42 KiB. So such a PING is answered when BDP_BYTES were sent since the last answer, or after
+ * bdp_ping_ms. A connection with much data gets the answer at once. So does every other PING. */
 
 enum { BDP_BYTES = 16 << 10 };
 static const uint8_t bdp_ping[8] = {2, 4, 16, 16, 9, 14, 7, 7};
@@ -320,6 +321,7 @@ void edge_http2_begin(struct edge_connection *k) {
         {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, config->header_list_max},
     };
     edge_flow_begin(k);
+    k->held = e->holding;
     k->bdp_timer.of = EDGE_TIMER_BDP;
     k->resets = (struct edge_budget){config->reset_burst, e->now};
     k->noise = (struct edge_budget){config->noise_burst, e->now};
@@ -345,6 +347,7 @@ void edge_http2_input(struct edge_connection *k, const uint8_t *bytes, size_t si
 
 void edge_http2_fill(struct edge_connection *k) {
     struct edge *e = k->edge;
+    if (k->held && !k->closing) return;
     while (e->scratch_used < EDGE_SCRATCH_BYTES) {
         const uint8_t *bytes;
         ssize_t n = nghttp2_session_mem_send(k->session, &bytes);

@@ -256,7 +256,7 @@ def test_a_directory_in_use_is_refused(node: Node) -> None:
         [sys.executable, "-m", "cluster.cli.main", "node", f"--data-dir={node.data}"],
         env=clean_environment(), cwd=ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert second.returncode == Exit.USAGE
+    assert second.returncode == Exit.UNAVAILABLE
     assert f"{node.data} is in use by another process" in second.stderr
 
 
@@ -264,7 +264,7 @@ def test_a_port_in_use_is_refused_by_name(node: Node) -> None:
     with socket.create_server(("127.0.0.1", node.port + 2)):
         node.start(wait=False)
         code, result = node.wait()
-    assert code == Exit.USAGE
+    assert code == Exit.UNAVAILABLE
     assert f"cannot listen on tcp://127.0.0.1:{node.port + 2} (--listen-native-url): Address already in use" in result
     assert node.lives("raft") == []
 
@@ -334,8 +334,8 @@ def listens(port: int) -> bool:
 
 
 def test_systemd_is_told_when_the_node_serves_and_when_it_stops(node: Node, systemd: socket.socket) -> None:
-    """Type=notify. A node serves when clients can connect and there is a leader."""
-    node.tell("raft", "leaderless")
+    """Type=notify. A node serves when clients can connect and the member is ready."""
+    node.tell("apply", "behind")
     node.start(NOTIFY_SOCKET=f"@kvorum-test-{os.getpid()}")
     for step in (0, 2, 3):
         eventually(lambda step=step: listens(node.port + step))
@@ -343,7 +343,7 @@ def test_systemd_is_told_when_the_node_serves_and_when_it_stops(node: Node, syst
     with pytest.raises(BlockingIOError):
         systemd.recv(100)
     systemd.settimeout(10 * slowness())
-    os.kill(node.pids()["raft"], signal.SIGKILL)  # the next one finds a leader
+    os.kill(node.pids()["apply"], signal.SIGKILL)  # the next one catches up
     assert systemd.recv(100) == b"READY=1"
     os.kill(node.pids()["supervisor"], signal.SIGTERM)
     assert systemd.recv(100) == b"STOPPING=1"
@@ -392,7 +392,7 @@ def test_a_failed_step_before_the_start_is_seen_although_sigchld_was_ignored(nod
     missing = node.directory / "missing.pem"
     urls = f"--listen-client-urls=https://127.0.0.1:{node.port}"
     node.start(urls, f"--cert-file={missing}", f"--key-file={missing}", wait=False)
-    assert node.wait(20 * slowness())[0] == Exit.USAGE
+    assert node.wait(20 * slowness())[0] == Exit.UNAVAILABLE
     assert not node.lives("raft")
 
 

@@ -33,6 +33,7 @@ var (
 	seed      = flag.Int64("seed", 0, "chooses the calls and their deadlines")
 	callers   = flag.Int("callers", 8, "number of calls in flight")
 	keys      = flag.Int("keys", 64, "number of keys")
+	deadline  = flag.Duration("deadline", 0, "of every call; 0 draws short ones")
 	resend    = flag.Bool("resend", false, "send a failed put once more, to show that the check detects it")
 )
 
@@ -71,6 +72,9 @@ func (c *caller) send(next *call) (any, error) {
 	timeout := time.Duration(5_000+c.random.Intn(40_000)) * time.Microsecond
 	if c.random.Intn(10) == 0 {
 		timeout *= 10
+	}
+	if *deadline != 0 {
+		timeout = *deadline
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
