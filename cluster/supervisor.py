@@ -313,7 +313,11 @@ class Supervisor:
         except OSError as error:
             if error.errno == errno.EIO:
                 raise UnusableDataDir(Exit.DISK_FAILED, f"writing to {self.config.data_dir} failed: {error}") from error
-            raise CannotStart(str(error)) from error
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise CannotStart(str(error)) from error
+            if not self._manager.processes["apply"].pid:
+                self.data.release_reserve()
+            raise CannotStart(f"{self.config.data_dir}: {error.strerror}") from error
         finally:
             os.close(lock)
 

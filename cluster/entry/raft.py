@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import math
 import random
 import time
@@ -23,7 +24,7 @@ from cluster.runtime import log as logger
 from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.startup.data_dir import UnusableDataDir, is_vacant
 from cluster.startup.join import BootstrapCheck
 from cluster.startup.own_log import OwnLog
 from storage.disk_space import WAL_RESERVE_BYTES
@@ -149,7 +150,10 @@ def main(argv: Sequence[str]) -> int:
     except Damaged as damage:
         return process.fatal(Exit.DAMAGED, str(damage))
     except OSError as error:
-        return process.fatal(exit_for(error), f"cannot open the log in {node.wal_dir}: {error}")
+        code = exit_for(error)
+        if code == Exit.DISK_FAILED and error.errno != errno.EIO and is_vacant(node.wal_dir):
+            code = Exit.UNAVAILABLE  # its file system may not be mounted yet
+        return process.fatal(code, f"cannot open the log in {node.wal_dir}: {error}")
     try:
         link = RaftLink(node, metrics, wal.fileno())
     except OSError as error:

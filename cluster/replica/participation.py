@@ -29,8 +29,9 @@ from storage.log.entry import RESTORED
 PATIENCE_ELECTIONS = 3
 """How many election timeouts a new cluster waits for missing members."""
 REMEDY = (
-    "Start this member with the --data-dir and --wal-dir that it had last. If they are lost, leave the member stopped: "
-    "the others continue without it. Remove it with `kvorumctl member remove` and add a new one"
+    "Start this member with the --data-dir and --wal-dir that it had last, and check that they are mounted. If they "
+    "are lost, leave the member stopped: the others continue without it. Remove it with `kvorumctl member remove` "
+    "and add a new one"
 )
 
 

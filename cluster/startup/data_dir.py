@@ -93,8 +93,7 @@ class DataDir:
             raise UnusableDataDir(Exit.UNAVAILABLE, f"{config.data_dir} is in use by another process") from None
         except OSError as error:
             # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
-            is_late = isinstance(error, PermissionError) and is_vacant(config.data_dir)
-            code = Exit.UNAVAILABLE if is_late else exit_for_setting(error)
+            code = Exit.UNAVAILABLE if is_vacant(config.data_dir) else exit_for_setting(error)
             raise UnusableDataDir(code, f"cannot use {config.data_dir}: {error.strerror}") from error
         try:
             data._claim()
@@ -115,6 +114,12 @@ class DataDir:
         epoch = self._last_epoch() + 1
         replace_file(self.path, "epoch", f"{epoch}\n")
         return epoch
+
+    def release_reserve(self) -> None:
+        """Free the space of cluster/apply/space/reserve_file.py, while apply is not running. It reserves it again."""
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(os.path.join(self.path, "reserve"))
+            log.warn(f"the disk is full: using the space of {self.path}/reserve to start")
 
     def lock_for(self, child: str) -> int:
         """A file descriptor that holds the lock of `child`. The child inherits it, and the caller closes it.
@@ -266,6 +271,12 @@ class DataDir:
         )
         if "epoch" in unexpected and self._last_epoch() == 0:  # a crash between the two writes of _claim
             unexpected.remove("epoch")
+        if not unexpected and not wal_dir.is_relative_to(self.path) and detection.segments(wal_dir):
+            raise UnusableDataDir(
+                Exit.UNAVAILABLE,
+                f"{wal_dir} holds a member's WAL, but its member.json is missing: {self.path} is empty. Mount that "
+                "file system, or give the --data-dir that the member had last",
+            )
         if {"epoch", "store", "wal", "peers.json"} & set(unexpected) or detection.segments(wal_dir):
             raise UnusableDataDir(
                 Exit.DAMAGED, f"{self.path} holds a member's data, but its member.json is missing: its owner is unknown"

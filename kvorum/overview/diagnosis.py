@@ -166,7 +166,7 @@ _NO_SPACE = "kvorum: no space: "
 """Begins the text in which --auto-reclaim explains why a NOSPACE alarm stays: a cause, a semicolon, and a remedy."""
 _ALARMS = {
     "NOSPACE": (
-        "The alarm NOSPACE is active: writes are refused, because the data has reached its quota or a disk is full.",
+        "The alarm NOSPACE is active: the data has reached its quota and writes are refused, or a disk is full.",
         "Free space if a disk is full. Otherwise delete keys that are no longer needed, run `kvorumctl "
         "compaction REVISION` and `kvorumctl defrag --cluster`, and then `kvorumctl alarm disarm`.",
     ),

@@ -70,6 +70,16 @@ def test_a_late_wal_directory_is_awaited_and_left_alone(tmp_path: Path, has_moun
     DataDir.open(wanted).close()
 
 
+def test_a_late_data_directory_is_awaited(tmp_path: Path) -> None:
+    (tmp_path / "data").symlink_to("mount/data")
+    assert refusal(config(tmp_path))[0] == Exit.UNAVAILABLE
+    (tmp_path / "mount/data").mkdir(parents=True)
+    (tmp_path / "wal").mkdir()
+    (tmp_path / "wal/0000000000000001.wal").touch()
+    code, reason = refusal(config(tmp_path, wal_dir=str(tmp_path / "wal")))
+    assert (code, "Mount that file system" in reason) == (Exit.UNAVAILABLE, True)
+
+
 def test_a_directory_of_another_cluster_or_member_is_refused_and_left_as_it_was(tmp_path: Path) -> None:
     DataDir.open(config(tmp_path)).close()
     before = (tmp_path / "data/member.json").read_bytes()

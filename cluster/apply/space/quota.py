@@ -1,17 +1,15 @@
 """Decides whether there is space for a write, and raises the NOSPACE alarm.
 
     disk    less free space than a recovery needs,
-            or the WAL's disk is full          ──▶ this member sends its clients to the others
-            (cluster/apply/readiness.py),
-                                                   or, if these cannot serve them, refuses writes until space is free
-                                                   again
+            or the WAL's disk is full          ──▶ this member sends its clients to the others (../readiness.py). If
+                                                   these cannot serve them, it refuses writes until space is free
     quota   the data has reached its quota     ──▶ NOSPACE, as a Raft log entry ──applied──▶ all members refuse writes
                                                    that are proposed from then on (storage/state/alarms.py)
 
 While the others serve, refusing a write would save no space, because their writes reach this disk too.
 
-A member whose disk is full lists a NOSPACE alarm of its own (Alarms.local), so that /health,
-`endpoint health` and `alarm list` show the reason, and it logs a warning. So does a member whose proposals the leader
+A member whose disk is full lists a NOSPACE alarm of its own (Alarms.local), so that /health and its status
+show the reason, and it logs a warning. So does a member whose proposals the leader
 refuses because the disk of the leader's log is full. The alarm is not in the log: one full disk must not stop a cluster
 that works without it. A member whose own log is full could not even respond: the others commit a write without it, and
 it can't apply what its log doesn't have.
@@ -182,7 +180,7 @@ class Quota:
         if disk_full and not self._disk_full:
             left = f"only {self.disk_free_bytes >> 20} MiB left ({self._reserved_bytes() >> 20} are kept for recovery)"
             free = "no space for the WAL" if self._raft.status.full else left
-            log.warn(f"the disk has {free}, so this member refuses writes until there is more")
+            log.warn(f"the disk has {free}, so this member redirects its clients or refuses writes until there is more")
         elif self._disk_full and not disk_full:
             log.info("the disk has free space again, so this member accepts writes")
         self._disk_full = disk_full

@@ -289,3 +289,18 @@ def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(
         with kvorum.client([cluster.endpoint(0)], discover=False, timeout=30.0) as client:
             eventually(lambda: cluster.healthy(0), 60.0, "a member that works again")
             assert client.get("a")[0] == b"last"
+
+
+@pytest.mark.soak
+def test_a_member_starts_on_a_disk_without_a_free_byte(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "disk", 400) as disk:
+        cluster = Disks(tmp_path, nodes=1)
+        cluster.data_dir(0).symlink_to(disk)
+        with cluster, kvorum.client(cluster.endpoints, timeout=30.0) as client:
+            client.put("a", "1")
+            eventually((disk / "reserve").exists)
+            cluster.stop(0)
+            fill(disk)
+            cluster.start(0, wait=False)
+            assert client.get("a")[0] == b"1"
+            assert client.delete("a")
