@@ -6,6 +6,9 @@
 Events, backups, cleaning, the sweep and its forecast read the list, so their cost does not depend on the other keys
 that the range has had. Until a list is complete, its events come from the history (storage.mvcc.history.deleted_by).
 
+A long key is listed by its beginning and its position, and looked up in `h`. A copy of it could use up the space of a
+full disk, on which deleting is the remedy.
+
 The rows are local: no hash covers them, applying does not read them, and earlier releases ignore them.
 
 Why a crash is harmless: a list depends only on the history before its tombstone, and its blocks are written in order.
@@ -27,7 +30,11 @@ from storage.mvcc.states import Entries
 STEP_ROWS = 500
 """The rows that a step reads."""
 BLOCK_BYTES = 8 << 10
+KEY_BYTES_MAX = 256
 _LENGTH: Final = struct.Struct("<I")
+_SHORTENED: Final = 1 << 31
+"""A flag in the length."""
+_WHOLE: Final[set[bytes]] = set()
 
 
 def _prefix(tombstone: RangeTombstone) -> bytes:
@@ -41,18 +48,51 @@ def is_listed(engine: Engine, tombstone: RangeTombstone) -> bool:
 def listed(engine: Engine, tombstone: RangeTombstone, start: bytes = b"") -> Iterator[bytes]:
     """The `h` keys in a complete list from `start` on, as of this call."""
     prefix = _prefix(tombstone)
-    return _unpacked(engine.scan(prefix + start, prefix + b"\xff"), start)
+    history: Rows = engine.rows(start or tombstone.low, tombstone.high)
+    return _unpacked(engine.scan(prefix + start, prefix + b"\xff"), len(prefix), history, start)
 
 
-def _unpacked(blocks: Iterator[tuple[bytes, bytes]], start: bytes) -> Iterator[bytes]:
-    for _, block in blocks:
-        at = 0
-        while at < len(block):
-            first = at + _LENGTH.size
-            at = first + _LENGTH.unpack_from(block, at)[0]
-            change = block[first:at]
-            if change >= start:
-                yield change
+def _unpacked(blocks: Iterator[tuple[bytes, bytes]], skip: int, history: Rows, start: bytes) -> Iterator[bytes]:
+    row: tuple[bytes, bytes] | None = (b"", b"")
+    for key, block in blocks:
+        last = key[skip:]
+        for change, positions in _entries(block):
+            if not positions:
+                if change >= start:
+                    yield change
+                continue
+            if row is not None and row[0] < max(change, start):
+                history.seek(max(change, start))
+                row = next(history, None)
+            while positions and row is not None and row[0].startswith(change) and row[0] <= last:
+                if row[0][-row_keys.POSITION_SIZE :] in positions:
+                    positions.remove(row[0][-row_keys.POSITION_SIZE :])
+                    yield row[0]
+                row = next(history, None)
+
+
+def _entries(block: bytes) -> list[tuple[bytes, set[bytes]]]:
+    """Whole `h` keys without positions, and beginnings with the positions of all their changes."""
+    entries: list[tuple[bytes, set[bytes]]] = []
+    at = 0
+    while at < len(block):
+        length, first = _LENGTH.unpack_from(block, at)[0], at + _LENGTH.size
+        at = first + (length & ~_SHORTENED)
+        if not length & _SHORTENED:
+            entries.append((block[first:at], _WHOLE))
+            continue
+        beginning = block[first : at - row_keys.POSITION_SIZE]
+        if not (entries and entries[-1][1] and entries[-1][0] == beginning):
+            entries.append((beginning, set()))
+        entries[-1][1].add(block[at - row_keys.POSITION_SIZE : at])
+    return entries
+
+
+def _packed(change: bytes) -> bytes:
+    if len(change) <= KEY_BYTES_MAX + row_keys.POSITION_SIZE:
+        return _LENGTH.pack(len(change)) + change
+    short = change[:KEY_BYTES_MAX] + change[-row_keys.POSITION_SIZE :]
+    return _LENGTH.pack(len(short) | _SHORTENED) + short
 
 
 def with_older(engine: Engine, tombstone: RangeTombstone, start: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -81,18 +121,19 @@ def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, 
     before the next, and whether it is the last."""
     prefix, batch = _prefix(tombstone), Batch()
     block: list[bytes] = []
-    rows = size = 0
+    rows = size = read = 0
     for entry in entries:
         if entry is not None:
-            block.append(_LENGTH.pack(len(entry[0])) + entry[0])
+            block.append(_packed(entry[0]))
+            read += len(entry[0])
             size += len(block[-1])
             if size >= BLOCK_BYTES:
                 batch.put(prefix + entry[0], b"".join(block))
                 block, size = [], 0
         rows += 1
-        if is_step_full(rows, STEP_ROWS, 2 * batch.size):  # the engine copies the batch
+        if is_step_full(rows, STEP_ROWS, read + 2 * batch.size):  # the engine copies the batch
             yield batch, False
-            batch, rows = Batch(), 0
+            batch, rows, read = Batch(), 0, 0
     batch.put(prefix + row_keys.HISTORY_END, b"".join(block))
     yield batch, True
 

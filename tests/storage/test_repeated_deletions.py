@@ -189,6 +189,22 @@ def test_a_list_continues_after_a_crash_at_any_step(monkeypatch, lost):
         assert (lists(store), store.contents()) == (lists(whole), whole.contents())
 
 
+@pytest.mark.parametrize("block_bytes", [1, 100, 10_000])
+@pytest.mark.parametrize("key_bytes", [3, 4, 9], ids=["one beginning", "shared beginnings", "own beginnings"])
+def test_shortened_keys_are_read_like_whole_ones_from_any_start(monkeypatch, key_bytes, block_bytes):
+    def read(store):
+        starts = [b"", *(row for row, _ in store.engine.scan(b"hj", b"hk"))]
+        tombstones = store.keyspace.tombstones.all
+        return [list(deleted_keys.listed(store.engine, one, start)) for one in tombstones for start in starts]
+
+    monkeypatch.setattr(deleted_keys, "BLOCK_BYTES", block_bytes)
+    whole, _ = aged("scattered keys", 3)
+    monkeypatch.setattr(deleted_keys, "KEY_BYTES_MAX", key_bytes)
+    shortened, _ = aged("scattered keys", 3)
+    assert read(shortened) == read(whole)
+    assert sum(map(len, lists(shortened).values())) < sum(map(len, lists(whole).values()))
+
+
 def test_lists_go_with_their_tombstones_even_if_another_release_has_swept_those():
     store, revisions = aged("scattered keys", 3)
     before = lists(store)

@@ -174,6 +174,7 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.range_tombstones, "COVERAGES_MAX", 2)
     monkeypatch.setattr(storage.mvcc.deleted_keys, "STEP_ROWS", 8)
     monkeypatch.setattr(storage.mvcc.deleted_keys, "BLOCK_BYTES", 40)  # two keys
+    monkeypatch.setattr(storage.mvcc.deleted_keys, "KEY_BYTES_MAX", 4)  # keys of two bytes are shortened
     monkeypatch.setattr(storage.mvcc.survivors, "ROWS_PER_MISS", 20)
 
 
