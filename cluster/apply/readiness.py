@@ -12,7 +12,7 @@ Status and the calls that free space work without a quorum, and if all disks are
                       (edge_hold in native/src/edge/edge.h)
     native clients    move on after an error. They get one if this member cannot apply their calls: it *refuses*
 
-Safety does not depend on any of this. Pure.
+Safety does not depend on any of this.
 """
 
 from __future__ import annotations

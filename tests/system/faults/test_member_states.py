@@ -13,6 +13,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import pytest
 
 import kvorum
@@ -32,7 +33,7 @@ CALLS = 30
 
 
 class Clients:
-    """Keeps calling, and counts the results by client. No call is retried here."""
+    """Keeps calling, and counts the results by client. No call is retried here. `program` is the Go client, or None."""
 
     def __init__(self, cluster, program):
         self._cluster, self._program, self._timeout = cluster, program, DEADLINE * slowness()
@@ -42,10 +43,9 @@ class Clients:
     @contextlib.contextmanager
     def running(self):
         endpoints = ",".join(map(self._cluster.gateway, range(3)))
-        command = [self._program, f"-endpoints={endpoints}", "-prefix=go", "-callers=3", f"-deadline={self._timeout}s"]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        with subprocess.Popen(command, env=environment(), **pipes) as go, ThreadPoolExecutor(5) as threads:
-            work = [threads.submit(self._count_go, go), threads.submit(self._connect_and_call)]
+        with ThreadPoolExecutor(5) as threads:
+            work = [threads.submit(self._call_go if self._program else self._call_grpc, endpoints)]
+            work += [threads.submit(self._connect_and_call)]
             work += [threads.submit(self._call, first, itertools.count()) for first in range(3)]
             try:
                 self.await_calls()
@@ -53,19 +53,32 @@ class Clients:
                 self.await_calls()
             finally:
                 self._stopped.set()
-                go.stdin.close()
             for each in work:
                 each.result()
 
     def await_calls(self):
         before = self.calls.copy()
-        eventually(lambda: all(self.calls[name] >= before[name] + CALLS for name in ("go", 0, 1, 2)), 60.0, "calls")
+        eventually(lambda: all(self.calls[name] >= before[name] + CALLS for name in ("etcd", 0, 1, 2)), 60.0, "calls")
 
-    def _count_go(self, go):
-        for call in map(json.loads, go.stdout):
-            self.calls["go"] += 1
-            if call["response"] is None:
-                self.failures["go", call["kind"], call["text"]] += 1
+    def _call_go(self, endpoints):
+        command = [self._program, f"-endpoints={endpoints}", "-prefix=go", "-callers=3", f"-deadline={self._timeout}s"]
+        with subprocess.Popen(command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as go:
+            for call in map(json.loads, go.stdout):
+                self.calls["etcd"] += 1
+                if call["response"] is None:
+                    self.failures["go", call["kind"], call["text"]] += 1
+                if self._stopped.is_set():
+                    go.stdin.close()
+
+    def _call_grpc(self, endpoints):
+        """Uses the members in turn, as the Go client does."""
+        options = [("grpc.lb_policy_name", "round_robin"), ("grpc.enable_http_proxy", 0)]
+        with grpc.insecure_channel(f"ipv4:{endpoints}", options) as channel:
+            put = channel.unary_unary("/etcdserverpb.KV/Put", pb.PutRequest.SerializeToString)
+            while not self._stopped.wait(0.02):
+                if error := put.future(pb.PutRequest(key=b"grpc"), timeout=self._timeout).exception():
+                    self.failures["grpc", "put", error.details()] += 1
+                self.calls["etcd"] += 1
 
     def _connect_and_call(self):
         for first in itertools.cycle(range(3)):
@@ -163,10 +176,19 @@ def program(tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.sample("restarting-leader", "out_of_space-follower")
+@pytest.mark.soak
 @pytest.mark.parametrize("role", ["follower", "leader"])
 @pytest.mark.parametrize("state", STATES)
 def test_no_call_fails(program, tmp_path, state, role):
+    check(program, tmp_path, state, role)
+
+
+def test_no_call_fails_beside_a_full_disk(tmp_path):
+    """One row for `make test`, which has no time to build the Go client."""
+    check(None, tmp_path, out_of_space, "follower")
+
+
+def check(program, tmp_path, state, role):
     with contextlib.ExitStack() as stack:
         settings = test_catch_up.SETTINGS if state in (catching_up_by_snapshot, repairing) else {}
         cluster = Disks(tmp_path, settings=settings)
