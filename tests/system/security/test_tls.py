@@ -306,7 +306,7 @@ def test_a_node_with_wrong_files_does_not_start(
     cluster = Cluster(tmp_path, nodes=1)
     try:
         cluster.start(0, wait=False, settings={"listen-client-urls": f"https://{cluster.gateway(0)}", **settings})
-        assert cluster.wait(0) == Exit.USAGE
+        assert cluster.wait(0) == (Exit.UNAVAILABLE if wrong is _missing else Exit.USAGE)
         assert f": TLS: {reason}" in cluster.log(0)
     finally:
         cluster.close()
