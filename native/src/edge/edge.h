@@ -30,9 +30,8 @@
  *   an error within its response   RST_STREAM REFUSED_STREAM   RST_STREAM INTERNAL_ERROR
  *   a shutdown's grace time ends   the connection closes       UNAVAILABLE "etcdserver: server stopped"
  *
- * With EDGE_RETRIED, UNAVAILABLE becomes UNKNOWN with the same text, unless the text says that nothing was done. No
- * call behind the last stream of a GOAWAY is passed on, and none whose deadline has passed. No deadline is reported
- * early.
+ * With EDGE_RETRIED, UNAVAILABLE becomes UNKNOWN with the same text, unless the text says that nothing was done. No call
+ * behind the last stream of a GOAWAY is passed on, and none whose deadline has passed. No deadline is reported early.
  *
  * For one thread. Only edge_poll() blocks, if it is given a timeout. Files: edge.c (the functions below), edge_conn.c
  * (sockets and connections), edge_write.c, edge_tls.c, edge_selfsigned.c, edge_http2.c (sessions), edge_grpc.c (calls
@@ -289,8 +288,8 @@ int64_t edge_fan_out(struct edge *e, const uint8_t *payload, size_t size, const 
                      size_t count, const uint8_t *suffixes, size_t suffixes_size);
 
 /* Answer all calls of these methods that have no answer with an error, when the process that would answer them has
- * ended: those that went into `calls`, and those with one message that were events. Other streams are left to the
- * caller. Returns how many there were. */
+ * ended: those that went into `calls`, and those with one message that were events. Other streams are left to the caller.
+ * Returns how many there were. */
 int64_t edge_fail(struct edge *e, const uint8_t *methods, size_t count, int status, const char *text);
 
 /* Stop listening, tell every client to reconnect elsewhere (GOAWAY), and close each connection with its last call, or

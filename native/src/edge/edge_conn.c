@@ -4,8 +4,8 @@
  *                           |            |     +-- anything else ------> HTTP/1: bytes pass through
  *                           +-- handshake_ms --> closed
  *
- * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake. Handshakes wait in a queue, of which
- * each poll serves a few, so that a flood of new connections does not delay the calls of the others.
+ * With EDGE_TLS_OPTIONAL, the first byte decides whether there is a handshake. Handshakes wait in a queue, of which each
+ * poll serves a few, so that a flood of new connections does not delay the calls of the others.
  *
  * To close a connection, send everything, then FIN, then wait for the peer's FIN, at most EDGE_LINGER_MS. If a socket
  * is closed with unread bytes in it, the kernel resets the connection, and the peer may never read the last bytes. An
@@ -152,9 +152,9 @@ static bool is_idle(const struct edge_connection *k) {
 }
 
 /* All places are taken. Of the connections that were looked at least recently, the first idle one is closed for the new
- * one. A stranger can begin a call on each connection, and never end it. So if there is none, one goes whose address
- * has the most places, and more than the new one's would have; and if that is the new one's own, one that is not known,
- * but only where there are users. Returns false if none was found. */
+ * one. A stranger can begin a call on each connection, and never end it. So if there is none, one goes whose address has the
+ * most places, and more than the new one's would have; and if that is the new one's own, one that is not known, but only
+ * where there are users. Returns false if none was found. */
 static bool make_room(struct edge *e, uint16_t address) {
     struct edge_connection *found = NULL, *stranger = NULL;
     uint32_t most = e->places[address] + 1;

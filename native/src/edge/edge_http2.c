@@ -150,11 +150,11 @@ static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const
 
 /* ---- pings
  *
- * grpc-go estimates the bandwidth-delay product (BDP) to size its window: it sends a PING when data arrives, unless its
- * last one is unanswered, and counts the bytes until the answer. With one small call after the other, that is a PING
- * for each call, and two more wake-ups at both ends. The client learns nothing from them, because it widens its window
- * only after a count above 42 KiB. So such a PING is answered when BDP_BYTES were sent since the last answer, or after
- * bdp_ping_ms. A connection with much data gets the answer at once. So does every other PING. */
+ * grpc-go estimates the bandwidth-delay product (BDP) to size its window: it sends a PING when data arrives, unless its last
+ * one is unanswered, and counts the bytes until the answer. With one small call after the other, that is a PING for each
+ * call, and two more wake-ups at both ends. The client learns nothing from them, because it widens its window only after
+ * a count above 42 KiB. So such a PING is answered when BDP_BYTES were sent since the last answer, or after bdp_ping_ms.
+ * A connection with much data gets the answer at once. So does every other PING. */
 
 enum { BDP_BYTES = 16 << 10 };
 static const uint8_t bdp_ping[8] = {2, 4, 16, 16, 9, 14, 7, 7};
