@@ -20,6 +20,8 @@ import zmq
 
 from tests import skips
 
+pytest.register_assert_rewrite("tests.support")  # so that a failed check there shows its values
+
 hypothesis.settings.register_profile("any machine", deadline=None, derandomize=True)
 hypothesis.settings.load_profile("any machine")  # the same examples in every run, and no failure for slowness
 

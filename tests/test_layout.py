@@ -229,6 +229,17 @@ def forks(module: ast.Module) -> list[str]:
     ]
 
 
+def imported_tests(module: ast.Module) -> list[str]:
+    """The imports of test files and test functions, also relative ones."""
+    names = []
+    for node in nodes(module):
+        if isinstance(node, ast.Import):
+            names += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            names += [f"{node.module or ''}.{alias.name}" for alias in node.names]
+    return [name for name in names if any(part.startswith("test_") for part in name.split("."))]
+
+
 def faulty(paths: list[Path], find: Callable[[Path], object]) -> dict[str, object]:
     """What `find` has found in which file."""
     return {str(path.relative_to(ROOT)): found for path in paths if (found := find(path))}
@@ -278,6 +289,11 @@ def test_only_the_fork_server_forks() -> None:
     server uses neither."""
     found = faulty(modules(*PACKAGES, "ops"), lambda path: forks(tree(path)))
     assert found == {"cluster/runtime/fork_server.py": ["os.fork"]}
+
+
+def test_no_file_imports_a_test_file() -> None:
+    """So a test file can be changed, moved or deleted alone. Shared code has a module of its own."""
+    assert not faulty(modules("tests", "ops"), lambda path: imported_tests(tree(path)))
 
 
 def test_every_module_has_a_docstring() -> None:
@@ -361,6 +377,20 @@ def test_the_rule_for_pure_modules_finds(source: str, found: list[str]) -> None:
 )
 def test_the_rule_for_sockets_finds(source: str, found: list[str]) -> None:
     assert sockets_made(ast.parse(source)) == found
+
+
+@pytest.mark.parametrize(
+    ("source", "found"),
+    [
+        ("from tests.raft.test_log import entries", ["tests.raft.test_log.entries"]),
+        ("from tests.raft import harness, test_log as log", ["tests.raft.test_log"]),
+        ("def late():\n    import tests.raft.test_log", ["tests.raft.test_log"]),
+        ("from .test_log import entries\nfrom . import test_core", ["test_log.entries", ".test_core"]),
+        ("import pytest\nfrom tests.conftest import slowness", []),
+    ],
+)
+def test_the_rule_for_test_files_finds(source: str, found: list[str]) -> None:
+    assert imported_tests(ast.parse(source)) == found
 
 
 def test_the_rule_for_cycles_finds() -> None:

@@ -20,8 +20,8 @@ from storage.keyspace import Keyspace
 from storage.log.entry import Entry
 from storage.protobuf import varint
 from storage.state.membership import first
+from tests.apply.exports import Export
 from tests.apply.options import apply_options
-from tests.apply.test_snapshots import Export
 from tests.storage.memory_engine import MemoryEngine
 
 ELECTION, TIMEOUT = 10, 70

@@ -12,7 +12,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Kind, Method
 from storage.mvcc import range_tombstones
 from tests.apply.harness import proposals
-from tests.apply.test_logins import Member, get
+from tests.support.logins import Member, get
 
 DENIED = errors.PermissionDenied.text
 

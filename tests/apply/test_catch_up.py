@@ -6,7 +6,6 @@ import pytest
 
 from cluster.apply.snapshots.catch_up import (
     UNNEEDED_TICKS,
-    CatchUp,
     Progress,
     Replaced,
 )
@@ -14,57 +13,10 @@ from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, Sn
 from cluster.replica.snapshot_sources import Source, decode_sources, encode_sources
 from kvorum import etcd_pb2 as pb
 from storage.state.membership import Contents, first, pack
-from tests.apply.harness import MEMBERS, ApplydHarness
+from tests.apply.fetching_member import SOURCES, Member
+from tests.apply.harness import MEMBERS
 
-SOURCES = [Source(2, "tcp://two:1"), Source(3, "tls://three:1")]
 OTHERS = first(pb.Member(ID=id, peerURLs=[f"http://m{id}:2380"]) for id in (1, 2))._replace(index=30)
-
-
-class Fetcher:
-    """The test decides what comes of a fetch."""
-
-    def __init__(self) -> None:
-        self.started: list[tuple[Source, int]] = []
-        self.progress = Progress(0, 0)
-        self.going = False
-        self.abandoned = 0
-        self.found: Contents | None = None
-
-    def start(self, source: Source, index: int) -> None:
-        self.started.append((source, index))
-        self.going = True
-
-    def running(self) -> bool:
-        return self.going
-
-    def ready(self) -> Contents | None:
-        return self.found
-
-    def discard(self) -> None:
-        self.found = None
-
-    def abandon(self) -> None:
-        self.abandoned += 1
-
-
-class Member:
-    """Member 1, attached to raft, with an empty store."""
-
-    def __init__(self, found: Contents | None = None) -> None:
-        self.fetcher = Fetcher()
-        self.fetcher.found = found
-        self.harness = ApplydHarness()
-        apply = self.harness.apply
-        self.catch_up = apply._catch_up = CatchUp(apply.keyspace, apply.node, apply.raft, self.fetcher, apply.health)
-        self.harness.attach()
-        self.session = self.harness.session
-
-    def ready(self) -> list[object]:
-        return list(self.harness.sent_to_raft(SnapshotReady))
-
-    def tick(self, count: int = 1) -> None:
-        for _ in range(count):
-            self.catch_up.tick()
 
 
 def test_a_snapshot_comes_from_the_next_source_if_the_first_one_fails() -> None:

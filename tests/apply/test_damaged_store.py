@@ -25,8 +25,8 @@ from kvorum.wire import Kind, Method
 from storage import row_keys
 from storage.engine.rocks_errors import StoreDamaged
 from storage.state.membership import Contents
+from tests.apply.fetching_member import SOURCES, Member
 from tests.apply.harness import ELECTION, ApplydHarness, get, proposals, put
-from tests.apply.test_catch_up import SOURCES, Member
 from tests.simulation.node import Store
 
 FOUND = StoreDamaged("checksum mismatch")

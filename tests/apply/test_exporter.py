@@ -17,7 +17,7 @@ from cluster.ipc.transport import Sockets, Ticker
 from native.poller import SOURCES_MAX
 from storage.snapshot.checkpoint import LENGTH, File
 from tests.storage.blob_support import BlobStore
-from tests.storage.test_checkpoint import Owner
+from tests.support.checkpoints import Owner
 
 
 def test_descriptors_that_no_longer_wake_the_process_free_their_slots() -> None:

@@ -28,7 +28,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from tests.apply.test_logins import INVALID, Member, get, put_in
+from tests.support.logins import INVALID, Member, get, put_in
 
 KEYS = {
     "RS256": lambda: rsa.generate_private_key(65537, 2048),

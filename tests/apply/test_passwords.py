@@ -12,13 +12,14 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.apply.auth.login_limits import ADDRESS_FAILURES
-from cluster.apply.auth.passwords import WAITING_MAX, Job, Thread, matches
+from cluster.apply.auth.passwords import WAITING_MAX, Thread, matches
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
 from tests.apply.harness import ApplydHarness, attached, get, proposals
+from tests.apply.slow_worker import Slow
 
 ADD = pb.AuthUserAddRequest(name="ada", password="secret")
 
@@ -114,25 +115,6 @@ def test_bcrypt_takes_72_bytes() -> None:
     assert asked(harness, pb.AuthUserAddRequest(name="a", password="ä" * 36)) == 0
     harness.turn(call(pb.AuthUserAddRequest(name="b", password="ä" * 36 + "x")))
     assert harness.answers()[1] == (Code.UNKNOWN, b"bcrypt: password length exceeds 72 bytes")
-
-
-class Slow:
-    """A worker that is never done before it is told so."""
-
-    def __init__(self) -> None:
-        self.jobs: list[Job] = []
-        self.done: list[bytes] = []
-        self.free = False
-
-    def begin(self, job: Job) -> None:
-        self.jobs.append(job)
-
-    def drain(self) -> list[bytes]:
-        if not self.free:
-            done, self.done = self.done, []
-            return done
-        jobs, self.jobs = self.jobs, []
-        return [job() for job in jobs]
 
 
 def test_others_are_answered_while_a_password_is_hashed() -> None:

@@ -15,7 +15,7 @@ from cluster.apply.snapshots.sender import BUSY, NO_SPACE, PIECE_BYTES, WAIT_ELE
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
-from tests.apply.test_snapshots import ELECTION, SenderHarness
+from tests.apply.sender_harness import ELECTION, SenderHarness
 
 SMALL_PIECE_BYTES, SILENCE_SECONDS = 64, 11.0
 

@@ -3,11 +3,9 @@ one. No processes: exports are what the test puts into them."""
 
 from __future__ import annotations
 
-import hashlib
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
 
 import pytest
 from google.protobuf.message import Message
@@ -25,112 +23,13 @@ from cluster.apply.snapshots.sender import (
     UNKNOWN,
     WAIT_ELECTIONS,
     ExportOptions,
-    Snapshots,
 )
 from cluster.gateway.snapshot_streams import BLOB_BYTES, HOLD_TICKS, SnapshotStreams
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-
-ELECTION = 10
-DATABASE = bytes(range(256)) * 1024 * 3 + bytes(4096)  # three pieces and a bit
-WHOLE = DATABASE + hashlib.sha256(DATABASE).digest()
-
-
-class Export:
-    """It has what it was given, and takes it in parts of at most `part` bytes."""
-
-    def __init__(self, order: ExportOptions) -> None:
-        self.order = order
-        self.data = bytearray()
-        self.ended = self.closed = False
-        self.part = 1 << 30
-
-    def read(self, size_max: int) -> bytes | None:
-        assert not self.closed
-        assert size_max > 0
-        if not self.data:
-            return b"" if self.ended else None
-        data = bytes(self.data[: min(size_max, self.part)])
-        del self.data[: len(data)]
-        return data
-
-    def close(self) -> None:
-        assert not self.closed
-        self.closed = True
-
-    def give(self, database: bytes = WHOLE, size: int = len(DATABASE)) -> None:
-        self.data += size.to_bytes(8, "little") + database
-
-
-class SenderHarness:
-    def __init__(self) -> None:
-        self.exports: list[Export] = []
-        self.answers: dict[int, tuple[int, bytes]] = {}
-        self.durable = 1
-        self.ticks = 0
-        self.refuse: OSError | None = None
-        self.possible = True
-        self.applied = 1
-        self.transfers: list[object] = []
-        self.gone: set[bytes] = set()
-        self.snapshots = Snapshots(
-            self.start,
-            self.answer,
-            self,  # type: ignore[arg-type]
-            self,
-            is_gone=self.gone.__contains__,
-            epoch=7,
-            election_ticks=ELECTION,
-        )
-
-    def flush(self) -> int:
-        """cluster.apply.space.flushes.Flushes."""
-        return self.applied
-
-    def sending(self, member: int) -> None:
-        self.transfers.append(member)
-
-    def sent(self, member: int, *, complete: bool) -> None:
-        self.transfers.append((member, complete))
-
-    def start(self, order: ExportOptions) -> Export:
-        if self.refuse is not None:
-            raise self.refuse
-        self.exports.append(Export(order))
-        return self.exports[-1]
-
-    def answer(self, caller: Caller, status: int, payload: bytes) -> None:
-        assert caller.id not in self.answers
-        self.answers[caller.id] = status, payload
-
-    def caller(self, id: int, identity: bytes = b"c") -> Caller:
-        return Caller(identity, id, Method.SNAPSHOT)
-
-    def begin(self, identity: bytes = b"c", **request: Any) -> int:
-        self.snapshots.begin(self.caller(-1, identity), pb.SnapshotRequest(**request))
-        begun = self.told(-1)
-        assert begun == pb.SnapshotResponse(snapshot=begun.snapshot, version=version.ETCD)
-        self.snapshots.turn()
-        return begun.snapshot
-
-    def ask(self, id: int, snapshot: int, identity: bytes = b"c", **more: bool) -> None:
-        self.snapshots.request(self.caller(id, identity), pb.SnapshotRequest(snapshot=snapshot, **more))
-
-    def told(self, id: int) -> pb.SnapshotResponse:
-        status, payload = self.answers.pop(id)
-        assert status == 0, payload
-        return pb.SnapshotResponse.FromString(payload)
-
-    def refused(self, id: int) -> str:
-        status, payload = self.answers.pop(id)
-        assert status
-        return payload.decode()
-
-    def tick(self, count: int) -> None:
-        for _ in range(count):
-            self.ticks += 1
-            self.snapshots.tick(self.ticks)
+from tests.apply.exports import DATABASE, WHOLE
+from tests.apply.sender_harness import ELECTION, SenderHarness
 
 
 @pytest.mark.parametrize("part", [1 << 30, 70_001])

@@ -24,7 +24,7 @@ from kvorum.backup.writer import Writer
 from kvorum.ctl import browse
 from kvorum.ctl.main import cli
 from tests.backup.archived import Archived
-from tests.backup.test_restore_archive import flip
+from tests.backup.damage import flip
 
 T0, DAY = 1_700_000_000, 86400
 

@@ -10,8 +10,8 @@ import pytest
 from kvorum.backup import past, point
 from storage.snapshot import export
 from tests.storage.support import Store
-from tests.storage.test_restore import random_writes
 from tests.storage.trial import scale_down
+from tests.support.filled_stores import random_writes
 
 
 @pytest.fixture

@@ -20,6 +20,7 @@ from kvorum.backup import encryption, past, point
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import START, Archived, State, state_of
+from tests.backup.damage import flip
 from tests.conftest import environment, slowness
 
 SECRET = b"a value that must stay secret"
@@ -84,12 +85,6 @@ def site(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest
 
 def offered(error: str) -> list[str]:
     return error.split("To restore it, use ")[1].split()
-
-
-def flip(path: Path) -> None:
-    data = bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
 
 
 def truncate(path: Path) -> None:

@@ -14,9 +14,9 @@ from random import Random
 from typing import NamedTuple
 
 from tests.bindings.driver import Failed, Handle
+from tests.bindings.locks import await_queue
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.relay import Relay
-from tests.bindings.test_recipes import await_queue
 from tests.seeds import fixed_or_new
 
 TTL = 2

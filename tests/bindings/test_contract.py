@@ -14,10 +14,10 @@ import pytest
 
 import kvorum
 from tests.bindings.driver import Failed, Handle
+from tests.bindings.faults import isolated, member
+from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.relay import Relay
-from tests.bindings.test_faults import isolated, member
-from tests.bindings.test_recipes import await_queue, is_held
 from tests.system.harness.cluster import Cluster, eventually
 
 TTL, LONG_TTL = 3, 600

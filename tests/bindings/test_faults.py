@@ -5,11 +5,10 @@ Each fault makes sure that it hits writes in flight, and returns how many for ea
 
 from __future__ import annotations
 
-import contextlib
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
@@ -17,36 +16,21 @@ import pytest
 
 import kvorum
 from tests.bindings.driver import Connect, Handle
+from tests.bindings.faults import isolated, member, network_of
+from tests.bindings.locks import await_queue
 from tests.bindings.programs import LANGUAGES
-from tests.bindings.test_random_programs import check_against_model
-from tests.bindings.test_recipes import await_queue
+from tests.bindings.random_programs import check_against_model
 from tests.bindings.workload import Worker, Workload
 from tests.releases import trees
 from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
-from tests.system.harness.network import Network, PartitionedCluster
+from tests.system.harness.network import PartitionedCluster
 
 Fault = Callable[[Cluster, Workload, int], Counter[str]]
 ATTEMPTS = 3
 """On a stalled machine, a client can leave a member before the fault."""
 REQUEST_SECONDS = 5 + 2 * ELECTION_MS / 1000
 """After this time, a member that is cut off fails a request."""
-
-
-def network_of(cluster: Cluster) -> Network:
-    if not isinstance(cluster, PartitionedCluster):
-        pytest.skip("partitions need root and iproute2")
-    return cluster.network
-
-
-@contextlib.contextmanager
-def isolated(cluster: Cluster, member: int) -> Iterator[None]:
-    network = network_of(cluster)
-    network.isolate(member)
-    try:
-        yield
-    finally:
-        network.heal()
 
 
 def unanswered(workers: list[Worker]) -> Counter[str]:
@@ -100,12 +84,6 @@ def partition(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]
         hit = unanswered(workers)
         workload.await_progress()
     return hit
-
-
-def member(cluster: Cluster, role: str) -> int:
-    """A leader or a follower, once the cluster has recovered from the last fault."""
-    cluster.await_ready()
-    return (cluster.leader() + (role == "follower")) % 3
 
 
 def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int:

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.bindings.driver import Client, Connect, Handle
+from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.workload import LockedCounter
 from tests.system.harness.cluster import Cluster, eventually
@@ -18,14 +19,6 @@ TTL = 600
 def clients(connect: Connect, cluster: Cluster) -> list[Client]:
     """One for each language, spread over the members."""
     return [connect(language, [cluster.endpoint(node % 3)]) for node, language in enumerate(LANGUAGES)]
-
-
-def await_queue(client: Client, name: bytes, length: int) -> None:
-    eventually(lambda: client("get", key=name + b"/", prefix=True)["count"] == length, what=f"a queue of {length}")
-
-
-def is_held(holder: Handle) -> bool:
-    return bool(holder.client("txn", **{"if": [{"held": holder.name}]})["succeeded"])
 
 
 def test_a_lock_has_etcds_key_and_a_fencing_token(client: Client, prefix: bytes) -> None:

@@ -7,10 +7,10 @@ import time
 import pytest
 
 from tests.bindings.driver import Handle
+from tests.bindings.faults import member, network_of
+from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.relay import Relay
-from tests.bindings.test_faults import member, network_of
-from tests.bindings.test_recipes import await_queue, is_held
 from tests.conftest import slowness
 from tests.system.harness.cluster import Cluster, eventually
 

@@ -16,9 +16,9 @@ import kvorum
 from kvorum import errors, txn
 from tests.bindings.driver import Connect, Handle
 from tests.bindings.programs import LANGUAGES
+from tests.support.curve_cluster import CurveCluster
+from tests.support.rotating_cluster import Rotating
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.security.test_curve import CurveCluster
-from tests.system.security.test_curve_rotation import Rotating
 
 TOKEN_SECONDS = 2
 ADA = {"user": "ada", "password": "pässword"}

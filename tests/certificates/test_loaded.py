@@ -17,7 +17,7 @@ from cluster.runtime import loaded_files
 from cluster.startup import tls_watch
 from kvorum.overview.diagnosis import problems
 from kvorum.overview.survey import Survey
-from tests.client.test_diagnosis import seen
+from tests.support.surveys import seen
 
 NOW = time.time()
 CA, ENDING, ENDED = (issuing.make_ca(f"ca {days}", NOW - 100 * DAY, 100 + days) for days in (900, 5, -5))

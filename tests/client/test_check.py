@@ -11,7 +11,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.ctl import check, load
 from kvorum.wire import Method, Record
 from tests.client.fake import Answer, FakeNode, Store
-from tests.client.test_ctl import Start, ctl
+from tests.support.ctl import Start, ctl
 
 
 def test_health_says_what_is_wrong_and_what_to_do(node: FakeNode) -> None:

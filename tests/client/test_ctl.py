@@ -7,9 +7,7 @@ records the output again. Review the difference.
 
 from __future__ import annotations
 
-import codecs
 import contextlib
-import io
 import itertools
 import os
 import re
@@ -18,49 +16,21 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from kvorum import __version__, errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import cluster, main, member, passwords, targets
+from kvorum.ctl import cluster, member, passwords, targets
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
+from tests.support.ctl import Start, argument, ctl
 from tests.system.harness.cluster import ROOT
 
-Start = Callable[..., FakeNode]
 SCRIPTS = sorted((Path(__file__).parent / "ctl").glob("*.txt"))
 ENDPOINT = "127.0.0.1:PORT0"
-
-
-class Stream(io.TextIOWrapper):
-    """stdin, stdout or stderr in memory."""
-
-    def __init__(self, content: bytes = b"") -> None:
-        super().__init__(io.BytesIO(content), encoding="utf-8", errors="surrogateescape")
-
-    def all(self) -> bytes:
-        self.flush()
-        return self.buffer.getvalue()  # type: ignore[attr-defined]
-
-
-def ctl(*args: str, stdin: bytes = b"") -> tuple[int, bytes, bytes]:
-    """Run a command in this process: exit code, stdout, stderr."""
-    out, err, before = Stream(), Stream(), (sys.stdin, sys.stdout, sys.stderr)
-    sys.stdin, sys.stdout, sys.stderr = Stream(stdin), out, err
-    try:
-        code = main.main(list(args))
-    finally:
-        sys.stdin, sys.stdout, sys.stderr = before
-    return int(code), out.all(), err.all()
-
-
-def argument(word: str) -> str:
-    """Decode the escapes of the shell's $'...'."""
-    raw = codecs.escape_decode(word.encode())[0]  # type: ignore[attr-defined]
-    return raw.decode("utf-8", "surrogateescape")
 
 
 def play(script: str, address: str) -> str:

@@ -11,9 +11,9 @@ from zmq.auth import create_certificates
 
 from kvorum import etcd_pb2 as pb
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
-from tests.client.test_snapshot import PAGE, SAMPLE, written
-from tests.migration.test_tls import Certificate
+from tests.client.snapshot_files import PAGE, SAMPLE, written
+from tests.support.ctl import ctl
+from tests.support.old_certificates import Certificate
 
 Damage = Callable[[bytes], bytes]
 DAMAGES: dict[str, Damage] = {

@@ -15,7 +15,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.client.fake import CLUSTER, FakeNode
-from tests.client.test_ctl import Start, ctl
+from tests.support.ctl import Start, ctl
 
 Make = Callable[[str], str]
 KINDS = ["refusing", "silent", "leaderless", "learner"]

@@ -19,7 +19,7 @@ from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
 from kvorum.undo import plan
 from tests.client.fake import CLUSTER, FakeNode
-from tests.client.test_ctl import Start, Stream, ctl
+from tests.support.ctl import Start, Stream, ctl
 
 Run = Callable[[str], tuple[int, str, str]]
 HELPERS: dict[str, Callable[..., Any]] = {

@@ -9,7 +9,7 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
+from tests.support.ctl import ctl
 
 
 def stored(node: FakeNode) -> dict[bytes, bytes]:

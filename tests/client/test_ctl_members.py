@@ -8,7 +8,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.ctl import targets, top
 from kvorum.wire import PROTOCOL, Method, Record
 from tests.client.fake import CLUSTER, Answer, Store
-from tests.client.test_ctl import Start, ctl
+from tests.support.ctl import Start, ctl
 
 COMMANDS = [
     "endpoint health --cluster",

@@ -10,24 +10,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.overview.diagnosis import Problem, problems
 from kvorum.overview.quorum import spare_voters
 from kvorum.overview.survey import Seen, Survey
-
-GB = 10**9
-DISK = 'kvorum_disk_free_bytes{directory="data"}'
-METRICS = {"kvorum_time_seconds": 1e9, DISK: 100.0 * GB}
-
-
-def seen(
-    id: int, *, learner: bool = False, error: str = "", metrics: dict[str, float] | None = None, **status: object
-) -> Seen:
-    """A healthy member n1, n2 ..., led by n1, but for what is said."""
-    one = Seen(pb.Member(ID=id, name=f"n{id}", isLearner=learner), f"tcp://n{id}:2381")
-    one.error = error
-    if not error:
-        told = {"leader": 1, "raftTerm": 2, "raftIndex": 100_000, "raftAppliedIndex": 100_000, "dbSize": 1000} | status
-        shown = [pb.Metric(name=name, value=value) for name, value in (METRICS | (metrics or {})).items()]
-        one.status = pb.StatusResponse(isLearner=learner, metrics=shown, **told)  # type: ignore[arg-type]
-        one.clock_seconds = 0.0, 0.001
-    return one
+from tests.support.surveys import DISK, GB, seen
 
 
 def found(*members: Seen) -> list[Problem]:

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum._cli import progress
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
+from tests.support.ctl import ctl
 
 
 class Terminal(io.StringIO):

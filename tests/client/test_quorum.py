@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.overview.quorum import Answer, can_stop
 from kvorum.overview.survey import Survey
-from tests.client.test_diagnosis import seen
+from tests.support.surveys import seen
 
 
 def member(id, state):

@@ -25,7 +25,7 @@ from kvorum.core import api
 from kvorum.core.call import Call
 from kvorum.wire import Method, Record
 from tests.client.fake import Answer, FakeNode
-from tests.client.test_sessions import SessionStore, session_node
+from tests.client.session_store import SessionStore, session_node
 
 PACKAGE = str(Path(kvorum.__file__).parent)
 STRIDES = [17, pytest.param(1, marks=pytest.mark.soak)]

@@ -4,24 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import os
-import queue
 
 import pytest
 
 import kvorum
 import kvorum.aio
-from kvorum import errors, wire
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.login import Login
 from kvorum.core.probe import PROBE_SECONDS
 from kvorum.core.session import UNSUPPORTED_SECONDS
 from kvorum.wire import BATCH_BYTES_MAX, Kind, Method, Record
-from tests.client.fake import Answer, FakeNode, Store
 from tests.client.harness import A, B, C, Harness
-
-
-def opened(session: bytes = b"s1") -> bytes:
-    return pb.SessionOpenResponse(session=session).SerializeToString()
+from tests.client.session_store import SessionStore, opened, session_node
 
 
 def open_session(harness: Harness, session: bytes = b"s1") -> None:
@@ -223,34 +218,6 @@ def test_a_node_that_responds_in_time_is_not_probed() -> None:
 
 
 # ---- both clients, over ZeroMQ
-
-
-class SessionStore(Store):
-    """Applies every put and reports a timeout the first time. `closed` gets the closed sessions."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.results: dict[int, Answer] = {}
-        self.closed: queue.Queue[bytes] = queue.Queue()
-
-    def __call__(self, record: Record) -> Answer:
-        if record.method == Method.SESSION_OPEN:
-            return opened()
-        if record.method == Method.SESSION_CLOSE:
-            self.closed.put(pb.SessionCloseRequest.FromString(record.payload).session)
-            return None
-        if record.method != Method.PUT:
-            return super().__call__(record)
-        if record.id in self.results:
-            return self.results[record.id]
-        self.results[record.id] = super().__call__(record)
-        return errors.TimedOut()
-
-
-def session_node(store: SessionStore) -> FakeNode:
-    node = FakeNode(store)
-    node.hello = lambda _: pb.HelloResponse(protocol=wire.PROTOCOL, sessions=True).SerializeToString()
-    return node
 
 
 def test_the_synchronous_client_retries_and_closes_its_session() -> None:

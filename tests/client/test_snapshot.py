@@ -21,12 +21,9 @@ from kvorum._bbolt import Damaged, Database
 from kvorum.core.api import Request
 from kvorum.core.snapshot import SnapshotReader
 from native._wal import lib
-from storage.snapshot import bolt
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
-
-PAGE = bolt.PAGE_BYTES
-Content = dict[bytes, list[tuple[bytes, bytes]]]
+from tests.client.snapshot_files import PAGE, SAMPLE, Content, written
+from tests.support.ctl import ctl
 
 
 def asked(ask: Request[pb.SnapshotResponse] | None) -> pb.SnapshotRequest:
@@ -92,11 +89,6 @@ def test_a_snapshot_that_was_not_begun_needs_no_cancel() -> None:
     assert SnapshotReader().cancel_request() is None
 
 
-def written(content: Content) -> bytes:
-    sources: bolt.Buckets = {name: lambda entries=entries: iter(entries) for name, entries in content.items()}  # type: ignore[misc]
-    return b"".join(bolt.pages(sources, bolt.plan(sources)))
-
-
 def read(data: bytes) -> Content:
     database = Database.from_bytes(data)
     return {name: list(database.entries(name)) for name in database.buckets}
@@ -119,10 +111,6 @@ def test_an_inline_bucket_is_read() -> None:
     data = bytearray(written({}))
     data[3 * PAGE : 4 * PAGE] = root.ljust(PAGE, b"\0")
     assert read(bytes(data)) == {b"name": [(b"k", b"vv")]}
-
-
-KV = pb.KeyValue(key=b"k", value=bytes(100)).SerializeToString()
-SAMPLE = written({b"key": [(b"%08d" % number, KV) for number in range(200)], b"meta": [(b"term", b"1")]})
 
 
 @settings(max_examples=300, deadline=None)

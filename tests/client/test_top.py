@@ -18,8 +18,8 @@ from kvorum.overview.report import report
 from kvorum.overview.survey import Seen, Survey
 from kvorum.overview.tables import View, number, view
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
-from tests.client.test_diagnosis import seen
+from tests.support.ctl import ctl
+from tests.support.surveys import seen
 
 FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 

@@ -15,8 +15,8 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from native import edge
 from tests.gateway import real_edge
+from tests.gateway.busy import busy, gets
 from tests.gateway.harness import CALL, World
-from tests.gateway.test_gatewayd import busy, gets
 from tests.http.jsonclient import Client
 from tests.native.edges import WAIT
 

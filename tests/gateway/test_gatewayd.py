@@ -24,6 +24,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch
+from tests.gateway.busy import busy, gets
 from tests.gateway.harness import CALL, Said, World, local
 from tests.http.jsonclient import Client
 
@@ -34,20 +35,6 @@ def test_plain_calls_and_their_answers_are_passed_on_unchanged(world: World) -> 
     assert world.link.apply == wire.decode(put)
     world.arrives(ResponseFrame(wire.encode(Method.PUT, Kind.REPLY, 0, CALL, b"its answer")))
     assert world.front.said == {CALL: [Said(Kind.REPLY, 0, b"its answer")]}
-
-
-def gets(count: int, first: int = CALL) -> list[bytes]:
-    return [wire.encode(Method.RANGE, Kind.CALL, 0, first + 2 * i, b"%d" % i) for i in range(count)]
-
-
-def busy(world: World) -> None:
-    """A hundred calls are in progress, as in the rounds before."""
-    for _ in range(2):
-        world.calls(*gets(100))
-        world.front.batches.append(Batch(b"", 0, [], b"", 0))
-        world.gateway.turn()
-    world.calls(*gets(100))
-    world.link.apply.clear()
 
 
 def test_calls_wait_for_others_while_many_are_unanswered(world: World) -> None:

@@ -8,7 +8,7 @@ from cluster.ipc.message_types import JoinRequest
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.peer_versions import REPEAT_SECONDS, SILENT_SECONDS, PeerVersions
 from cluster.runtime import log
-from tests.ipc.test_raft_link import FLOOR, PEER, UNKNOWN, Port, port  # noqa: F401
+from tests.ipc.peer_port import FLOOR, PEER, UNKNOWN, Port, port  # noqa: F401
 from tests.system.harness.cluster import eventually
 
 

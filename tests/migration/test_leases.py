@@ -14,8 +14,8 @@ from kvorum.ctl import migrate
 from kvorum.migration import leases
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
-from tests.client.test_ctl import ctl
 from tests.migration.memory import Clock, Cluster
+from tests.support.ctl import ctl
 
 COUNT, TTL = 20, 15
 

@@ -15,7 +15,7 @@ from ops.panels.__main__ import FILES
 from ops.panels.grafana import NO_DATA as NO_VALUE
 from tests.monitoring.asked import DASHBOARDS, OPS, panels
 from tests.monitoring.grafana_schema import violations
-from tests.monitoring.test_rules import PROMTOOL
+from tests.monitoring.promtool import PROMTOOL
 
 OVERVIEW, NODE = OPS / "grafana/overview.json", OPS / "grafana/node.json"
 

@@ -14,7 +14,7 @@ from cluster.deploy import monitoring
 from cluster.deploy.monitoring import Monitored, MonitoringError, MonitoringHost
 from cluster.deploy.monitoring_files import shipped
 from tests.monitoring.asked import DASHBOARDS, RULES
-from tests.monitoring.test_rules import PROMTOOL
+from tests.monitoring.promtool import PROMTOOL
 
 CA = issuing.make_ca("clients", time.time())
 CLIENT = issuing.issue(CA, "prometheus", now=time.time())

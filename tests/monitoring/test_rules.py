@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 
 import pytest
 
 from tests.monitoring.asked import DASHBOARDS, OPS, RULES, panels, rules
+from tests.monitoring.promtool import PROMTOOL
 
 ALERTS = {rule["alert"]: rule for rule in rules() if "alert" in rule}
-PROMTOOL = shutil.which("promtool") or shutil.which(OPS.parent / ".venv/prometheus/usr/bin/promtool")
 
 
 @pytest.mark.skipif(PROMTOOL is None, reason="this distribution has no promtool")

@@ -22,12 +22,12 @@ from typing import NamedTuple
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.build import C_FILES, EDGE_SOURCES, INCLUDE_DIRS, ZMTP_SOURCES
+from tests.native.wal_marks import remove_last_mark
 from tests.system.harness.zmtp import COMMAND, GREETING, MORE, frame, openings, ready
 
 from .batches import some_batch
 from .edges import connections
 from .logs import build, random_calls
-from .test_wal_bytes import remove_last_mark
 
 ROOT = Path(__file__).parents[2]
 WORK = ROOT / "build" / "fuzz"

@@ -10,9 +10,9 @@ import pytest
 
 from native import edge
 from native.edge import Limits
+from tests.native.tls_edges import channel, prepare
 
 from .edges import WAIT, Service, listen, service
-from .test_edge_tls import channel, prepare
 from .tls_files import TlsFiles
 
 

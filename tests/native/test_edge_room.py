@@ -11,9 +11,9 @@ import pytest
 
 from native import edge
 from native.edge import Limits, record
+from tests.native.flow_world import LIMITS, READ, SETTINGS, WINDOW_UPDATE, WRITE, Client, World, world
 
 from .edges import Peer, frame, stepped
-from .test_edge_flow import LIMITS, READ, SETTINGS, WINDOW_UPDATE, WRITE, Client, World, world
 
 BUDGET, LARGE = 512_000, 30_000
 ROOM = replace(LIMITS, outbound_max=BUDGET)

@@ -23,6 +23,7 @@ from cryptography import x509
 from native import edge
 from native.edge import Edge, Limits, TlsError, record
 from tests import skips
+from tests.native.tls_edges import channel, prepare
 
 from .edges import METHODS, WAIT, Peer, Service, listen, service, stepped
 from .tls_files import TlsFiles
@@ -31,17 +32,6 @@ from .tls_files import TlsFiles
 @pytest.fixture
 def files(tmp_path: Path) -> TlsFiles:
     return TlsFiles(tmp_path / "files")
-
-
-def prepare(
-    files: TlsFiles, *, mutual: bool = False, crl: str | None = None, hosts: str | None = None, users: bool = False
-) -> Callable[[Edge], bool]:
-    def load(to: Edge) -> bool:
-        ca = files.ca_file if mutual else None
-        to.tls(files.certificate, files.key, ca=ca, crl=crl, hosts=hosts, names_users=users)
-        return True
-
-    return load
 
 
 @pytest.fixture
@@ -54,13 +44,6 @@ def running(files: TlsFiles) -> Iterator[Service]:
 def mutual(files: TlsFiles) -> Iterator[Service]:
     with service(prepare=prepare(files, mutual=True)) as started:
         yield started
-
-
-def channel(to: Service, files: TlsFiles, client: tuple[str, str] | None = None) -> grpc.Channel:
-    chain, key = (Path(name).read_bytes() for name in client) if client else (None, None)
-    credentials = grpc.ssl_channel_credentials(Path(files.ca_file).read_bytes(), key, chain)
-    options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
-    return grpc.secure_channel(f"127.0.0.1:{to.port}", credentials, options)
 
 
 def connect(to: Service, files: TlsFiles, *, alpn: tuple[str, ...] = ("h2",)) -> ssl.SSLSocket:

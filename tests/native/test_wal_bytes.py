@@ -13,6 +13,7 @@ import pytest
 from native import segments
 from native._wal import ffi, lib
 from storage.log.wal import Damaged
+from tests.native.wal_marks import end_of, remove_last_mark
 
 from .logs import Expected, State, build, copied, peek, random_calls, recover
 
@@ -38,21 +39,6 @@ def log(tmp_path_factory: pytest.TempPathFactory) -> Log:
     files = sorted(directory.glob("*.wal"))
     assert len(files) >= 3
     return Log(directory, expected, files)
-
-
-def end_of(path: Path) -> int:
-    """Where the records of a file end."""
-    return next(s.end for s in segments.walk(path.parent) if isinstance(s, segments.Segment) and s.path == path)
-
-
-def remove_last_mark(path: Path) -> int:
-    """Make the last group look as a crash of the machine can leave it: synced, but nothing says so. Returns its end."""
-    end = end_of(path)
-    content = bytearray(path.read_bytes())
-    assert content[end - 12] == lib.WAL_MARK
-    content[end - 24 : end] = bytes(24)
-    path.write_bytes(content)
-    return end - 24
 
 
 def damaged(directory: Path) -> Damaged | None:

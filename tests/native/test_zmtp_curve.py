@@ -16,31 +16,16 @@ from kvorum import wire
 from kvorum.wire import Kind
 from native.poller import Router
 from tests.conftest import PortBlock
+from tests.native.curve_ends import CLIENT, SERVER, STRANGER, caller, listener
 from tests.native.talks import Context, Lone, Place, heard, is_cut_off, libzmq, until
 from tests.system.harness.zmtp import COMMAND, GREETING, MORE, frame, ready
 
-SERVER, CLIENT, STRANGER = (zmq.curve_keypair() for _ in range(3))
 CURVE = GREETING.replace(b"NULL\0", b"CURVE")
 
 
 @pytest.fixture
 def place(ports: PortBlock) -> Place:
     return Place("127.0.0.1", str(ports.base))
-
-
-def listener(place: Place, message_max: int = 0) -> Lone:
-    made = Lone(Router([place.listen().detach()], message_max, curve=z85.decode(SERVER[1])))
-    made.allow([z85.decode(CLIENT[0])])
-    return made
-
-
-def caller(
-    context: Context, url: str, keys: tuple[bytes, bytes] = CLIENT, server: bytes = SERVER[0]
-) -> zmq.Socket[bytes]:
-    dealer = libzmq(context, zmq.DEALER)
-    dealer.curve_serverkey, (dealer.curve_publickey, dealer.curve_secretkey) = server, keys
-    dealer.connect(url)
-    return dealer
 
 
 def test_messages_of_every_size_go_there_and_back(context: Context, place: Place) -> None:

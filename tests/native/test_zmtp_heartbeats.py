@@ -10,20 +10,14 @@ import pytest
 
 from native.poller import Router
 from tests.conftest import PortBlock
+from tests.native.heartbeats import HANDSHAKE_BYTES, PONG, ping
 from tests.native.talks import Lone, Place, heard, is_closed, is_cut_off, until
-from tests.system.harness.zmtp import COMMAND, GREETING, frame, ready
-
-PONG = frame(b"\4PONG", COMMAND)
-HANDSHAKE_BYTES = 64 + 43
+from tests.system.harness.zmtp import GREETING, frame, ready
 
 
 @pytest.fixture
 def port(ports: PortBlock) -> Place:
     return Place("127.0.0.1", str(ports.base))
-
-
-def ping(tenths: int) -> bytes:
-    return frame(b"\4PING" + tenths.to_bytes(2, "big"), COMMAND)
 
 
 def pinging(port: Place, end: Lone, *tenths: int) -> socket.socket:

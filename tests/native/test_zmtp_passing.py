@@ -12,9 +12,9 @@ from zmq.utils import z85
 
 from native.poller import STATE_BYTES, Router
 from tests.conftest import PortBlock
+from tests.native.curve_ends import CLIENT, SERVER, caller, listener
+from tests.native.heartbeats import HANDSHAKE_BYTES, PONG, ping
 from tests.native.talks import Context, Lone, Place, heard, is_closed, is_cut_off, libzmq, until
-from tests.native.test_zmtp_curve import CLIENT, SERVER, caller, listener
-from tests.native.test_zmtp_heartbeats import HANDSHAKE_BYTES, PONG, ping
 from tests.system.harness.zmtp import COMMAND, GREETING, LONG, MORE, frame, ready
 
 FIRST = GREETING + ready() + frame(b"first")

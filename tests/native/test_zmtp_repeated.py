@@ -13,8 +13,8 @@ from zmq.utils import z85
 
 from native.poller import Dealer, Poller, TlsConfig
 from tests.conftest import PortBlock
-from tests.native import test_zmtp_curve as curve
-from tests.native import test_zmtp_tls as tls
+from tests.native import curve_ends as curve
+from tests.native import tls_ends as tls
 from tests.native.talks import Context, Lone, Place, until
 from tests.native.tls_files import TlsFiles
 

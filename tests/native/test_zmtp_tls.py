@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from native.poller import Dealer, Router, TlsConfig
+from native.poller import Dealer, TlsConfig
 from tests.conftest import PortBlock
 from tests.native.talks import Lone, Place, is_closed, until
+from tests.native.tls_ends import caller, listener, mutual
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.zmtp import GREETING, frame, ready
 
@@ -33,18 +34,6 @@ def strangers(tmp_path_factory: pytest.TempPathFactory) -> TlsFiles:
 @pytest.fixture
 def place(ports: PortBlock) -> Place:
     return Place("127.0.0.1", str(ports.base))
-
-
-def mutual(files: TlsFiles) -> TlsConfig:
-    return TlsConfig(files.certificate, files.key, files.ca_file)
-
-
-def listener(place: Place, tls: TlsConfig | None, message_max: int = 0) -> Lone:
-    return Lone(Router([place.listen().detach()], message_max, tls=tls))
-
-
-def caller(place: Place, tls: TlsConfig | None) -> Lone:
-    return Lone(Dealer(*place, queue_offline=True, retry_ms=(10, 20), tls=tls))
 
 
 def is_served(client: Lone, server: Lone, question: bytes = b"question") -> bool:

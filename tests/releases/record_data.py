@@ -37,8 +37,8 @@ from storage.engine.rocks import RocksEngine
 from storage.mvcc.range_tombstones import KEYS_MAX
 from tests.releases import archives, contents, format_5, trees
 from tests.releases.contents import call
+from tests.support.backup_agents import await_backup
 from tests.system.harness.cluster import ROOT, alive, eventually
-from tests.system.operations.test_backup_run import await_backup
 
 HOST_NAME = "kvorum-release"
 TTL = 1_000_000

@@ -13,7 +13,7 @@ from storage import failpoint
 from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot import damage, replacement
 from storage.snapshot.replacement import Incoming
-from tests.storage.test_checkpoint import Crash, Owner, applied, crash_at, owner, receive, store, stream
+from tests.support.checkpoints import Crash, Owner, applied, crash_at, owner, receive, store, stream
 
 __all__ = ["owner", "store"]
 

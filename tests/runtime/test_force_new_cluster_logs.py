@@ -3,22 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from cluster.config.initial_cluster import Member
-from cluster.config.node import NodeConfig, resolve
 from cluster.runtime.exits import Exit
-from cluster.startup import force_new_cluster
 from kvorum import etcd_pb2 as pb
-from storage.engine.rocks import RocksEngine
-from storage.keyspace import Keyspace
 from storage.log.configuration import Configuration, decode, encode
-from storage.log.entry import Entry, EntryKind, HardState
-from storage.log.wal import Recovered, WriteAheadLog
-from storage.state.membership import NOBODY
+from storage.log.entry import EntryKind
+from tests.runtime.survivor import Survivor
 
 
 def member(id: int, *, learner: bool = False) -> pb.Member:
@@ -29,49 +22,6 @@ def change(configuration: Configuration, removed: Sequence[int] = ()) -> bytes:
     ids = sorted({*configuration.voters, *configuration.learners})
     members = [member(id, learner=id in configuration.learners) for id in ids]
     return encode(configuration, pb.Membership(members=members, removed=map(member, removed)).SerializeToString())
-
-
-class Survivor:
-    """Member 1 of a cluster that began with members 1 and 2. The members in `running` respond at their peer ports."""
-
-    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        members = tuple(Member(id, f"m{id}", f"tcp://m{id}:2380") for id in (1, 2))
-        self.config: NodeConfig = resolve({"data-dir": str(directory)})._replace(member_id=1, members=members)
-        self.running: set[int] = set()
-        monkeypatch.setattr(force_new_cluster, "is_running", self._is_running)
-
-    def _is_running(self, cluster_id: int, addresses: Sequence[str], tls: object) -> bool:
-        return any(f"tcp://m{id}:2380" in addresses for id in self.running)
-
-    def _open(self) -> tuple[WriteAheadLog, Recovered]:
-        directory, cluster_id = Path(self.config.wal_dir), self.config.cluster_id
-        return WriteAheadLog.open(directory, cluster_id=cluster_id, member_id=1, segment_bytes=1 << 16)
-
-    def write(self, changes: Sequence[bytes], *, commit: int, applied: int = 0) -> None:
-        """The log gets a leader's empty entry, the changes, and another empty entry."""
-        entries = [
-            Entry(1, index, EntryKind.CONFIG if data else EntryKind.NORMAL, data)
-            for index, data in enumerate([b"", *changes, b""], 1)
-        ]
-        with closing(self._open()[0]) as journal:
-            journal.append(HardState(1, 1, commit), entries)
-        with closing(RocksEngine(Path(self.config.store_dir))) as engine:
-            keyspace = Keyspace(engine, NOBODY)
-            turn = keyspace.begin()
-            for index, data in enumerate([b"", *changes, *[b""] * applied][:applied], 1):
-                (turn.configure if data else turn.apply)(index, 1, data)
-            keyspace.commit(turn)
-
-    def force(self) -> int:
-        path = f"{self.config.data_dir}/node.json"
-        self.config.save(path)
-        return force_new_cluster.main([path])
-
-    def log(self) -> tuple[list[Entry], int]:
-        """The entries and the commit index."""
-        journal, found = self._open()
-        with closing(journal):
-            return journal.read(1, found.last_index, 1 << 20), found.hard_state.commit
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ from storage.salvage.losses import KeySet
 from storage.snapshot import damage, restore
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, delete_op, put_op, range_op
-from tests.storage.test_restore import opened
+from tests.support.filled_stores import opened
 
 EQUAL, GREATER = pb.Compare.EQUAL, pb.Compare.GREATER
 

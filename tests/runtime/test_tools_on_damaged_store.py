@@ -13,7 +13,7 @@ from cluster.runtime.exits import Exit
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import damage
-from tests.runtime.test_force_new_cluster_logs import Survivor
+from tests.runtime.survivor import Survivor
 
 
 @pytest.mark.parametrize("command", ["force", "export"])

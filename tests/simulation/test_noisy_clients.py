@@ -12,10 +12,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage.mvcc import reads
+from tests.simulation.calm import calm
 from tests.simulation.clients import METHOD_OF
 from tests.simulation.node import Store
 from tests.simulation.run import Run
-from tests.simulation.test_scenarios import _calm
 from tests.simulation.world import MILLISECOND, SECOND
 from tests.storage.memory_engine import MemoryValues
 from tests.storage.support import put_op, range_op
@@ -44,7 +44,7 @@ class Cluster:
         self._ids = count(1)
         monkeypatch.setattr(reads, "SLICE_BYTES", SLICE_ROWS * reads.KEY_COST)
         monkeypatch.setattr(write_queue, "WINDOW", KEYS)
-        self.run = run = Run(0, plan=_calm)
+        self.run = run = Run(0, plan=calm)
         for node in run.nodes.values():
             node.reply = self._receive
             for actor in node.actors:

@@ -19,10 +19,10 @@ from kvorum.core.watch import State, Watch
 from kvorum.errors import NoLeader, TimedOut
 from kvorum.wire import Kind, Method
 from tests.checkers.history import Operation, Request
-from tests.simulation.faults import FaultPlan
+from tests.simulation.calm import calm
 from tests.simulation.lease_call import Call
 from tests.simulation.lease_model import LATE
-from tests.simulation.network import Conditions, raft_type
+from tests.simulation.network import raft_type
 from tests.simulation.node import Node, Shells
 from tests.simulation.pipes import TICK
 from tests.simulation.plan import Plan
@@ -33,18 +33,9 @@ from tests.simulation.wrong_broadcasts import AnswersNoSubscription
 SEEDS = pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (1, 2))])
 
 
-def _calm(plan: Plan) -> None:
-    plan.members, plan.fault_plan, plan.usual_conditions = 3, FaultPlan(SECOND, {}, 0.0), Conditions()
-    plan.habits.clients, plan.habits.roam, plan.habits.think_max = 4, 0.5, 600 * MILLISECOND
-    plan.habits.batch_max, plan.habits.patience_max, plan.sizes.timeout_ticks = 2, 20 * SECOND, 30
-    plan.habits.weights["noise"] = 0  # it moves leadership
-    plan.wake_max = 1_000
-    plan.lease_clients, plan.broadcast_watchers, plan.alarms = 0, 0, False
-
-
 @contextmanager
 def _healthy_cluster(
-    seed: int, *, plan: Callable[[Plan], None] = _calm, shells: Shells | None = None
+    seed: int, *, plan: Callable[[Plan], None] = calm, shells: Shells | None = None
 ) -> Iterator[tuple[Run, Node]]:
     """A healthy cluster of three with clients, and its leader. The history is checked at the end."""
     run = Run(seed, plan=plan, shells=shells)
@@ -212,7 +203,7 @@ def test_a_removed_member_adds_nobody_behind_the_back_of_the_last_one(seed: int)
     the store has caught up, it must not believe that it is alone and can read without asking."""
 
     def two(plan: Plan) -> None:
-        _calm(plan)
+        calm(plan)
         plan.members, plan.spares, plan.habits.clients, plan.sizes.timeout_ticks = 2, 1, 0, 70
         plan.knobs.floor_ticks = 10
 
@@ -392,7 +383,7 @@ def test_a_late_refusal_does_not_fail_the_write_of_the_next_apply_process(seed: 
     when the first batch of the next process is in the log."""
 
     def one_uncommitted_entry(plan: Plan) -> None:
-        _calm(plan)
+        calm(plan)
         plan.habits.clients, plan.sizes.uncommitted_bytes, plan.knobs.flush_ticks = 0, 1, 3
 
     with _healthy_cluster(seed, plan=one_uncommitted_entry) as (run, leader):
@@ -502,7 +493,7 @@ def test_after_its_end_a_lease_is_unknown_at_every_member(seed: int) -> None:
 
 
 def _calm_with_broadcasts(plan: Plan) -> None:
-    _calm(plan)
+    calm(plan)
     plan.broadcast_watchers, plan.broadcast_loss, plan.broadcast_breaks, plan.knobs.backlog_bytes = (
         1,
         0.0,

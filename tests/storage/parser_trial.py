@@ -25,10 +25,10 @@ from storage.state import methods, requests
 from storage.state.normalizer import normalize
 from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 from tests.storage.encodings import is_repeated
+from tests.storage.fast_paths import Counted, NoFastPath
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import complete, contents
-from tests.storage.test_fast_path import Counted, NoFastPath
 
 IN_LOG = {method: row.request for method, row in methods.STORE_METHODS.items() if row.write or not row.read}
 """The message of every method that can be in a log entry."""

@@ -19,13 +19,12 @@ from storage.engine.rocks_options import store_options
 from storage.snapshot import checkpoint, damage, replacement
 from storage.snapshot.checkpoint import Checkpoint
 from storage.snapshot.replacement import Incoming
-from tests.storage.blob_support import VALUE_BYTES, BlobStore, values_in
-from tests.storage.test_checkpoint import Crash, crash_at, receive
-from tests.storage.test_damage import HARMS, flip
+from tests.storage.blob_support import BlobStore, values_in
+from tests.storage.blob_transfers import FILE_BYTES, receiver_in, stream, transfer, values_at
+from tests.storage.harms import HARMS, flip
+from tests.support.checkpoints import Crash, crash_at, receive
 from tests.system.harness.cluster import eventually
 from tests.system.harness.disk import fill, small_disk
-
-FILE_BYTES = 10 * VALUE_BYTES
 
 
 @pytest.fixture
@@ -36,20 +35,9 @@ def owner(tmp_path: Path) -> Iterator[BlobStore]:
         yield store
 
 
-def receiver_in(directory: Path) -> Path:
-    directory.mkdir(exist_ok=True)
-    RocksEngine(directory / "store").close()
-    return directory / "store"
-
-
 @pytest.fixture
 def receiver(tmp_path: Path) -> Path:
     return receiver_in(tmp_path / "receiver")
-
-
-def values_at(store: Path) -> dict[bytes, bytes]:
-    with closing(RocksEngine.view(store)) as view:
-        return values_in(view)
 
 
 def second_file(owner: BlobStore) -> Path:
@@ -110,20 +98,6 @@ def test_the_view_of_a_killed_process_is_removed(owner: BlobStore) -> None:
 
 
 # ---- snapshots
-
-
-def stream(source: Path, incoming: Incoming) -> bytes:
-    with closing(Checkpoint.create(source, 0)) as copy:
-        return b"".join(copy.stream(incoming.have)[1])
-
-
-def transfer(source: Path, receiver: Path) -> int:
-    """Returns how many blob files' worth of bytes were sent."""
-    incoming = Incoming(receiver)
-    content = stream(source, incoming)
-    receive(incoming, content)
-    replacement.install(receiver)
-    return len(content) // FILE_BYTES
 
 
 @pytest.mark.parametrize("anchored", [False, True])

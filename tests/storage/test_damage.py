@@ -18,6 +18,7 @@ from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.snapshot import damage, replacement
 from storage.snapshot.damage import Note
+from tests.storage.harms import HARMS, flip
 from tests.system.harness.disk import fill, small_disk
 
 KEYS = [b"k%03d" % number for number in range(200)]
@@ -52,12 +53,6 @@ def manifest(store: Path) -> Path:
 
 def current(store: Path) -> Path:
     return store / "CURRENT"
-
-
-def flip(path: Path, at: int) -> None:
-    data = bytearray(path.read_bytes())
-    data[at] ^= 1
-    path.write_bytes(data)
 
 
 def flip_a_row(store: Path) -> Path:
@@ -106,15 +101,6 @@ def test_a_flipped_bit_is_reported_with_its_table(store: Path, name: str) -> Non
     with suppress(StoreDamaged):  # damage that a compaction has met stops the store
         engine.close()
     assert path.exists()
-
-
-HARMS: dict[str, Callable[[Path], object]] = {
-    "removed": Path.unlink,
-    "emptied": lambda path: os.truncate(path, 0),
-    "halved": lambda path: os.truncate(path, path.stat().st_size // 2),
-    "zeroed": lambda path: path.write_bytes(bytes(path.stat().st_size)),
-    "bit near the end": lambda path: flip(path, -4),
-}
 
 
 @pytest.mark.parametrize("harm", HARMS)

@@ -13,8 +13,8 @@ from storage import protobuf
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
 from storage.snapshot import export
+from tests.storage.bolt_files import read
 from tests.storage.support import Store
-from tests.storage.test_bolt import read
 
 
 def exported(keyspace: Keyspace) -> dict[bytes, dict[bytes, bytes]]:

@@ -8,31 +8,13 @@ import pytest
 
 from kvorum import wire
 from kvorum.wire import Kind
-from native.fast_path import FastPath, FastPathResult
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from tests.native.batches import request
+from tests.storage.fast_paths import Counted, NoFastPath
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import contents
-
-
-class NoFastPath(FastPath):
-    """Leaves every record to the general way."""
-
-    def apply(self, *arguments) -> None:
-        return None
-
-
-class Counted(FastPath):
-    """Counts the records that are done in C."""
-
-    done = 0
-
-    def apply(self, *arguments) -> FastPathResult | None:
-        done = super().apply(*arguments)
-        self.done += done.puts if done else 0
-        return done
 
 
 def log(seed: int) -> list[bytes]:

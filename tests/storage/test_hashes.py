@@ -16,17 +16,10 @@ from storage.keyspace import Keyspace, Scan
 from storage.mvcc.reads import SLICE_BYTES
 from storage.protobuf import DELETE, parse_event
 from storage.state import hashes
+from tests.storage.hashing import hash_kv
 from tests.storage.memory_engine import MemoryEngine
+from tests.storage.random_logs import a_log, replayed
 from tests.storage.support import Store, contents, finished
-from tests.storage.test_determinism import a_log, replayed
-
-
-def hash_kv(keyspace: Keyspace, revision: int = 0) -> pb.HashKVResponse:
-    request = pb.HashKVRequest(revision=revision)
-    result = finished(keyspace.read(Method.HASH_KV, request.SerializeToString()))
-    if result.status:
-        raise errors.from_wire(result.status, result.body.decode())
-    return pb.HashKVResponse.FromString(result.body)
 
 
 def hash_all(keyspace: Keyspace) -> int:

@@ -12,8 +12,8 @@ from native.fast_path import FastPath
 from native.key_cache import KeyCache
 from storage.keyspace import Keyspace
 from tests.storage.memory_engine import MemoryEngine
+from tests.storage.random_logs import a_log
 from tests.storage.support import Store, contents, delete_op, entry, exists, put_op, range_op
-from tests.storage.test_determinism import a_log
 
 
 @pytest.mark.sample(every=4)

@@ -18,11 +18,12 @@ from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import RESULT_COSTS, pack_proposal, time_record
 from storage.state import methods
 from tests.native.batches import request as random_record
+from tests.storage.entry_costs import apply, write
+from tests.storage.fast_paths import Counted, NoFastPath
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.requests_at_random import Dice
 from tests.storage.support import (
     Store,
-    answer,
     batch,
     complete,
     contents,
@@ -33,7 +34,6 @@ from tests.storage.support import (
     singles,
     txn_op,
 )
-from tests.storage.test_fast_path import Counted, NoFastPath
 
 VALUE = bytes(10_000)
 KEYS = [b"d/%02d" % n for n in range(40)]
@@ -51,19 +51,6 @@ def filled(monkeypatch):
     for name, size in {**scaled, "ENTRY_BYTES": 100_000, "DELETION_BYTES": 50_000, "SCAN_BYTES": 100}.items():
         monkeypatch.setattr(limits, name, size)
     return store
-
-
-def apply(keyspace, records, *, mark=limits.MARK, needs_results=True, prev=False):
-    index = keyspace.applied[0] + 1
-    turn = keyspace.begin(prev=prev)
-    outcome = turn.apply(index, 1, pack_proposal(1, 1, index, mark, records), needs_results=needs_results)
-    keyspace.commit(turn)
-    return outcome
-
-
-def write(store, request, **options):
-    (result,) = apply(store.keyspace, batch(request), **options).results
-    return answer(request, complete(store.keyspace, result))
 
 
 def txn(*ops, compare=()):

@@ -13,8 +13,8 @@ from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import key_counts, limits, overlay, range_tombstones
 from storage.mvcc.key_counts import KeyCounts
+from tests.storage.entry_costs import apply
 from tests.storage.support import batch
-from tests.storage.test_limits import apply
 
 COUNT, SIZE = 180, 20_000
 KEYS = [b"%03d" % n + b"x" * SIZE for n in range(COUNT)]

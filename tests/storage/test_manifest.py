@@ -23,7 +23,7 @@ from storage.snapshot import damage, replacement
 from storage.snapshot.replacement import Incoming
 from tests.storage.blob_support import upgraded
 from tests.storage.memory_engine import MemoryEngine
-from tests.storage.test_checkpoint import Owner, applied, receive, stream
+from tests.support.checkpoints import Owner, applied, receive, stream
 from tests.system.harness.cluster import eventually
 
 LIMIT = 8 << 10

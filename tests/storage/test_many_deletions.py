@@ -10,8 +10,8 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.mvcc import limits, range_tombstones
+from tests.storage.entry_costs import apply, write
 from tests.storage.support import Store, answer, batch, complete, delete_op
-from tests.storage.test_limits import apply, write
 
 KEYS = [b"%02d" % n for n in range(40)]
 

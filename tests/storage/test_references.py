@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections import Counter
 from contextlib import closing
 
@@ -22,32 +21,17 @@ from storage.keyspace import Keyspace, Scan
 from storage.mvcc import dense_sweep, limits
 from storage.snapshot import export, restore
 from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import batch, contents, finished
+from tests.storage.stored_references import VALUE, apply, stored_references
+from tests.storage.support import contents, finished
 from tests.storage.trial import TURNS, Trial, everything, swept
 
 TIMED = limits.MARK + proposal_format.time_record(1_800_000_000_000)
 """How an entry begins once all members run 0.2.0."""
 LEVEL_4 = limits.MARK + proposal_format.time_record(1_800_000_000_000, 4)
-VALUE = random.Random(1).randbytes(4096)
-
-
-def apply(keyspace, *entries):
-    """Apply entries, each a mark and requests, in one transaction."""
-    txn = keyspace.begin()
-    for mark, *requests in entries:
-        index = txn.index + 1
-        txn.apply(index, 1, proposal_format.pack_proposal(1, 1, index, mark, batch(*requests)))
-    keyspace.commit(txn)
 
 
 def puts(count, value=VALUE):
     return [pb.PutRequest(key=b"%04d" % number, value=value) for number in range(count)]
-
-
-def stored_references(engine):
-    """The `k` rows that are references, with their targets."""
-    rows = engine._db.items(from_key=row_keys.LATEST)
-    return {row: value for row, value in rows if row[:1] == row_keys.LATEST and value[:1] == row_keys.REVISIONS}
 
 
 def format_of(keyspace):

@@ -9,20 +9,17 @@ from collections.abc import Iterable
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database, Entry
+from kvorum._bbolt import Damaged, Entry
 from storage import row_keys
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
 from storage.log.entry import RESTORED
 from storage.snapshot import bolt, export, restore
 from storage.state.leases import Leases
+from tests.storage.bolt_files import written
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, entry
-from tests.storage.test_bolt import written
-
-
-def opened(data: bytes) -> Database:
-    return Database(lambda at, size: data[at : at + size], len(data))
+from tests.support.filled_stores import opened, random_writes
 
 
 def database(keyspace: Keyspace) -> bytes:
@@ -39,22 +36,6 @@ def rows(engine: Engine) -> list[tuple[bytes, bytes]]:
         for change, head in engine.scan(b"h", b"i")
     ]
     return history + [row for span in spans for row in engine.scan(*span)]
-
-
-def random_writes(store: Store, seed: int) -> None:
-    rng = random.Random(seed)
-    leases = 5, 77, -77
-    for id in leases:
-        store.grant(id, 200 + id)
-    for number in range(300):
-        key = rng.choice((b"", b"a\0", b"\0\xff")) + b"key%d" % rng.randrange(30)
-        if rng.random() < 0.2:
-            store.write(pb.DeleteRangeRequest(key=key, range_end=rng.choice((b"", key + b"\xff"))))
-        elif rng.random() < 0.2:
-            puts = [pb.PutRequest(key=key + bytes([i]), value=bytes(rng.randrange(3000))) for i in range(3)]
-            store.write(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-        else:
-            store.put(key, b"%d" % number, lease=rng.choice((0, 0, *leases)))
 
 
 @pytest.mark.sample(every=9)

@@ -11,7 +11,7 @@ from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import export, restore
 from tests.storage.memory_engine import MemoryEngine
-from tests.storage.test_references import VALUE, apply, stored_references
+from tests.storage.stored_references import VALUE, apply, stored_references
 
 
 class WithoutSnapshots:

@@ -14,9 +14,9 @@ from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot.checkpoint import Checkpoint
 from storage.snapshot.replacement import Incoming
 from tests.storage.blob_support import BlobStore, scale_down
-from tests.storage.test_blob_files import receiver_in, transfer, values_at
-from tests.storage.test_checkpoint import receive
-from tests.storage.test_damage import flip
+from tests.storage.blob_transfers import receiver_in, transfer, values_at
+from tests.storage.harms import flip
+from tests.support.checkpoints import receive
 from tests.system.harness.cluster import eventually
 
 

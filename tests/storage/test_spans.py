@@ -12,9 +12,9 @@ from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace
 from storage.snapshot import restore
 from storage.snapshot.export import snapshot
+from tests.storage.bolt_files import written
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store, delete_op, entry, exists, put_op, range_op
-from tests.storage.test_bolt import written
 
 KEYS = 60
 

@@ -14,8 +14,8 @@ from storage.keyspace import Keyspace
 from storage.mvcc.reads import run_steps
 from storage.state.hashes import StateHashes
 from storage.state.leases import RECORDS, key_of_lease
+from tests.storage.hashing import hash_kv
 from tests.storage.support import Store
-from tests.storage.test_hashes import hash_kv
 
 
 @pytest.fixture

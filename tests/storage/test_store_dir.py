@@ -13,7 +13,7 @@ import pytest
 from storage import failpoint
 from storage.snapshot import damage, replacement, store_dir
 from storage.snapshot.replacement import Incoming
-from tests.storage.test_checkpoint import Owner, applied, receive, stream
+from tests.support.checkpoints import Owner, applied, receive, stream
 
 
 def linked(directory: Path) -> Path:

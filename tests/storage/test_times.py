@@ -16,7 +16,7 @@ from storage.proposal_format import pack_proposal, time_record
 from storage.state import times
 from storage.state.times import COARSE_STEP_MS, STEP_MS
 from tests.storage.support import batch
-from tests.storage.test_change_feed import START_MS, Member, journal_rows
+from tests.storage.timed_member import START_MS, Member, journal_rows
 
 
 def test_times_are_close_and_no_revision_is_too_new(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -24,14 +24,14 @@ from pathlib import Path
 
 import kvorum
 from kvorum.errors import KvorumError
-from tests.system.faults.test_failpoints import POINTS, STRUCK, FailpointCluster
-from tests.system.faults.test_kill import kill, kill_cluster
-from tests.system.faults.test_watch import COMPLETE_SECONDS
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.failpoints import POINTS, STRUCK, FailpointCluster
+from tests.system.harness.kills import kill, kill_cluster
 from tests.system.harness.load import Load
 from tests.system.harness.many_watchers import SETTINGS as MANY_WATCHERS
 from tests.system.harness.many_watchers import run_with_faults
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.system.harness.promises import COMPLETE_SECONDS
 from tests.system.harness.undisturbed import rss_bytes
 from tests.system.harness.verdict import Judge
 from tests.system.harness.watchers import Watcher

@@ -11,8 +11,8 @@ from cluster.apply.feed import HOLD_TICKS
 from cluster.watch.broadcast import GAP_TICKS
 from cluster.watch.clients import PATIENCE_TICKS
 from kvorum.core.watch import State, Watch
+from tests.watch.broadcast_world import BroadcastWorld, Subscriber, expected, heal
 from tests.watch.harness import World
-from tests.watch.test_broadcast import BroadcastWorld, Subscriber, expected, heal
 
 
 @pytest.fixture(autouse=True)

@@ -12,8 +12,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import State, Watch
 from kvorum.wire import Method
-from tests.watch.test_broadcast import BroadcastWorld, Subscriber, heal
-from tests.watch.test_guard import Guarded
+from tests.watch.broadcast_world import BroadcastWorld, Subscriber, heal
+from tests.watch.guarded import Guarded
 
 
 class Members(BroadcastWorld, Guarded):

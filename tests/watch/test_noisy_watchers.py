@@ -12,7 +12,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.watch.crowd import GATEWAY, TURN_STEPS, Crowd, Watch
-from tests.watch.test_guard import DENIED, Guarded
+from tests.watch.guarded import DENIED, Guarded
 
 MANY = 1500
 TURN_WORK_MAX = TURN_STEPS * (intake.STEP_RECORDS + 1)

@@ -19,8 +19,8 @@ from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
 from storage.state import auth
 from tests.storage.memory_engine import MemoryEngine
+from tests.watch.broadcast_world import BroadcastWorld, Subscriber
 from tests.watch.harness import World
-from tests.watch.test_broadcast import BroadcastWorld, Subscriber
 
 PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 

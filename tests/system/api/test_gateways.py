@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.system.api.test_json import WAIT, Asker, b64, get, port_of, put
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.json_api import WAIT, Asker, b64, get, port_of, put
 
 NAMES = ("gateway", "gateway-2", "gateway-3")
 

@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.system.api.test_json import WAIT, b64, bare, both
+from tests.system.harness.json_api import WAIT, b64, bare, both
 
 LINES = ("Access-Control-Allow-Headers", "Access-Control-Allow-Methods", "Access-Control-Allow-Origin", "Content-Type")
 RANGE = json.dumps({"key": b64("k")})

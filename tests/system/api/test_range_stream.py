@@ -16,7 +16,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.sync.client import Client
 from kvorum.wire import Kind, Method
-from tests.client.test_ctl import ctl
+from tests.support.ctl import ctl
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import rss_bytes
 

@@ -10,7 +10,7 @@ from typing import Any
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Ping, Pong, Request, TextMessage
 
-from tests.system.api.test_json import WAIT, Asker, b64, bare, both, put
+from tests.system.harness.json_api import WAIT, Asker, b64, bare, both, put
 
 
 class Socket:

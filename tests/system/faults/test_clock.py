@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from functools import cached_property
 from pathlib import Path
 
 import pytest
@@ -13,9 +12,9 @@ import pytest
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.clocks import Clocks
+from tests.system.harness.cluster import eventually
 from tests.system.harness.commands import kvorumctl
-from tests.system.harness.disk import compiled
 from tests.system.harness.promises import LEASE_LATE_SECONDS, allowed
 from tests.system.harness.stalls import no_election
 
@@ -23,29 +22,6 @@ HOUR, YEAR = 3600, 365 * 86400
 STEPS = ((HOUR, 0, -HOUR), (-YEAR, HOUR, YEAR), (0, 0, 0))
 """Seconds by which each node's clock is ahead."""
 TTL = 6
-
-
-class Clocks(Cluster):
-    """Each node has a clock of its own (clock.c)."""
-
-    @cached_property
-    def library(self) -> str:
-        return str(compiled(self.directory, Path(__file__).parents[1] / "harness/clock.c"))
-
-    def start(self, node: int, **options: object) -> None:  # type: ignore[override]
-        super().start(node, LD_PRELOAD=self.library, TEST_CLOCK=str(self._control(node)), **options)  # type: ignore[arg-type]
-
-    def step(self, node: int, ahead: int) -> None:
-        new = self._control(node).with_suffix(".new")
-        new.write_text(str(ahead))
-        new.rename(self._control(node))
-
-    def ahead(self, node: int) -> float:
-        """How many seconds a process of the node thinks it is ahead."""
-        return self.metric(node, 'kvorum_process_last_turn_timestamp_seconds{process="raft"}') - time.time()
-
-    def _control(self, node: int) -> Path:
-        return self.directory / f"clock.{node}"
 
 
 def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> None:

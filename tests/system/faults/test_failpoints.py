@@ -23,88 +23,22 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import KvorumError
 from storage.log.wal import TEST_VARIABLE
-from tests.system.faults.test_kill import kill_cluster
-from tests.system.harness.cluster import ROOT, Cluster, alive, eventually
+from tests.system.harness.cluster import Cluster, alive, eventually
+from tests.system.harness.failpoints import (
+    NEW_NODE,
+    POINTS,
+    RELEASE,
+    STRUCK,
+    FailpointCluster,
+    calls,
+)
+from tests.system.harness.kills import kill_cluster
 from tests.system.harness.load import Load
 from tests.system.harness.verdict import Judge, contents_of, head, retry
 
-RUN_BY = {
-    "cluster/raftd.py": "raft",
-    "storage/log/wal.py": "raft",
-    "cluster/applyd.py": "apply",
-    "cluster/apply/space/sweeper.py": "apply",
-    "cluster/watch/delivery.py": "watch",
-    "cluster/supervisor.py": "supervisor",
-    "cluster/startup/data_dir.py": "supervisor",
-}
-"""The process that runs the code of a file."""
-TESTED_ELSEWHERE = {
-    "cluster/apply/snapshots/exporter.py": "test_snapshot.py",
-    "cluster/cli/restore_target.py": "test_restore_refusals.py",
-    "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",
-    "storage/engine/rocks_compactions.py": "tests/storage/test_blob_crash.py",
-    "storage/snapshot/checkpoint.py": "test_catch_up.py",
-    "storage/snapshot/replacement.py": "test_catch_up.py",
-    "storage/snapshot/store_dir.py": "tests/storage/test_store_dir.py",
-    "storage/migrations/driver.py": "test_old_data.py",
-}
-
-
-def calls() -> Iterator[tuple[str, str, str]]:
-    """Every call of `hit` outside its own module: the file, its text, and the argument."""
-    for room in ("cluster", "storage", "native", "kvorum"):
-        for path in sorted((ROOT / room).rglob("*.py")):
-            name, text = str(path.relative_to(ROOT)), path.read_text()
-            if name not in ("storage/failpoint.py", *TESTED_ELSEWHERE):
-                for argument in re.findall(r"\bhit\(([^)]*)\)", text):
-                    yield name, text, argument
-
-
-def points() -> dict[str, str]:
-    """Every failpoint in the code, with the process that reaches it."""
-    return {
-        point: RUN_BY[file]
-        for file, text, argument in calls()
-        for point in _spelled_out(argument.removeprefix("f").strip('"'), text)
-    }
-
-
-def _spelled_out(point: str, text: str) -> list[str]:
-    """`datadir.{name}.before_rename` is one point for each name that the file gives to `replace_file`."""
-    if "{name}" not in point:
-        return [point]
-    names = dict.fromkeys(re.findall(r'replace_file\([^,()]+, "([^"]+)"', text))
-    return [point.replace("{name}", name) for name in names]
-
-
-POINTS = points()
-RELEASE = {"journalBeforeRelease", "journalAfterRelease"}
-NEW_NODE = {"datadir.member.json.before_rename", "datadir.member.json.after_rename"}
 PROVOKED = {"applyBeforeSweep", *(point for point, process in POINTS.items() if process == "supervisor")}
-RESTORE = {"journalBeforeRestore", "journalAfterRestore"}
-"""Reached by a snapshot from another member: test_catch_up.py."""
-STRUCK = sorted(set(POINTS) - RELEASE - RESTORE - NEW_NODE)
 SLEEP_MS = 1200
 SEGMENT_BYTES = 4 << 20
-
-
-class FailpointCluster(Cluster):
-    """A cluster whose nodes read their failpoints from a file each."""
-
-    def start(self, node: int, **options: object) -> None:  # type: ignore[override]
-        super().start(node, KVORUM_FAILPOINT=f"@{self.points(node)}", **options)  # type: ignore[arg-type]
-
-    def points(self, node: int) -> Path:
-        return self.directory / f"points.{node}"
-
-    def arm(self, node: int, text: str) -> None:
-        self.directory.mkdir(parents=True, exist_ok=True)
-        new = self.points(node).with_suffix(".new")
-        new.write_text(text)
-        new.rename(self.points(node))
-
-    def disarm(self, node: int) -> None:
-        self.points(node).unlink()
 
 
 class SharedCluster:

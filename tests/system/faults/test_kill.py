@@ -11,8 +11,6 @@ from __future__ import annotations
 import contextlib
 import copy
 import itertools
-import os
-import signal
 import time
 import zlib
 from collections.abc import Iterator
@@ -22,7 +20,8 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from tests.checkers.history import revision_of
-from tests.system.harness.cluster import PROCESSES, Cluster, alive, eventually
+from tests.system.harness.cluster import PROCESSES, Cluster, eventually
+from tests.system.harness.kills import kill, kill_cluster
 from tests.system.harness.load import Load
 from tests.system.harness.promises import FAILOVER_ELECTIONS, SPLIT_VOTE_ELECTIONS
 from tests.system.harness.verdict import Judge, head
@@ -216,23 +215,3 @@ def test_the_judge_finds_false_answers(trio: Trio) -> None:
             trio.judge([lie if op is true else op for op in load.history])
     trio.judge(load.history)
     assert max(revision_of(op.answer) for op in puts) in trio.judge.truth  # type: ignore[arg-type]
-
-
-def kill(pids: list[int]) -> None:
-    """SIGKILL all these processes as fast as possible, and wait for their end."""
-    for pid in pids:
-        os.kill(pid, signal.SIGKILL)
-    eventually(lambda: not any(alive(pid) for pid in pids), 10.0, "their end")
-
-
-def kill_cluster(cluster: Cluster) -> None:
-    """Kill every process of every node; supervisors first, so that they restart nothing."""
-    nodes = range(len(cluster.places))
-    found = [cluster.pids(node) for node in nodes]
-    for process in PROCESSES:
-        for pids in found:
-            if pids[process]:
-                with contextlib.suppress(ProcessLookupError):  # it ended with its supervisor
-                    os.kill(pids[process], signal.SIGKILL)
-    for node in nodes:
-        cluster.destroy(node)

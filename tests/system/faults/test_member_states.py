@@ -21,10 +21,10 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import environment, slowness
-from tests.system.faults.test_self_repair import flip_a_value, put_keys, read_all, shorten_all
+from tests.system.faults.damage import flip_a_value, put_keys, read_all, shorten_all
+from tests.system.harness import catch_up
 from tests.system.harness.cluster import eventually
 from tests.system.harness.disk import Disks, fill, small_disk
-from tests.system.members import test_catch_up
 from tests.system.realclients import go_programs
 
 DEADLINE = 5.0
@@ -123,16 +123,16 @@ def start_slowly(cluster, node, clients):
 
 def catching_up_by_log(cluster, node, clients):
     cluster.stop(node)
-    test_catch_up.fill(cluster, "missed", 50, 100_000)
+    catch_up.fill(cluster, "missed", 50, 100_000)
     start_slowly(cluster, node, clients)
 
 
 def catching_up_by_snapshot(cluster, node, clients):
     cluster.stop(node)
-    test_catch_up.fill(cluster, "missed", 50, 100_000)
-    test_catch_up.shorten_logs(cluster, *{0, 1, 2} - {node})
+    catch_up.fill(cluster, "missed", 50, 100_000)
+    catch_up.shorten_logs(cluster, *{0, 1, 2} - {node})
     start_slowly(cluster, node, clients)
-    eventually(lambda: test_catch_up.received(cluster, node), 60.0, "a snapshot")
+    eventually(lambda: catch_up.received(cluster, node), 60.0, "a snapshot")
 
 
 def joining(cluster, node, clients):
@@ -160,7 +160,7 @@ def repairing(cluster, node, clients):
 def out_of_space(cluster, node, clients):
     ballast = fill(cluster.data_dir(node))
     eventually(lambda: "disk is full" in cluster.http(node, "/readyz")[1])
-    test_catch_up.fill(cluster, "more", 20, 1_000_000)  # more than its WAL has allocated
+    catch_up.fill(cluster, "more", 20, 1_000_000)  # more than its WAL has allocated
     clients.await_calls()
     with kvorum.client(cluster.endpoint(node), discover=False) as client:
         assert client.get("native", serializable=True)[0] == b"v"
@@ -190,7 +190,7 @@ def test_no_call_fails_beside_a_full_disk(tmp_path):
 
 def check(program, tmp_path, state, role):
     with contextlib.ExitStack() as stack:
-        settings = test_catch_up.SETTINGS if state in (catching_up_by_snapshot, repairing) else {}
+        settings = catch_up.SETTINGS if state in (catching_up_by_snapshot, repairing) else {}
         cluster = Disks(tmp_path, settings=settings)
         if state is out_of_space:
             stack.enter_context(small_disk(cluster.data_dir(0), 400))
@@ -203,4 +203,4 @@ def check(program, tmp_path, state, role):
             state(cluster, 0, clients)
             eventually(lambda: is_ready(cluster, 0), 60.0, "the member's return")
         assert not clients.failures, f"of {clients.calls.total()} calls"
-        test_catch_up.expect_same_contents(cluster)
+        catch_up.expect_same_contents(cluster)

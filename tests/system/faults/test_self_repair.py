@@ -21,38 +21,14 @@ from cluster.runtime.process_manager import CRASH_LOOP_FAILURES
 from kvorum import errors
 from storage.engine.copies import data_files
 from storage.snapshot import damage
+from tests.system.faults.damage import KEYS, flip_a_value, flush, put_keys, read_all, shorten_all, tied
+from tests.system.harness.catch_up import SETTINGS, expect_same_contents
+from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.disk import fill, small_disk
 from tests.system.harness.verdict import retry
-from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, shorten_logs
-from tests.system.members.test_members import ChangingCluster
 
-KEYS = 60
 soak = pytest.mark.soak
-
-
-def tied(cluster: Cluster, node: int, timeout: float = 20.0) -> kvorum.Client:
-    return kvorum.client([cluster.endpoint(node)], discover=False, timeout=timeout)
-
-
-def put_keys(cluster: Cluster) -> None:
-    with tied(cluster, 0) as client:
-        for number in range(KEYS):
-            retry(lambda number=number: client.put(f"key/{number}", f"<{number}>".encode() + os.urandom(2000)))
-
-
-def flip_a_value(store: Path) -> Path:
-    """Damage each copy of one value in one table or blob file."""
-    table = next(path for path in data_files(store) if b"<30>" in path.read_bytes())
-    table.write_bytes(table.read_bytes().replace(b"<30>", b"<31>"))
-    return table
-
-
-def read_all(cluster: Cluster, node: int) -> int:
-    """The number of keys, or 0 if the read fails."""
-    with contextlib.suppress(errors.KvorumError), tied(cluster, node, 2.0) as client:
-        return len(client.get_prefix("key/"))
-    return 0
 
 
 def reports(cluster: Cluster, node: int, file: Path) -> int:
@@ -67,14 +43,6 @@ def read_one(cluster: Cluster, node: int, key: str) -> bytes | None:
     with contextlib.suppress(errors.KvorumError), tied(cluster, node, 2.0) as client:
         return client.get(key, serializable=True)[0]
     return None
-
-
-def flush(cluster: Cluster, node: int) -> Path:
-    """Returns the store."""
-    with tied(cluster, node) as client:
-        retry(lambda: client.get("key/0"))
-        retry(lambda: client.snapshot(io.BytesIO()))
-    return cluster.data_dir(node) / "store"
 
 
 def test_the_only_member_serves_what_it_can_and_stops_with_65_if_its_store_does_not_open(tmp_path: Path) -> None:
@@ -122,14 +90,6 @@ def test_a_member_replaces_a_store_that_a_read_finds_damaged(tmp_path: Path, log
         table = flip_a_value(cluster.data_dir(victim) / "store")
         expect_repair(cluster, victim, table)
         expect_same_contents(cluster)
-
-
-def shorten_all(cluster: Cluster) -> None:
-    """A log keeps what the store of another active member has not flushed."""
-    nodes = range(len(cluster.places))
-    for node in nodes:
-        flush(cluster, node)
-    shorten_logs(cluster, *nodes)
 
 
 def delete_first_segments(cluster: Cluster) -> None:

@@ -32,9 +32,9 @@ from storage import row_keys
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.storage.memory_engine import MemoryEngine
-from tests.system.faults.test_failpoints import FailpointCluster
-from tests.system.faults.test_kill import kill_cluster
 from tests.system.harness.cluster import PROCESSES, REAL_SEGMENTS, ROOT, Cluster, alive, clean_environment, eventually
+from tests.system.harness.failpoints import FailpointCluster
+from tests.system.harness.kills import kill_cluster
 from tests.system.harness.promises import FAILOVER_ELECTIONS, allowed
 from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import retry

@@ -24,12 +24,11 @@ from kvorum import errors
 from kvorum.txn import Key
 from tests.system.harness.cluster import PROCESSES, ROOT, Cluster, eventually
 from tests.system.harness.load import Load
+from tests.system.harness.promises import COMPLETE_SECONDS
 from tests.system.harness.verdict import Judge, head, retry
 from tests.system.harness.watchers import Watcher
 
-COMPLETE_SECONDS = 20.0
 OPERATIONS_MIN = 400
-"""W7: in a healthy cluster every watch reaches the newest revision within this time."""
 RANGES: dict[str, tuple[Key, Key | None]] = {
     "everything": (b"\0", b"\0"),
     "one key": ("g1/a", None),

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests import etcds
-from tests.client.test_ctl import ctl
 from tests.conftest import environment, slowness
+from tests.support.ctl import ctl
 from tests.system.harness.cluster import ROOT
 
 

@@ -30,14 +30,14 @@ import kvorum
 from kvorum import aio, errors
 from kvorum import etcd_pb2 as pb
 from kvorum.txn import Key
+from tests.system.harness.catch_up import SETTINGS as SHORT_LOGS
+from tests.system.harness.catch_up import shorten_logs
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.load import Load
 from tests.system.harness.member_changes import MANY, change_at_random, expect_members
 from tests.system.harness.network import Network, PartitionedCluster
 from tests.system.harness.verdict import Archive, History, Judge, head, retry
 from tests.system.harness.watchers import AsyncWatcher, CallbackWatcher, IteratorWatcher, Loop, WatchLog
-from tests.system.members.test_catch_up import SETTINGS as SHORT_LOGS
-from tests.system.members.test_catch_up import shorten_logs
 
 SETTINGS = {**MANY, **SHORT_LOGS}
 CHANGE_SECONDS = 0.3

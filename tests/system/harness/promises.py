@@ -10,6 +10,8 @@ SPLIT_VOTE_ELECTIONS = 2
 """D5: what each split vote adds (Raft paper 5.2)."""
 LEASE_LATE_SECONDS = 3
 """L2: how long after its TTL a lease may still exist under one leader."""
+COMPLETE_SECONDS = 20.0
+"""W7: in a healthy cluster every watch reaches the newest revision within this time."""
 BUSY_FACTOR_MAX = 2
 
 

@@ -10,11 +10,11 @@ import zmq
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
-from tests.system.faults.test_kill import kill_cluster
 from tests.system.harness.batches import next_batch
+from tests.system.harness.catch_up import SETTINGS, expect_same_contents, fill, received, shorten_logs
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.kills import kill_cluster
 from tests.system.harness.verdict import head
-from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, fill, received, shorten_logs
 
 
 def write(cluster: Cluster, node: int, session: bytes, id: int) -> tuple[int, bytes]:

@@ -25,10 +25,10 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import slowness
+from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import HEARTBEAT_MS, ROOT, eventually
 from tests.system.harness.commands import kvorumctl_command
 from tests.system.harness.member_changes import MANY, change_at_random, expect_members, ids
-from tests.system.members.test_members import ChangingCluster, Writer
 
 NOWHERE = "http://127.0.0.1:1001"
 

@@ -19,8 +19,8 @@ import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
 from kvorum.wire import Method
+from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.members.test_members import ChangingCluster
 
 KEYS, VALUE_BYTES = 1_000_000, 256
 IN_FLIGHT = 256

@@ -13,10 +13,10 @@ from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.native.tls_files import TlsFiles
+from tests.system.harness.catch_up import SETTINGS
+from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import eventually
-from tests.system.members.test_catch_up import SETTINGS
-from tests.system.members.test_data_dir import get, put
-from tests.system.members.test_members import ChangingCluster
+from tests.system.members.keys import get, put
 
 
 class GrownCluster(ChangingCluster):

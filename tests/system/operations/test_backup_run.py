@@ -8,8 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,28 +16,14 @@ import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.backup import encryption
-from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.archive import Archive
 from kvorum.backup.store import open_store
 from tests.conftest import environment
-from tests.system.harness.cluster import ROOT, Cluster, eventually
-from tests.system.harness.commands import kvorumctl, kvorumctl_command
+from tests.support.backup_agents import agent, await_backup, command
+from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.commands import kvorumctl
 
 WAIT = 60.0
-
-
-def command(endpoint: str, archive: Path, *flags: str) -> list[str]:
-    return kvorumctl_command(endpoint, "backup", "run", str(archive), *flags)
-
-
-@contextmanager
-def agent(endpoint: str, archive: Path, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
-    """An agent that is killed at the end of the block."""
-    archive.mkdir(exist_ok=True)
-    with subprocess.Popen(command(endpoint, archive, *flags), cwd=ROOT, env=environment()) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 def refusal(endpoint: str, archive: Path, *flags: str) -> str:
@@ -48,17 +32,6 @@ def refusal(endpoint: str, archive: Path, *flags: str) -> str:
     )
     assert done.returncode == 1, done.stderr
     return done.stderr
-
-
-def await_backup(archive: Path, revision: int, generation: int = 1) -> None:
-    def reached() -> bool | None:
-        try:
-            chains = Archive(open_store(str(archive))).catalogue().chains
-        except ArchiveError:
-            return None
-        return bool(chains and (chains[-1].generation, chains[-1].end.revision) == (generation, revision)) or None
-
-    eventually(reached, what=f"the backup of revision {revision}")
 
 
 def put(client: kvorum.Client, count: int = 3) -> int:

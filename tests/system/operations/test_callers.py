@@ -12,13 +12,13 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
-from tests.client.test_ctl import ctl
 from tests.native.tls_files import TlsFiles
 from tests.releases import trees
+from tests.support.ctl import ctl
+from tests.support.curve_cluster import CurveCluster
+from tests.system.harness.certificate_client import Client as CertificateClient
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.security.test_certificate_users import Client as CertificateClient
-from tests.system.security.test_curve import CurveCluster
-from tests.system.security.test_tls import mutual
+from tests.system.harness.tls import mutual
 
 ADDRESS = "127.0.0.77"
 

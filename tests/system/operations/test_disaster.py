@@ -35,7 +35,7 @@ from tests.backup.archived import state_of
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
 from tests.conftest import environment, slowness
 from tests.system.harness.cluster import eventually
-from tests.system.operations.test_runbook import PROGRAMS, Machine
+from tests.system.operations.runbook import PROGRAMS, Machine
 
 LOSS_SECONDS = 5
 BUCKET = "s3://backups/kvorum"

@@ -20,12 +20,12 @@ import kvorum
 from cluster.certificates import issuing
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from tests.support.backup_agents import agent, await_backup
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl
 from tests.system.harness.disk import Disks
 from tests.system.harness.load import Load
 from tests.system.harness.prometheus import Prometheus, prometheus
-from tests.system.operations.test_backup_run import agent, await_backup
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 DEFAULTS = {"election-timeout": "1000"}

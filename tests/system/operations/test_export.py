@@ -17,7 +17,7 @@ from tests.native.logs import open_journal, wait
 from tests.system.harness.cluster import ROOT, Cluster
 from tests.system.harness.commands import etcdctl_json
 from tests.system.harness.restoring import pairs, restored
-from tests.system.security.test_auth import enable
+from tests.system.harness.users import enable
 
 
 def export(cluster: Cluster, target: Path) -> subprocess.CompletedProcess[str]:

@@ -14,10 +14,10 @@ import pytest
 
 import kvorum
 from kvorum import errors
+from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.restoring import pairs, restored
 from tests.system.harness.verdict import retry
-from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, leave_behind, received
 
 pytestmark = pytest.mark.soak
 

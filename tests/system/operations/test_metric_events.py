@@ -10,9 +10,9 @@ import pytest
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_behind
+from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, leave_behind
-from tests.system.members.test_members import ChangingCluster
 
 pytestmark = pytest.mark.soak
 

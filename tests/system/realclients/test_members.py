@@ -29,11 +29,11 @@ from cluster.cli import local
 from cluster.runtime.exits import Exit
 from tests import skips
 from tests.etcds import Etcd, binary
-from tests.system.api.test_json import Asker
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command
+from tests.system.harness.json_api import Asker
+from tests.system.realclients.etcdctl import DEBIAN, Ctl, Step, Told, no
 from tests.system.realclients.pairs import etcd
-from tests.system.realclients.test_etcdctl import DEBIAN, Ctl, Step, Told, no
 
 PORTS = itertools.count(1001)
 """Nobody listens there. etcd makes a member's id of its URL and the second, so a URL can't be added again at once. In

@@ -14,14 +14,11 @@ import pytest
 from tests.conftest import environment
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.commands import etcdctl
+from tests.system.harness.tls import etcd, kvorum
 from tests.system.realclients import installs
 from tests.system.realclients.pairs import pair
-from tests.system.security.test_tls import etcd, kvorum
+from tests.system.realclients.requirements import NEEDS
 
-NEEDS = {
-    "python_etcd3": ["etcd3==0.12.0", "protobuf==3.20.3", "grpcio>=1.60", "six", "tenacity<7"],
-    "python_aetcd": ["aetcd==1.0.0"],
-}
 SECONDS = 240.0
 
 

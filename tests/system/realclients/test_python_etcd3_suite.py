@@ -27,7 +27,7 @@ from tests.etcds import binary
 from tests.system.harness.cluster import Cluster
 from tests.system.realclients import installs
 from tests.system.realclients.pairs import NODES, etcd
-from tests.system.realclients.test_python_clients import NEEDS
+from tests.system.realclients.requirements import NEEDS
 
 RELEASE = "0.12.0"
 SECONDS = 480.0

@@ -20,25 +20,15 @@ from google.protobuf.message import Message
 import kvorum
 from cluster.apply.snapshots import fetcher
 from cluster.apply.snapshots.catch_up import Source
-from cluster.cli import local
 from cluster.config.node import NodeConfig
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import slowness
+from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.members.test_catch_up import SETTINGS
-
-
-def enable(cluster: Cluster) -> None:
-    """Root may do everything, and Ada may read and write from a to c."""
-    for name in ("root", "ada"):
-        cluster.request(0, Method.ROLE_ADD, pb.AuthRoleAddRequest(name=name))
-        cluster.request(0, Method.USER_ADD, pb.AuthUserAddRequest(name=name, password="secret"))
-        cluster.request(0, Method.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
-    permission = pb.Permission(permType=pb.Permission.READWRITE, key=b"a", range_end=b"c")
-    cluster.request(0, Method.ROLE_GRANT_PERMISSION, pb.AuthRoleGrantPermissionRequest(name="ada", perm=permission))
-    cluster.request(0, Method.AUTH_ENABLE, pb.AuthEnableRequest())
+from tests.system.harness.users import enable
+from tests.system.security.self_signed import SelfSignedCluster
 
 
 def post(gateway: str, path: str, request: object, token: str = "") -> tuple[int, Any]:
@@ -165,20 +155,6 @@ def test_the_audit_log_names_users_and_addresses_on_every_way(tmp_path: Path) ->
     assert found[-3:-1] == [("grpc", "Put", "b/grpc", "allowed"), ("native", "Put", "b/native", "allowed")]
     assert found[-1][:2] == ("native", "Watch")
     assert found[-1][3].endswith(denied)
-
-
-class SelfSignedCluster(Cluster):
-    """Its members encrypt what they send with certificates that they make themselves (--peer-auto-tls)."""
-
-    def start(self, node: int, *, wait: bool = True, settings: dict[str, str] | None = None, **more: str) -> None:
-        urls = {place.name: place.url(local.STEP_PEER, "https") for place in self.places}
-        own = {
-            "peer-auto-tls": "true",
-            "listen-peer-urls": urls[self.places[node].name],
-            "initial-advertise-peer-urls": urls[self.places[node].name],
-            "initial-cluster": ",".join(f"{name}={url}" for name, url in urls.items()),
-        }
-        super().start(node, wait=wait, settings=own | (settings or {}), **more)
 
 
 @pytest.mark.soak

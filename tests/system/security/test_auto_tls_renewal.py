@@ -10,9 +10,9 @@ import kvorum
 from cluster.certificates import reading
 from cluster.certificates.issuing import DAY
 from cluster.cli import local
-from tests.system.faults.test_clock import Clocks
+from tests.system.harness.clocks import Clocks
 from tests.system.harness.cluster import eventually
-from tests.system.security.test_auth import SelfSignedCluster
+from tests.system.security.self_signed import SelfSignedCluster
 
 
 class Ageing(Clocks, SelfSignedCluster):

@@ -15,7 +15,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.security.test_auth import enable
+from tests.system.harness.users import enable
 
 WATCHERS = "etcd_debugging_mvcc_watcher_total"
 REFUSED = "kvorum_watch_refused_subscriptions_total"

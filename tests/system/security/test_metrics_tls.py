@@ -22,7 +22,7 @@ from tests.conftest import PortBlock, environment
 from tests.etcds import binary, etcd
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
-from tests.system.security.test_tls import WAIT, connect, http, mutual
+from tests.system.harness.tls import WAIT, connect, http, mutual
 
 HEALTHY = (200, {"health": "true", "reason": ""})
 

@@ -2,69 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 import shutil
 import socket
 import ssl
-import threading
 from pathlib import Path
 
 import kvorum
 from cluster.cli import local
 from tests.native.tls_files import TlsFiles
+from tests.support.recording_relay import Relay
+from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.verdict import retry
-from tests.system.members.test_catch_up import SETTINGS, expect_same_contents, leave_behind, received
 
 STEP_RELAY = 10
 """Added to a node's port."""
-
-
-class Relay:
-    """Passes connections on, and keeps every byte."""
-
-    def __init__(self, port: int, to: int) -> None:
-        self.seen = bytearray()
-        self._to = to
-        self._listener = socket.create_server(("127.0.0.1", port))
-        self._open: list[socket.socket] = []
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                came, _ = self._listener.accept()
-                try:
-                    made = socket.create_connection(("127.0.0.1", self._to))
-                except OSError:  # the node is down
-                    came.close()
-                    continue
-                self._open += [came, made]
-                for one, other in ((came, made), (made, came)):
-                    threading.Thread(target=self._pass, args=(one, other), daemon=True).start()
-
-    def _pass(self, one: socket.socket, other: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := one.recv(1 << 16):
-                self.seen += data
-                other.sendall(data)
-        for end in (one, other):
-            with contextlib.suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-
-    def cut(self) -> None:
-        """End all connections; new ones are passed on."""
-        for end in self._open:
-            with contextlib.suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        self._listener.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
-        self.cut()
-        for end in self._open:
-            end.close()
 
 
 class EncryptedCluster(Cluster):

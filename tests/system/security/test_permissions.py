@@ -12,10 +12,10 @@ from google.protobuf.message import Message
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.apply import test_logins as asking
-from tests.storage import test_permissions as writing
+from tests.support import logins as asking
+from tests.support import permissions as writing
 from tests.system.harness.cluster import Cluster
-from tests.system.security.test_advisories import refusal
+from tests.system.security.refusals import refusal
 
 READ, WRITE, READWRITE = writing.READ, writing.WRITE, writing.READWRITE
 Grants = list[tuple[int, bytes, bytes]]

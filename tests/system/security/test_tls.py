@@ -12,21 +12,18 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 
 from cluster.runtime.exits import Exit
-from tests import etcds, skips
+from tests import skips
 from tests.conftest import environment
 from tests.native.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
-
-WAIT = 30.0
+from tests.system.harness.tls import WAIT, connect, etcd, http, kvorum, mutual
 
 
 class Place(NamedTuple):
@@ -35,31 +32,6 @@ class Place(NamedTuple):
     port: int
     files: TlsFiles
     client: tuple[str, str]
-
-
-def mutual(files: TlsFiles) -> dict[str, str]:
-    return {
-        "cert-file": files.certificate,
-        "key-file": files.key,
-        "trusted-ca-file": files.ca_file,
-        "client-cert-auth": "true",
-    }
-
-
-@contextmanager
-def kvorum(directory: Path, settings: dict[str, str]) -> Iterator[tuple[Cluster, int]]:
-    """A node with TLS, and its port. `settings` may replace the usual ones."""
-    cluster = Cluster(directory, nodes=1, shared=True)
-    port = int(cluster.gateway(0).rpartition(":")[2])
-    cluster.settings |= {"listen-client-urls": f"https://127.0.0.1:{port}", **settings}
-    with cluster:
-        yield cluster, port
-
-
-@contextmanager
-def etcd(directory: Path, settings: dict[str, str]) -> Iterator[int]:
-    with etcds.etcd(directory, settings=settings, scheme="https") as running:
-        yield running.port
 
 
 @pytest.fixture(scope="module", params=["kvorum", pytest.param("etcd", marks=pytest.mark.soak)])
@@ -81,21 +53,6 @@ def context(place: Place, *, alpn: tuple[str, ...] = ("http/1.1",), certified: b
     if certified:
         made.load_cert_chain(*place.client)
     return made
-
-
-def connect(port: int, way: ssl.SSLContext) -> ssl.SSLSocket:
-    return way.wrap_socket(socket.create_connection(("127.0.0.1", port), timeout=WAIT), server_hostname="127.0.0.1")
-
-
-def http(port: int, way: ssl.SSLContext, path: str, body: object = None) -> tuple[int, object]:
-    """Status and JSON of one request over HTTP/1.1."""
-    connection = HTTPSConnection("127.0.0.1", port, timeout=WAIT, context=way)
-    try:
-        connection.request("GET" if body is None else "POST", path, None if body is None else json.dumps(body))
-        answer = connection.getresponse()
-        return answer.status, json.loads(answer.read())
-    finally:
-        connection.close()
 
 
 def over_tls(place: Place, client: tuple[str, str] | None, ca: str = "", wait: int = 40) -> list[str]:

@@ -23,10 +23,10 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from tests.conftest import slowness
 from tests.native.tls_files import TlsFiles
+from tests.support.curve_cluster import CurveCluster
+from tests.support.recording_relay import Relay
 from tests.system.harness import zmtp
 from tests.system.harness.cluster import Cluster
-from tests.system.security.test_curve import CurveCluster
-from tests.system.security.test_peer_tls import Relay
 
 KEY, VALUE = b"where/the/treasure/is", b"under the old tree"
 STEPS = {

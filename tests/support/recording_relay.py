@@ -1,0 +1,53 @@
+"""A TCP relay that records what passes through it."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import threading
+
+
+class Relay:
+    """Passes connections on, and keeps every byte."""
+
+    def __init__(self, port: int, to: int) -> None:
+        self.seen = bytearray()
+        self._to = to
+        self._listener = socket.create_server(("127.0.0.1", port))
+        self._open: list[socket.socket] = []
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                came, _ = self._listener.accept()
+                try:
+                    made = socket.create_connection(("127.0.0.1", self._to))
+                except OSError:  # the node is down
+                    came.close()
+                    continue
+                self._open += [came, made]
+                for one, other in ((came, made), (made, came)):
+                    threading.Thread(target=self._pass, args=(one, other), daemon=True).start()
+
+    def _pass(self, one: socket.socket, other: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while data := one.recv(1 << 16):
+                self.seen += data
+                other.sendall(data)
+        for end in (one, other):
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+    def cut(self) -> None:
+        """End all connections; new ones are passed on."""
+        for end in self._open:
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+        self.cut()
+        for end in self._open:
+            end.close()
