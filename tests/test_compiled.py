@@ -44,7 +44,7 @@ SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replac
 
 DIGEST = """
 import random, sys
-from tests.storage.test_determinism import a_log, digest, replayed
+from tests.storage.random_logs import a_log, digest, replayed
 from storage.keyspace import Keyspace
 from tests.storage.memory_engine import MemoryEngine
 import storage.state.write_txn

@@ -296,6 +296,14 @@ def test_no_file_imports_a_test_file() -> None:
     assert not faulty(modules("tests", "ops"), lambda path: imported_tests(tree(path)))
 
 
+def test_no_program_in_a_string_imports_another_test_file() -> None:
+    def others(path: Path) -> set[str]:
+        found = re.findall(r"^(?:from|import) (tests[\w.]*\.test_\w+)", path.read_text(encoding="utf-8"), re.M)
+        return set(found) - {module_name(path)}
+
+    assert not faulty(modules("tests"), others)
+
+
 def test_every_module_has_a_docstring() -> None:
     """It says what the module is for. An empty __init__.py and generated code need none."""
     written = [path for path in modules(*PACKAGES, "ops") if path.stat().st_size and not path.name.endswith("_pb2.py")]

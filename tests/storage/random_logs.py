@@ -1,9 +1,11 @@
-"""Seeded logs with requests of every kind, and their replay."""
+"""Seeded logs with requests of every kind, their replay, and a digest of its result."""
 
 from __future__ import annotations
 
+import hashlib
 import random
 
+from storage.engine.base import Engine
 from storage.keyspace import Keyspace, Result
 from tests.storage.model import Model
 from tests.storage.requests_at_random import Dice
@@ -40,3 +42,10 @@ def replayed(keyspace: Keyspace, log: list[bytes], cuts: random.Random, sweeps: 
         while sweeps and cuts.random() < 0.4 and keyspace.sweep():
             pass
     return results
+
+
+def digest(engine: Engine) -> str:
+    found = hashlib.sha256()
+    for key, value in engine.scan(b"\0", b"\xff"):
+        found.update(b"%d %d " % (len(key), len(value)) + key + value)
+    return found.hexdigest()

@@ -18,7 +18,7 @@ import storage.state.cleaning
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
 from tests.storage.memory_engine import LossyEngine, MemoryEngine
-from tests.storage.random_logs import a_log, replayed
+from tests.storage.random_logs import a_log, digest, replayed
 from tests.storage.support import contents
 
 
@@ -28,13 +28,6 @@ def few_are_many(seed: int, monkeypatch: pytest.MonkeyPatch, step: int = 1) -> N
     monkeypatch.setattr(storage.state.cleaning, "STEP_ROWS", step + seed % 4)
     monkeypatch.setattr(storage.mvcc.compaction, "STEP_CHANGES", step + seed % 5)
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", step + seed % 2)
-
-
-def digest(engine: Engine) -> str:
-    found = hashlib.sha256()
-    for key, value in engine.scan(b"\0", b"\xff"):
-        found.update(b"%d %d " % (len(key), len(value)) + key + value)
-    return found.hexdigest()
 
 
 @pytest.mark.sample(every=5)
