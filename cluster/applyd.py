@@ -1,10 +1,10 @@
 """The apply process: receives client requests and committed entries, and sends responses and changes.
 
-    clients ──▶ ┐  the writes of a turn, one proposal       ┌─▶ raft
+    clients ──▶ ┐  the writes of a turn, few proposals      ┌─▶ raft
     raft    ──▶ ┤  the reads of a turn, one read index      ├─▶ clients   responses, one frame per client
     watch   ──▶ ┘  committed entries, one store batch       └─▶ watch     changes, one message
 
-The path of a write: Admission checks the request, `_propose` sends it to raft, `_apply` applies the committed entry,
+The path of a write: Admission checks the request, WriteQueue sends it to raft, `_apply` applies the committed entry,
 and `_respond_to_writes` sends the result. cluster/apply/methods.py has the permissions and handler of each method.
 cluster/entry/apply.py opens the store and the sockets, and runs the loop.
 
@@ -19,7 +19,7 @@ missing. Clients of the dead process see their connection break.
 
 The folders of cluster/apply/. In those with several components, a builder.py constructs and bundles them:
 
-    session/    the session with raft, proposals     calls/      responses, slow clients
+    session/    the session with raft, proposals     calls/      clients, responses
     auth/       tokens, passwords, permissions       reads/      read indexes, long reads, recovery after a restart
     leases/     expiry and keep-alives               space/      quota, compaction, flushes
     snapshots/  sending and receiving snapshots
@@ -35,13 +35,12 @@ from cluster.apply.admission import Admission
 from cluster.apply.auth.builder import AuthOptions, build_auth
 from cluster.apply.auth_sharing import AuthSharing
 from cluster.apply.calls.builder import CallOptions, build_calls
-from cluster.apply.calls.outbox import Connections
 from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.damaged_history import DamagedHistory
+from cluster.apply.entries import COST_SECONDS
 from cluster.apply.feed import Feed
-from cluster.apply.intake import Intake
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
@@ -49,7 +48,7 @@ from cluster.apply.methods import method_table
 from cluster.apply.reads.builder import build_reads
 from cluster.apply.reporter import Reporter
 from cluster.apply.session.builder import SessionOptions, build_session
-from cluster.apply.session.callers import AfterSweep, Caller, Confirmation
+from cluster.apply.session.callers import AfterSweep, Caller, Confirmation, Write
 from cluster.apply.shutdown import Shutdown
 from cluster.apply.snapshots.builder import SnapshotOptions, build_snapshots
 from cluster.apply.space.builder import SpaceOptions, build_space
@@ -84,6 +83,8 @@ from cluster.ipc.message_types import (
 )
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import ApplyMetrics
+from cluster.serving.connection import Sockets
+from cluster.serving.intake import Intake, is_long, slices
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.engine.rocks_errors import StoreDamaged
@@ -95,9 +96,12 @@ from storage.state.requests import Limits
 
 REPORT_BYTES: Final = 1 << 20
 """Size of applied entries after which raft gets a report before the next tick."""
+APPLY_SECONDS = 0.008
+"""A turn applies entries for about this long, so that reads and events advance beside many writes. It also applies a
+quarter of those that wait, so that the member keeps up with the others."""
 
 
-class Link(Connections, Protocol):
+class Link(Sockets, Protocol):
     """The apply process's connections."""
 
     def receive(self) -> Iterable[Tick | ClientFrame | Message]:
@@ -109,10 +113,6 @@ class Link(Connections, Protocol):
 
     def set_visible_revision(self, revision: int) -> None:
         """Announce that responses can reveal this revision from now on (cluster/ipc/visible_revision.py)."""
-        ...
-
-    def pause(self, identity: bytes, paused: bool) -> None:
-        """Stop or resume receiving the frames of a client."""
         ...
 
 
@@ -153,15 +153,16 @@ class Applyd:
         self._timeout_ticks, self._clock, self._audit = options.session.timeout_ticks, clock, options.calls.audit
         self._unreported = 0  # bytes applied since the last report to raft
         self._backlog: list[Committed] = []  # entries that did not fit into the last turn
+        self._apply_until, self._apply_through = 0.0, 0  # the time and the index that end this turn's applying
         self.health = health = options.snapshots.health
         link.set_visible_revision(keyspace.revision)
 
         session = build_session(options.session, keyspace, node, metrics, link.to_raft)
-        calls = build_calls(options.calls, session, link, self._on_disconnect, self._on_stream_failure)
+        calls = build_calls(options.calls, session, link, self._on_stream_failure)
         auth = build_auth(options.auth, session, calls, self._propose_prepared)
         reads = build_reads(session, calls, auth.guard.check_read, health)
         space = build_space(options.space, session, calls, health, self._on_sweep_step)
-        snapshots, catch_up = build_snapshots(options.snapshots, session, calls, space.flushes, options.calls.address)
+        snapshots, catch_up = build_snapshots(options.snapshots, session, calls, space.flushes)
         lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
 
         self.raft = raft = session.raft
@@ -177,7 +178,7 @@ class Applyd:
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies)
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
-        self._intake = Intake(calls, member.limits.batch_bytes_max, self._admission.admit_frame, link.pause)
+        self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
         self._maintenance = maintenance = Maintenance(
             session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure
         )
@@ -195,10 +196,6 @@ class Applyd:
 
     # ---- callbacks from components to those that are built after them
 
-    def _on_disconnect(self, identity: bytes) -> None:
-        self._reads.ranges.on_disconnect(identity)
-        self._reads.reader.on_disconnect(identity)
-
     def _on_stream_failure(self, caller: Caller) -> None:
         self._reads.ranges.drop(caller)
 
@@ -214,7 +211,7 @@ class Applyd:
     def _has_requests(self) -> bool:
         reads = self._reads
         waiting = reads.pending.waiting + reads.reader.queued + reads.reader.long.count + self._admission.queue.waiting
-        return waiting > 0 or self._intake.busy
+        return waiting > 0 or bool(self._intake.inputs or self._admission.transactions.queues)
 
     # ---- the turn
 
@@ -229,8 +226,6 @@ class Applyd:
                 committed.append(item)
             else:
                 self._handle(item)
-        if self._admission.queue.gives_way:
-            self._admission.queue.check_way(has_requests=bool(frames or self._reads.pending.waiting))
         applies = bool(committed or self._backlog)
         if applies:
             changes = self._apply(committed)
@@ -241,7 +236,7 @@ class Applyd:
             frames = self._reads.recovery.admit(frames)
         self._admission.now = self._reads.reader.now = self._clock()
         for client in frames:
-            self._intake.add(client)
+            self._admit(client)
         if frames:
             self.metrics.batch_requests.observe(len(frames))
             if self.shutdown.begun:
@@ -249,42 +244,51 @@ class Applyd:
         self._admission.turn(self.keyspace.applied[0])
         self._auth_sharing.turn()
         self._auth.passwords.turn()
-        self._propose()  # before the lessor's proposals, for which no client waits
+        self._admission.queue.propose()  # before the lessor's proposals, for which no client waits
         self._lessor.turn()
         self._reads.reader.drop_cancelled()
         self._request_read_index()
         self._serve_reads()
-        self._reads.reader.long.unpark()
         if self._calls.scheduler.busy:
             self._calls.scheduler.turn()
-            self._reads.reader.long.unpark()
-            self._propose()  # what the jobs have admitted
+            self._admission.queue.propose()  # what the jobs have admitted
             self._lessor.turn()
             self._request_read_index()
         self._snapshots.turn()
         self._corruption.turn()
         self._calls.outbox.flush()
+        self._calls.budget.turn()
         if self.space.sweeper.turn(served=applies or bool(frames)):
             self._calls.outbox.flush()
         if self.space.reclaimer.enabled:
             self.space.reclaimer.turn(recovering=self._reads.pending.recovering)
         self._calls.request_metrics.flush()
 
+    def _admit(self, client: ClientFrame) -> None:
+        """Admit a short frame at once, and a long one as a job. A gateway's frames are short: they mix many clients,
+        and the gateway bounds them."""
+        identity, frame, calls = client.identity, client.frame, self._calls
+        is_whole = len(frame) > self._batch_bytes_max or not is_long(frame) or calls.origins.is_local(identity)
+        frames = [frame] if is_whole else slices(frame)
+        if len(frames) == 1 and identity not in self._intake.inputs:
+            self._admission.admit_frame(client)
+        else:
+            connection, share = calls.connections.get(identity), calls.clients.get(identity, 0, "").share
+            admit = self._admission.admit_frame
+            self._intake.add(connection, share, frames, lambda each: admit(ClientFrame(identity, each)))
+
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
-        serves = self._auth.logins.exhausted or self._calls.scheduler.busy
-        if self._admission.queue.gives_way and not (len(self.raft.proposals) or self._reads.pending.waiting):
-            return False  # the next turn shows whether there is anything to give way to
+        serves = self._auth.logins.exhausted or self._calls.scheduler.busy or self._calls.outbox.busy
         works = self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
         return not (serves or works or self._backlog or self.space.reclaimer.busy)
 
     @property
     def retry(self) -> bool:
-        """Whether the next turn must run soon although no event will trigger it: a client's queue is full, reads wait
-        for memory, or the lease timer or the sweep is throttled."""
-        waits = self._calls.outbox.blocked or self._reads.reader.long.lacks_memory
-        return waits or self._lessor.throttled or self.space.sweeper.paused
+        """Whether the next turn must run soon although no event will trigger it: the lease timer or the sweep is
+        throttled."""
+        return self._lessor.throttled or self.space.sweeper.paused
 
     def _handle(self, item: Tick | Message) -> None:
         session = self.raft.session
@@ -356,25 +360,21 @@ class Applyd:
 
     # ---- writes
 
-    def _propose(self) -> None:
-        """Propose all writes of this turn."""
-        raft, admission = self.raft, self._admission
-        if admission.writes or admission.queue.waiting:
-            for batches, callers in admission.drain_entries():
-                raft.proposals.add(batches, callers, raft.ticks)
-
     def _apply(self, committed: list[Committed]) -> list[Change]:
-        """Apply the entries and respond to this member's own callers. Returns the changes. After a full store batch,
-        the remaining entries wait for the next turn, so that responses and changes are sent before more are
-        produced. A stalled store drops the entries: the log keeps them for its replacement."""
+        """Apply the entries and respond to this member's own callers. Returns the changes. After a full store batch or
+        APPLY_SECONDS, the remaining entries wait for the next turn, so that responses and changes are sent before more
+        are produced. A stalled store drops the entries: the log keeps them for its replacement."""
         if self.health.stalled:
             self._backlog = []
             return []
         raft, before, waiting = self.raft, self.keyspace.state.applied, self._backlog + committed
         entries = [entry for message in waiting if message.session == raft.session for entry in message.entries]
+        self._apply_until, self._apply_through = self._clock() + APPLY_SECONDS, before + (len(entries) + 3) // 4
         commit = self._apply_batch(entries, len(committed))
         changes = commit.changes
         while (done := commit.state.applied - before) < len(entries) and not (commit.full or self.health.stalled):
+            if self._is_late(entries[done]):
+                break
             commit = self._apply_batch(entries[done:], 0)
             changes += commit.changes
         self._backlog = [Committed(raft.session, entries[done:])] if done < len(entries) else []
@@ -385,13 +385,23 @@ class Applyd:
             self._report()
         return changes
 
+    def _is_late(self, entry: Entry) -> bool:
+        """Whether the entry must wait for the next turn. Only the cost of this member's own entries is known."""
+        if entry.index <= self._apply_through or entry.kind:
+            return False
+        origin, epoch, number = origin_of(entry.data)
+        cost = self.raft.proposals.load_of(number).cost if self.raft.proposals.is_own(origin, epoch) else 0
+        return self._clock() + cost * COST_SECONDS >= self._apply_until
+
     def _apply_batch(self, entries: list[Entry], messages: int) -> Commit:
         """Apply entries in one store batch. The batch ends when it is full, or after a corruption check, which must see
         the store exactly as of its entry. `messages` is the number of raft messages that carried the entries."""
         proposals, began = self.raft.proposals, self._clock()
         txn = self.keyspace.begin(prev=self.feed.wants_prev)
-        own: list[tuple[int, Outcome, float]] = []
+        own: list[tuple[int, Outcome, float, dict[int, int]]] = []
         for entry in entries:
+            if entry is not entries[0] and self._is_late(entry):
+                break
             if entry.kind:  # CONFIG is the only kind besides NORMAL, which is 0
                 txn.configure(entry.index, entry.term, entry.data)
                 continue
@@ -405,14 +415,14 @@ class Applyd:
                 self.health.stalled = True
                 return self._apply_batch(entries[: entry.index - entries[0].index], messages)
             if is_own and not outcome.skipped:
-                own.append((number, outcome, self._clock() - before))
+                own.append((number, outcome, self._clock() - before, txn.costs))
             if txn.checks or txn.full:
                 break
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
         self._publish(commit, messages, own[-1][0] if own else 0, began)
-        for number, outcome, seconds in own:
-            self._respond_to_writes(number, outcome, seconds)
+        for number, outcome, seconds, costs in own:
+            self._respond_to_writes(number, outcome, seconds, costs)
         return commit
 
     def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:
@@ -434,24 +444,28 @@ class Applyd:
         self.space.sweeper.on_commit(commit)
         self.feed.on_commit(commit, mark.term)
 
-    def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float) -> None:
-        """Respond to the callers of this process's batch `number`, which was applied in whole or in part in
-        `seconds`."""
-        results = outcome.results
-        callers = self.raft.proposals.complete(number, self.raft.ticks, outcome.rest, len(results))
+    def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
+        """Respond to the callers of this process's batch `number`, which was applied in whole or in part in `seconds`.
+        `costs`: see WriteTxn."""
+        results, queue, load = outcome.results, self._admission.queue, self.raft.proposals.load_of(number)
+        rest = b"" if load.is_ranged else outcome.rest
+        callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
+        returned: list[Write] = []
+        if outcome.rest and load.is_ranged:  # a caller that was told to resend its write has been replaced
+            returned = [one for at, one in load.writes.items() if at >= len(results) and one.caller is callers[at]]
+            callers = callers[: len(results)]
         if callers and len(callers) != len(results):  # not our batch: another process has used the number
             for caller in callers:
                 self._calls.replies.fail(caller, errors.TimedOut())
             return
-        self._calls.clients.count_writes(callers, seconds)
+        queue.charge(callers, load.writes, seconds, costs)
+        queue.put_back(returned)
         for at, caller in enumerate(callers):
             result = results[at]
             if result.status == 0 and isinstance(caller, AfterSweep):
                 self.space.sweeper.respond_when_swept(caller, result.revision)
-            elif result.steps is not None:
-                self._reads.reader.finish(caller, self.keyspace.finish(result))
             else:
-                self._calls.replies.reply(caller, result)
+                self._reads.reader.respond_to_write(caller, result)
 
     def _report(self) -> None:
         """Report progress to raft, which can then send more entries. This wakes raft, so not every batch does it."""
@@ -515,19 +529,16 @@ class Applyd:
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
         self._history.tick(replacing=self._catch_up.receiving)
-        self._reads.ranges.tick()
         self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)
 
     def _tend_clients(self) -> None:
-        """Drop the work of clients that have disconnected or stopped reading, and forget the idle ones."""
         calls = self._calls
-        for identity in calls.clients.with_work():
-            if calls.origins.is_gone(identity):
-                self._on_disconnect(identity)
-        self.metrics.clients_dropped.add(calls.outbox.tick(memory_is_short=self._reads.reader.long.lacks_memory))
+        calls.connections.tick()
         calls.clients.tick()
-        self.metrics.held_bytes.set(calls.scheduler.root.held)
+        calls.outbox.tick()
+        calls.budget.tick()
+        self.metrics.held_bytes.set(calls.budget.total.held)
 
     def _expire(self) -> None:
         """Fail the requests that have timed out."""

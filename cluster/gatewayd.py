@@ -19,7 +19,8 @@ A call has the same id in the edge, apply and watch. Calls that originate in thi
 their id, which no HTTP/2 stream has.
 
 Backpressure: if apply or watch stops accepting frames, they wait here, up to a limit (cluster/gateway/outgoing.py). The
-  edge throttles clients that have many large requests or responses (native/src/edge/edge.h). If a client reads a Watch
+  edge throttles clients that have many large requests (native/src/edge/edge.h), and apply those that do not read their
+  responses (cluster/gateway/backlogs.py). If a client reads a Watch
   stream slowly, the watch process pauses the stream and later resumes it from history.
 """
 
@@ -85,7 +86,6 @@ class Front(call_counter.Front, Protocol):
     def deliver(self, batch: bytes) -> int: ...
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
     def fail(self, status: int, text: str, methods: bytes) -> int: ...
-    def share(self, held: int) -> int: ...
     def hold(self, holding: bool) -> None: ...
 
 
@@ -99,7 +99,6 @@ class Gateway:
         metrics: GatewayMetrics,
         *,
         message_max: int = (1536 + 512) << 10,
-        bytes_max: int = edge.Limits.outbound_max,
         metrics_path: str = "",
         tick_seconds: float = 0.1,
         election_ticks: int = 10,
@@ -117,9 +116,9 @@ class Gateway:
         self._counts_file = counts_file or call_counts.CountsFile(None)
         self._tls_log, self._limit_log, self._tracer, self._clock = tls_log, limit_log, tracer, clock
         self._outgoing = Outgoing(link, clock)
-        self._scheduler = Scheduler(cpu_clock, bytes_max)
+        self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
-        self._edge_counts = 0, 0  # its repeated reads and dropped clients, as far as they are in the metrics
+        self._dropped = 0  # the clients that the edge has dropped, as far as they are in the metrics
         self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, election_ticks, clock, node_token)
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
@@ -199,8 +198,6 @@ class Gateway:
         records = self.dispatcher.responses.drain()
         if records:
             self.front.deliver(records)
-        unsent = self._outgoing.unsent_bytes
-        jobs.count_others(unsent + self.front.share(unsent + jobs.held))
 
     def drain(self) -> None:
         """Close the HTTP/1.1 connections, which have no GOAWAY. The edge closes the HTTP/2 connections."""
@@ -226,12 +223,15 @@ class Gateway:
                 self._notify_json(id, kind)
             elif kind == edge.CLOSED:  # after a CANCELLED for each of its calls
                 dispatcher.certificates.closed(id)
+                dispatcher.backlogs.set_in_edge(id, 0)
                 self._notify_json(id, kind)
                 self._outgoing.close_client(id)
                 self._jobs.close(id)
             elif kind in (edge.BLOCKED, edge.WRITABLE):
                 dispatcher.on_blocked(id, kind == edge.BLOCKED)
                 self._notify_json(id, kind)
+            elif kind == edge.UNREAD:
+                dispatcher.backlogs.set_in_edge(id, int.from_bytes(data[at : at + length], "little"))
             elif kind == edge.HALF_CLOSED:
                 dispatcher.on_half_closed(id)
                 self._notify_json(id, kind)
@@ -299,15 +299,16 @@ class Gateway:
             if self._tls_log is not None:
                 self._tls_log.check()
         self.metrics.streams.set(self.dispatcher.stream_count)
-        self.metrics.held_bytes.set(self._scheduler.root.held)
 
     def _check_edge(self) -> None:
         stats = self.front.stats()
         if self._limit_log is not None:
             self._limit_log.check(stats, self._clock())
-        before, self._edge_counts = self._edge_counts, (stats["repeated"], stats["over_outbound_max"])
-        self.metrics.reads_repeated.add(self._edge_counts[0] - before[0])
-        self.metrics.clients_dropped.add(self._edge_counts[1] - before[1])
+        self.metrics.clients_dropped.add(stats["dropped"] - self._dropped)
+        self._dropped = stats["dropped"]
+        self.metrics.held_bytes.set(
+            stats["outbound"] + self.dispatcher.backlogs.json_bytes + self._outgoing.unsent_bytes
+        )
 
     def _on_status(self, has_leader: bool) -> None:
         self._status_requested = 0
@@ -364,7 +365,6 @@ def main(argv: Sequence[str]) -> int:
         link,
         metrics,
         message_max=limits.message_max,
-        bytes_max=limits.outbound_max,
         metrics_path=metrics_socket_path(config.run_dir),
         tick_seconds=config.heartbeat_ms / 1000,
         election_ticks=config.election_ms // config.heartbeat_ms,

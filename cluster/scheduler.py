@@ -1,4 +1,4 @@
-"""Shares one process's time and memory fairly among its clients. Apply, watch and the gateway each have a scheduler.
+"""Shares one process's time fairly among its clients. Apply, watch and the gateway each have a scheduler.
 
     root ─┬─ account "ada" ─┬─ connection ─┬─ job        an account is a user, or an address if there is no user
           │                 │              └─ job        a job does its work in steps of bounded cost
@@ -14,9 +14,7 @@ so no stream of newcomers can starve a job. Costs are measured after the step, a
 **A turn** runs steps until they have cost TURN_SECONDS. It therefore exceeds that by less than one step, however many
 jobs wait, and whatever the process does outside of jobs (Raft's messages, keep-alives, probes) is never held up longer.
 
-**Memory** is shared by dynamic thresholds (Choudhury and Hahne, 1998): a share may grow while it holds less than is
-free. One client can take half of the budget, n clients 1/(n + 1) each, and a light client still finds room. The owner
-decides whether a job without room waits or fails. Pure: the caller supplies the clock.
+cluster/serving/budget.py shares the memory. Pure: the caller supplies the clock.
 """
 
 from __future__ import annotations
@@ -37,39 +35,27 @@ class Share:
 
     def __init__(self, parent: Share | None, step: Callable[[], bool] | None = None) -> None:
         self.parent, self.step = parent, step
-        self.held = 0
-        """The bytes that this share and its descendants hold."""
         self.seconds = 0.0
-        """What their steps have cost. The owner may reset it."""
+        """What the steps of this share and its descendants have cost. The owner may reset it."""
         self.active = False
         """It has work: it is in its parent's `ready`, or its step is running."""
         self.ready: list[tuple[float, int, Share]] = []
         self.tag = self.now = 0.0
         self.is_new = self.woken = False
 
-    def hold(self, size: int) -> None:
-        """Count `size` more bytes, or fewer if it is negative."""
-        share: Share | None = self
-        while share is not None:
-            share.held += size
-            share = share.parent
-
 
 class Scheduler:
-    """Args:
-    clock: the cost of all work so far, in seconds. A node uses its thread's CPU time, so that a job does not pay for
-      being preempted.
-    bytes_max: the memory budget.
-    """
+    """`clock` returns the cost of all work so far, in seconds. A node uses its thread's CPU time, so that a job does
+    not pay for being preempted."""
 
-    def __init__(self, clock: Callable[[], float], bytes_max: int) -> None:
-        self.clock, self.bytes_max = clock, bytes_max
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self.clock = clock
         self.root = Share(None)
         self._accounts: dict[str, tuple[Share, int]] = {}  # each with the number of its connections
         self._sequence = 0
 
     def connect(self, account: str) -> Share:
-        """The share of a new connection. Pass its account to `disconnect` once it has no work and holds nothing."""
+        """The share of a new connection. Pass its account to `disconnect` once it has no work."""
         share, connections = self._accounts.get(account) or (Share(self.root), 0)
         self._accounts[account] = (share, connections + 1)
         return Share(share)
@@ -78,8 +64,6 @@ class Scheduler:
         share, connections = self._accounts.pop(account)
         if connections > 1:
             self._accounts[account] = (share, connections - 1)
-
-    # ---- time
 
     @property
     def busy(self) -> bool:
@@ -134,13 +118,3 @@ class Scheduler:
     def _enqueue(self, parent: Share, share: Share) -> None:
         self._sequence += 1  # equal tags are served in order of arrival
         heappush(parent.ready, (share.tag, self._sequence, share))
-
-    # ---- memory
-
-    def has_room(self, share: Share) -> bool:
-        """Whether the share may hold more. Its weight is the mean of what it and its ancestors below the root hold, so
-        the heaviest job of the heaviest connection of the heaviest account is the first without room."""
-        weight = levels = 0
-        while share.parent is not None:
-            weight, levels, share = weight + share.held, levels + 1, share.parent
-        return weight < levels * (self.bytes_max - share.held)

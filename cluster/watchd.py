@@ -4,12 +4,12 @@
 
     Watchd             routes each input of a turn to one of the parts below, and then runs the scheduler's jobs
     ApplySession       the session with apply: changes and history            cluster/watch/session.py
-    Intake             the frames of clients                                  cluster/watch/intake.py
+    Receiver           the frames of clients                                  cluster/watch/receiver.py
     RequestHandler     their requests                                         cluster/watch/requests.py
     Delivery           decides what each watcher is sent                      cluster/watch/delivery.py
     CatchUp            shared passes for watchers that are behind             cluster/watch/catch_up.py
     WatchClients       clients, streams, watchers, and their jobs             cluster/watch/clients.py
-    Outbox             frames, and connections that are full                  cluster/watch/outbox.py
+    Sender             their responses, in shared records where possible      cluster/watch/sender.py
     Groups             watchers that get their changes by broadcast           cluster/watch/broadcast.py
     Guard              authorization                                          cluster/watch/guard.py
     LeaderRequirement  closes streams while the member has no leader          cluster/watch/leader.py
@@ -44,9 +44,9 @@ They hold across
                        watchers whose clients keep up. Apply reports a compaction to this process before it responds to
                        the client that requested it
 
-Whatever is done for each watcher or request is a step of a job, and cluster/scheduler.py shares the time of a turn and
-MEMORY_BYTES among the clients. Outside of jobs, a turn only matches and publishes the new changes, and sends a bounded
-number of them directly.
+Whatever is done for each watcher or request is a step of a job, and cluster/scheduler.py shares the time of a turn
+among the clients; cluster/serving/ shares the memory. Outside of jobs, a turn only matches and publishes the new
+changes, and sends a bounded number of them directly.
 
 While the CPUs are contended, this process pauses between deliveries, which makes them larger (cluster/watch/pacing.py).
 A client's request ends the pause. Without watch streams and subscribers there is no session with apply.
@@ -83,22 +83,21 @@ from cluster.ipc.subscribers import Exposed, Subscription
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import WatchMetrics
 from cluster.scheduler import Scheduler, Share
+from cluster.serving.budget import Budget
+from cluster.serving.connection import Sockets
 from cluster.watch.broadcast import TOPIC_BYTES, Groups
 from cluster.watch.catch_up import CatchUp
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import ANONYMOUS, Guard
-from cluster.watch.intake import Intake
 from cluster.watch.leader import LeaderRequirement
-from cluster.watch.outbox import Sockets
+from cluster.watch.receiver import Receiver
 from cluster.watch.requests import RequestHandler
 from cluster.watch.session import ApplySession
 
 if TYPE_CHECKING:
     from cluster.audit import Audit
 
-MEMORY_BYTES = 48 << 20
-"""The budget for waiting requests, queued events and the backlogs of connections."""
 STEP_NOTIFICATIONS: Final = 64
 BUNDLES_PER_TURN, HELD_TURNS_MAX = 200, 8
 """While jobs are ready, new changes are collected for a turn for each BUNDLES_PER_TURN of Delivery.fan_out."""
@@ -153,21 +152,21 @@ class Watchd:
         key_user: Callable[[bytes], str] = lambda identity: "",
         share_from: int = 2,
         new_topic: Callable[[], bytes] = lambda: secrets.token_bytes(TOPIC_BYTES),
-        address: Callable[[bytes], str | None] = lambda identity: "",
         audit: Audit | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.link, self.metrics = link, metrics
         self._progress_ticks, self._clock = progress_ticks, clock
-        self.scheduler = Scheduler(work_clock, MEMORY_BYTES)
-        self._origins = origins = Origins(address)
-        self._clients = WatchClients(link, self.scheduler, origins, lambda gone: self._guard.forget_client(gone))
+        self.scheduler = scheduler = Scheduler(work_clock)
+        self.budget = budget = Budget(scheduler, metrics.clients_dropped.add)
+        self._origins = origins = Origins(link.address)
+        self._clients = WatchClients(link, scheduler, budget, origins, lambda gone: self._guard.forget_client(gone))
         self._groups = Groups(new_topic)
         self._delivery = Delivery(node, metrics, self._clients, self._groups, link.publish, response_bytes_max)
         self._catch_up = CatchUp(self._delivery)
         self._session = ApplySession(link.to_apply, self._delivery, self._catch_up, epoch)
         self._guard: Guard = Guard(self._session.identify, key_user)
-        self._intake = Intake(link, self._clients, self._guard, origins, metrics, address, link.enable_chunks)
+        self._receiver = Receiver(self._clients, self._guard, origins, metrics, link.enable_chunks)
         self._requests = RequestHandler(
             self._session,
             self._delivery,
@@ -209,6 +208,7 @@ class Watchd:
             self._requests.retry_waiting()
         self.scheduler.turn()
         clients.outbox.flush()
+        self.budget.turn()
         self._measure_turn()
         if session.id and self._guard.ready:
             session.fetch()
@@ -261,7 +261,7 @@ class Watchd:
         session, requests = self._session, self._requests
         match item:
             case ClientFrame(identity, frame):
-                self._intake.on_frame(identity, frame, self._visible_revision)
+                self._receiver.on_frame(identity, frame, self._visible_revision)
             case Subscription(topic, wanted):
                 self._on_subscription(topic, wanted)
             case Exposed(topic):
@@ -348,6 +348,7 @@ class Watchd:
         elif not session.id and self._clients.streams:
             session.attach()
         session.tick()
+        self._catch_up.tick()
         if session.id:
             self._publish(self._groups.tick(self._delivery.head, self._ticks))
         clients, metrics = self._clients, self.metrics
@@ -361,9 +362,7 @@ class Watchd:
         metrics.streams.set(len(clients.streams))
         metrics.watchers.set(clients.watcher_count)
         metrics.slow_watchers.set(clients.behind_count)
-        metrics.held_bytes.set(self.scheduler.root.held)
-        metrics.clients_dropped.add(clients.outbox.disconnected)
-        clients.outbox.disconnected = 0
+        metrics.held_bytes.set(self.budget.total.held)
 
     def _notify_progress(self) -> bool:
         """Queue notifications for some of the watchers that have had no response for `progress_ticks`."""

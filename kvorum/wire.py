@@ -60,7 +60,8 @@ class Kind(IntEnum):
     """The payload is an auth token, and `id` the slot that it takes on this connection. It has no reply."""
     CLIENT = 9
     """Internal to a node: the payload is the IP address of a gateway's client, and `id` >> 32 identifies its
-    connection, as in the IDs of its calls. An empty payload means that the client has disconnected."""
+    connection, as in the IDs of its calls. An empty payload means that the client has disconnected or, to a gateway,
+    that it must be disconnected."""
     PART = 10
     """Internal to a node: a part of the reply to a call that came through a gateway. The first one has status 1, and
     begins with the total length as a u32."""
@@ -71,6 +72,8 @@ class Kind(IntEnum):
     """A reply with an error that the session has recorded as the write's result."""
     CHUNK = 13
     """The payload is the next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
+    UNREAD = 14
+    """Internal to a node: a gateway holds so many bytes of responses (u64) for the connection `id` >> 32."""
 
 
 class Method(IntEnum):

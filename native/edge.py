@@ -35,12 +35,12 @@ from typing import Any, NamedTuple
 from native._edge import ffi, lib
 
 UNARY, PIPE, STREAM, GRANTED = lib.EDGE_UNARY, lib.EDGE_PIPE, lib.EDGE_STREAM, lib.EDGE_GRANTED
-CALLS, REPEATABLE = lib.EDGE_CALLS, lib.EDGE_REPEATABLE
+CALLS = lib.EDGE_CALLS
 
 OPENED, CLOSED, CALL, BEGUN = lib.EDGE_OPENED, lib.EDGE_CLOSED, lib.EDGE_CALL, lib.EDGE_BEGUN
 MESSAGE, HALF_CLOSED, CANCELLED, UNKNOWN = lib.EDGE_MESSAGE, lib.EDGE_HALF_CLOSED, lib.EDGE_CANCELLED, lib.EDGE_UNKNOWN
 BLOCKED, WRITABLE, BYTES, REQUEST = lib.EDGE_BLOCKED, lib.EDGE_WRITABLE, lib.EDGE_BYTES, lib.EDGE_REQUEST
-TRACED = lib.EDGE_TRACED
+TRACED, UNREAD = lib.EDGE_TRACED, lib.EDGE_UNREAD
 
 HTTP1, HTTP2 = lib.EDGE_HTTP1, lib.EDGE_HTTP2
 HAS_LEADER, TOKEN, AUTHORIZATION = lib.EDGE_HAS_LEADER, lib.EDGE_TOKEN, lib.EDGE_AUTHORIZATION
@@ -50,7 +50,7 @@ BY_PEER, BY_US, BAD_PROTOCOL = lib.EDGE_BY_PEER, lib.EDGE_BY_US, lib.EDGE_BAD_PR
 TOO_MUCH, TOO_LATE = lib.EDGE_TOO_MUCH, lib.EDGE_TOO_LATE
 
 REPLY, SEND, END, HEADERS = lib.EDGE_REPLY, lib.EDGE_SEND, lib.EDGE_END, lib.EDGE_HEADERS
-PART, RESET = lib.EDGE_PART, lib.EDGE_RESET
+DROP, PART, RESET = lib.EDGE_DROP, lib.EDGE_PART, lib.EDGE_RESET
 GRANT, WRITE, CLOSE = lib.EDGE_GRANT, lib.EDGE_WRITE, lib.EDGE_CLOSE
 PAUSE, RESUME, IDLE = lib.EDGE_PAUSE, lib.EDGE_RESUME, lib.EDGE_IDLE
 RESPONSE, RESPONSE_BEGUN = lib.EDGE_RESPONSE, lib.EDGE_RESPONSE_BEGUN
@@ -93,13 +93,12 @@ class Limits:
     stream_window: int = 2 << 20
     stream_window_min: int = 512
     connection_window: int = 4 << 20
-    passed_max: int = 8 << 20
+    passed_max: int = 16 << 20
     inbound_connection_max: int = 64 << 20
     inbound_max: int = 256 << 20
     outbound_high: int = 256 << 10
     outbound_connection_high: int = 4 << 20
-    outbound_max: int = 48 << 20
-    stall_ms: int = 2_000
+    outbound_max: int = 32 << 20
     memory_max: int = 1 << 30
     reset_burst: int = 10_000
     reset_rate: int = 2_000
@@ -315,11 +314,6 @@ class Edge:
         """Report calls with TRACED: those that their client samples, and `per_million` of the others. -1 turns tracing
         off."""
         lib.edge_trace(self._edge, per_million)
-
-    def share(self, held: int) -> int:
-        """The caller holds so many bytes of the budget `outbound_max`. Returns how many the edge holds."""
-        taken: int = lib.edge_share(self._edge, held)
-        return taken
 
     def stats(self) -> dict[str, int]:
         """The fields of struct edge_stats, by name."""

@@ -50,7 +50,7 @@ LAYERS = (
     *("storage.mvcc", "storage.state", "storage.keyspace", "storage.snapshot", "storage.salvage", "storage.migrations"),
     "cluster.certificates",
     *("cluster.version", "cluster.scheduler", "cluster.raft", "cluster.runtime", "cluster.config", "cluster.ipc"),
-    "cluster.startup",
+    *("cluster.startup", "cluster.serving"),
     *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway", "cluster.http", "cluster.monitoring"),
     *("cluster.apply.session", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
     *("cluster.apply.leases", "cluster.apply.auth", "cluster.apply.snapshots", "cluster.apply"),

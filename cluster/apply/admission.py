@@ -1,20 +1,16 @@
-"""Admits client requests: refuses them, starts reads, and collects writes to propose them together.
+"""Admits client requests: refuses them, starts reads, and passes writes on to be proposed.
 
-    frame ──▶ only plain puts, and quota for all ──▶ unchanged ───────────────────┐
-          └─▶ record by record ──▶ refused, or served by this member              ├──▶ drain_entries: the writes of a
-                               ──▶ read: passed to the reader                     │    turn, grouped into log entries
+    frame ──▶ only plain puts, and room for all ──▶ unchanged ────────────────────┐
+          └─▶ record by record ──▶ refused, or served by this member              ├──▶ cluster/apply/write_queue.py
+                               ──▶ read: passed to the reader                     │
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
 
-The method table (cluster/apply/methods.py) decides who may make each call and what handles it. While many writes are in
-flight, further ones wait for their clients' share (cluster/apply/write_queue.py).
+The method table (cluster/apply/methods.py) decides who may make each call and what handles it.
 
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
 writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
 client are deferred until then. They are also deferred if a signed token arrives after this turn has reached its limit
 of signature checks, and if a request is valid only at a feature level that this member does not know yet.
-
-A client's session record becomes an InSession record in the log. Its effect must not reach the next client's writes,
-which can be in the same entry.
 
 A refusal can depend on this member's state (its quota, its backlog), because a refused request is not proposed and has
 no effect. The outcome of a proposed request is decided only when its entry is applied.
@@ -22,7 +18,6 @@ no effect. The outcome of a proposed request is decided only when its entry is a
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -32,12 +27,14 @@ from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
 from cluster.apply.client_sessions import ClientSessions
+from cluster.apply.entries import act_for
 from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import AfterSweep, Caller, Principal
+from cluster.apply.session.callers import AfterSweep, Caller, Principal, Write
 from cluster.apply.session.features import NESTED_DELETIONS
 from cluster.apply.space.quota import Quota
-from cluster.apply.write_queue import Write, WriteQueue, ranges_read
+from cluster.apply.transactions import Transactions
+from cluster.apply.write_queue import WriteQueue, is_ranged, operations_of
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -49,14 +46,14 @@ from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.methods import STORE_METHODS, Access, admit, cost
 from storage.state.normalizer import normalize
-from storage.state.ops import Txn
+from storage.state.ops import Op
 from storage.state.requests import Limits, Path
-from storage.state.session_writes import NO_SESSION, in_session
+from storage.state.session_writes import in_session
 
-ENTRY_BYTES: Final = 1 << 20
-"""The approximate size at which the writes of a turn are split into several entries."""
 _PUT: Final = int(Method.PUT)
 _TXN: Final = int(Method.TXN)
+_COMPACT: Final = int(Method.COMPACT)
+_REVOKE: Final = int(Method.LEASE_REVOKE)
 _SESSION_HEAD: Final = wire.encode(0, Kind.SESSION, 0, 0, bytes(NAME_BYTES))[:8]
 """How a valid session record begins. Its ID and the name follow."""
 _NAME_START: Final = wire.HEADER.size
@@ -72,31 +69,14 @@ _PUBLICATION: Final = -1
 """Stands for the unknown index of the entry that publishes this member."""
 
 
-def act_for(principal: Principal) -> bytes:
-    """The ActFor record that precedes the writes of this user."""
-    request = pb.ActFor(user=principal.user, auth_revision=principal.auth_revision, node=principal.node)
-    return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, request.SerializeToString())
-
-
-def _in_session(caller: Caller) -> bool:
-    return caller.resendable and caller.method in session_writes.METHODS
-
-
-def _batch(writes: list[Write]) -> bytes:
-    """The records of these writes, each preceded by its user and its session if they differ from the last."""
-    batch: list[bytes] = []
-    last_user: Principal | None = None
-    last_session: wire.Record | None = None
-    for write in writes:
-        caller, session = write.caller, write.session
-        if session is not last_session:
-            last_session = session
-            batch.append(NO_SESSION if session is None else in_session(session.payload, session.id))
-        if caller.principal is not None and caller.principal != last_user:
-            last_user = caller.principal
-            batch.append(act_for(last_user))
-        batch.append(wire.encode(caller.method, Kind.CALL, 0, caller.id, write.payload))
-    return b"".join(batch)
+def _write(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
+    if isinstance(request, Op):
+        return Write(caller, payload, session, operations_of(request), is_ranged(request))
+    if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
+        caller = AfterSweep(
+            caller.identity, caller.id, caller.method, caller.principal, caller.origin, caller.payload, caller.arrived
+        )
+    return Write(caller, payload, session, 1, caller.method == _REVOKE)
 
 
 class _Deferred(NamedTuple):
@@ -126,16 +106,15 @@ class Admission:
         self._routes, self._replies, self._origins = calls.routes, calls.replies, calls.origins
         self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
         self._quota, self._limits, self._audited = quota, limits, audited
-        self._client_sessions = client_sessions
+        self._client_sessions, self._clients = client_sessions, calls.clients
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
         self._scanner = Scanner(limits.max_request_bytes, wire.BATCH_RECORDS_MAX)
         self.queue = WriteQueue(session, calls)
+        self.transactions = Transactions(calls, reads.reader, session.clock)
         self.now = session.clock()
         """When the frames of this turn arrived."""
-        self.writes: list[tuple[bytes, list[Caller]]] = []
-        """The writes of this turn: batches, each with the callers of its records."""
 
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
@@ -163,29 +142,6 @@ class Admission:
         self._deferred[client.identity].frames.append(client.frame)
         self._deferred_bytes += len(client.frame)
 
-    def drain_entries(self) -> Iterator[tuple[list[bytes], list[Caller]]]:
-        """Remove and yield the collected writes: the batches of each entry, and their callers."""
-        for write in self.queue.release():
-            if self._logins.on and write.caller.principal is None:  # auth was enabled while it waited
-                self._replies.fail(write.caller, errors.UserEmpty())
-            else:
-                self.writes.append((_batch([write]), [write.caller]))
-        writes, self.writes = self.writes, []
-        batches: list[bytes] = []
-        callers: list[Caller] = []
-        size = 0
-        for batch, batch_callers in writes:
-            if size and size + len(batch) > ENTRY_BYTES:
-                yield batches, callers
-                batches, callers, size = [], [], 0
-            if callers and _in_session(callers[-1]) and not _in_session(batch_callers[0]):
-                batches.append(NO_SESSION)
-            batches.append(batch)
-            callers += batch_callers
-            size += len(batch)
-        if batches:
-            yield batches, callers
-
     def propose(self, caller: Caller, payload: bytes, method: int = 0) -> None:
         """Propose a prepared write, or send the refusal to its caller. `method` replaces the caller's in the log."""
         try:
@@ -195,9 +151,8 @@ class Admission:
                 method = method or caller.method
                 plain = normalize(STORE_METHODS[method].request, payload)
                 record = wire.encode(method, Kind.CALL, 0, caller.id, plain)
-                self.writes.append(
-                    (record if caller.principal is None else act_for(caller.principal) + record, [caller])
-                )
+                context = b"" if caller.principal is None else act_for(caller.principal)
+                self.queue.add_batch(context + record, [caller])
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
 
@@ -220,7 +175,7 @@ class Admission:
         ]
         if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
-        if self._quota.headroom() < len(frame) + 256 * len(callers):
+        if not self.queue.is_open or self._quota.headroom() < len(frame) + 256 * len(callers):
             return False
         if not callers:
             return True
@@ -232,9 +187,7 @@ class Admission:
             context += act_for(principal)
             for caller in callers:
                 caller.principal = principal
-        if not self.queue.passes(len(callers), len(frame)):
-            return False
-        self.writes.append((context + frame if context else frame, callers))
+        self.queue.add_batch(context + frame if context else frame, callers)
         return True
 
     def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
@@ -245,14 +198,11 @@ class Admission:
         except wire.MalformedBatch as malformed:
             self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
             return
-        writes: list[Write] = []
         session: wire.Record | None = None
         auth_enabled = self._logins.on
-        unchanged = not auth_enabled
         users: dict[int, Principal] = {}  # by slot
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
-                unchanged = False
                 if may_wait and self._start_deferring(identity, record):
                     self._defer_records(identity, records[number:], session)
                     break
@@ -262,10 +212,11 @@ class Admission:
                 may_wait = True
                 continue
             if record.kind == Kind.SESSION:
-                unchanged, session = False, record if record.payload else None
+                session = record if record.payload else None
                 continue
             if record.kind == Kind.CLIENT and self._origins.record_client(identity, record.id, record.payload):
-                unchanged = False
+                continue
+            if record.kind == Kind.UNREAD and self._clients.report_unread(identity, record.id, record.payload):
                 continue
             caller = Caller(identity, record.id, record.method)
             if self._audited:
@@ -274,33 +225,13 @@ class Admission:
                 route = self._routes.get(record.method)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
-                write = self._dispatch(caller, route, record.kind, record.payload, session)
+                self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
                 if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
                     self._deferred[identity] = _Deferred(_PUBLICATION, self._clock() + DEFER_SECONDS, [])
                     self._defer_records(identity, records[number:], session)
                     break
                 self._replies.fail(caller, error)
-                continue
-            if write is None:
-                continue
-            if record.method == Method.COMPACT and parsed(pb.CompactionRequest, record.payload).physical:
-                write.caller = AfterSweep(
-                    identity, caller.id, caller.method, caller.principal, caller.origin, caller.payload, self.now
-                )
-            if write.ranges:
-                self.queue.add(write)
-            else:
-                writes.append(write)
-                unchanged &= write.payload is record.payload
-        if not writes:
-            return
-        if not self.queue.passes(len(writes), sum([len(write.payload) for write in writes])):
-            for write in writes:
-                self.queue.add(write)
-        else:
-            batch = frame if unchanged and len(writes) == len(records) else _batch(writes)
-            self.writes.append((batch, [write.caller for write in writes]))
 
     def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
         """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""
@@ -347,33 +278,38 @@ class Admission:
 
     def _dispatch(
         self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
-    ) -> Write | None:
-        """Pass a request to its handler. Returns a write, to be proposed. Raises the caller's error."""
+    ) -> None:
+        """Pass a request to its handler. Raises the caller's error."""
         if route is not None and (stream := route.stream) is not None:
             if len(payload) > self._limits.max_request_bytes:
                 raise errors.RequestTooLarge
             stream(caller, kind, payload)
-            return None
+            return
         if kind == Kind.STREAM_CLOSE:
             self._reader.cancel(caller)
-            return None
+            self.transactions.cancel(caller)
+            return
         if kind != Kind.CALL:
             raise errors.Unimplemented(f"kvorum: a record of kind {kind} is not a call")
         if route is None:
             raise errors.Unimplemented(f"unknown method {caller.method}")
         call = route.call
         if call is None:
-            return self._dispatch_to_store(caller, route, payload, session)
+            if caller.method == _TXN and self.transactions.must_wait(caller, self.now) and self._raft.features.known():
+                self._dispatch_later(caller, route, payload, session)
+            else:
+                self._dispatch_to_store(caller, route, payload, session)
+            return
         if route.needs_current_store:
             self._recovery.require_current_store()
         caller.arrived = self.now
         call(caller, payload)
-        return None
 
-    def _dispatch_to_store(
-        self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None
-    ) -> Write | None:
-        """Validate a request of STORE_METHODS. Return a write, or pass a read to the reader."""
+    def _dispatch_later(self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None) -> None:
+        self.transactions.add(caller, payload, lambda: self._dispatch_to_store(caller, route, payload, session))
+
+    def _dispatch_to_store(self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None) -> None:
+        """Validate a request of STORE_METHODS, and pass it to the write queue or to the reader."""
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
         path, payload, request = admit(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
@@ -382,22 +318,20 @@ class Admission:
             if session is not None and caller.method in session_writes.METHODS:
                 name, caller.resendable = session.payload, True
                 self._client_sessions.check(name)
-            if not self._may_propose(caller, payload, name):
-                return None
-            prepare, ranges = route.prepare, ranges_read(request, []) if isinstance(request, Txn) else None
-            return Write(caller, payload if prepare is None else prepare(payload), session if name else None, ranges)
+            if self._may_propose(caller, payload, name):
+                payload = payload if route.prepare is None else route.prepare(payload)
+                self.queue.add(_write(caller, payload, session if name else None, request))
+            return
         if len(payload) > self._limits.max_request_bytes:
             raise errors.RequestTooLarge
         caller.read_only = caller.method == _TXN
         if route.needs_origin:
             caller = replace(caller, origin=self._origins.of(caller.identity, caller.id))
         self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
-        return None
 
     def _may_propose(self, caller: Caller, payload: bytes, session: bytes | None) -> bool:
         """Whether a write can be proposed. If this returns False, the quota responds to the caller."""
         if self._raft.overloaded:
-            self._metrics.refused.add()
             raise errors.TooManyRequests
         copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes
         if self._quota.headroom() >= len(payload) + 256 * self._limits.max_txn_ops + copied:

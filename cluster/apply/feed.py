@@ -28,6 +28,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from cluster.ipc.message_types import (
+    ROW_BYTES,
     Changes,
     History,
     HistoryRequest,
@@ -49,8 +50,6 @@ from storage.state import auth
 
 WINDOW_BYTES: Final = 32 << 20
 HOLD_TICKS: Final = 50
-HISTORY_CHANGES = 400
-"""A slice of history ends with the read that exceeds this many rows, so that it takes about as long as a turn."""
 READ_BYTES = 16 << 10
 SELECTED_READS_MAX = 8
 """The number of unfinished reads of selected history that are kept. Others begin again at their next revision."""
@@ -196,7 +195,7 @@ class Feed:
         covered, size, rows = min(first - 1, head), 0, 0
         bytes_max = min(READ_BYTES, request.bytes_max)
         selected = self._selected.pop((request.selection, first), None)
-        while covered < head and size < request.bytes_max and rows < HISTORY_CHANGES:
+        while covered < head and size + ROW_BYTES * rows < request.bytes_max:
             if request.selection and covered >= keyspace.compacted:
                 if selected is None or selected.covered != covered or selected.last == covered:
                     selection = unpack(request.selection)

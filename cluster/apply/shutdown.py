@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from cluster.apply.calls.outbox import Outbox
 from cluster.apply.session.raft_client import RaftClient
 from cluster.ipc.message_types import MoveLeader
+from cluster.serving.outbox import Outbox
 from kvorum import wire
 from kvorum.wire import Kind
 from storage.keyspace import Keyspace
@@ -42,14 +42,14 @@ class Shutdown:
         """Send LEAVING to these clients, whose requests have just arrived."""
         self._last_request = self._raft.ticks
         for identity in set(clients):
-            self._outbox.put(identity, LEAVING)
+            self._outbox.put_to(identity, LEAVING)
 
     @property
     def finished(self) -> bool:
         raft = self._raft
         if not self.begun or raft.ticks - self._began >= raft.election_ticks:
             return self.begun
-        pending = self._has_requests() or len(raft.proposals) or self._outbox.blocked
+        pending = self._has_requests() or len(raft.proposals) or self._outbox.has_unsent
         return not pending and raft.ticks - self._last_request >= QUIET_TICKS and not self._must_transfer_leadership()
 
     def _must_transfer_leadership(self) -> bool:

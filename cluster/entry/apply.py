@@ -136,7 +136,7 @@ def _options(
             wall_clock=SharedClock(config.run_dir).now,
             rng=random.SystemRandom(),
         ),
-        CallOptions(address=link.address, audit=audit, work_clock=time.thread_time),
+        CallOptions(audit=audit, work_clock=time.thread_time),
         AuthOptions(
             secret=config.node_token.encode(),
             token_seconds=config.auth_token_seconds,

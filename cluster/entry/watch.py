@@ -50,7 +50,6 @@ def main(argv: Sequence[str]) -> int:
         election_ticks=config.election_ms // config.heartbeat_ms,
         work_clock=time.thread_time,
         broadcast=config.advertise_broadcast,
-        address=link.address,
         audit=audit,
         key_user=link.user,
     )

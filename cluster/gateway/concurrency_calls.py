@@ -26,7 +26,7 @@ from kvorum.wire import Method
 QUEUE_BYTES = 64 << 10
 """A watch is paused while more of its responses wait for their steps."""
 
-Later = Callable[[int, Callable[[], None], int], None]
+Later = Callable[[int, Callable[[], None]], None]
 """Jobs.later."""
 
 
@@ -59,7 +59,7 @@ class ConcurrencyCalls:
     def begin(self, id: int, steps: Steps[None], token: bytes = b"") -> None:
         """Start an operation. All its steps run with the client's `token`."""
         operation = self._operations[id] = _Operation(id, steps, token)
-        self._later(id, lambda: self._continue(operation, None), 0)
+        self._later(id, lambda: self._continue(operation, None))
 
     def cancel(self, id: int) -> None:
         """Cancel the operation of a client that has disconnected."""
@@ -70,7 +70,7 @@ class ConcurrencyCalls:
         operation.cancelled = True
         if operation.read:
             self._internal.cancel(Method.RANGE, operation.read)
-        self._later(id, lambda: self._interrupt(operation), 0)
+        self._later(id, lambda: self._interrupt(operation))
 
     def _interrupt(self, operation: _Operation) -> None:
         if operation.read or operation.watch:  # otherwise it has ended, or a response from apply resumes it
@@ -184,7 +184,7 @@ class ConcurrencyCalls:
             else:
                 self._continue(operation, wire.METHODS[method].response.FromString(body))
 
-        self._later(operation.id, step, len(body))
+        self._later(operation.id, step)
 
     def _on_watch_response(self, operation: _Operation, status: int, body: bytes) -> None:
         watch = operation.watch
@@ -198,7 +198,7 @@ class ConcurrencyCalls:
         operation.queued += len(body)
         if not status:
             self._update_pause(operation)
-        self._later(operation.id, step, len(body))
+        self._later(operation.id, step)
 
     def _handle_watch_response(self, operation: _Operation, status: int, body: bytes) -> None:
         if status:

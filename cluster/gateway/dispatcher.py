@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 from google.protobuf.message import DecodeError
 
+from cluster.gateway.backlogs import Backlogs
 from cluster.gateway.certificate_users import CertificateUsers
 from cluster.gateway.concurrency_calls import ConcurrencyCalls
 from cluster.gateway.has_leader import HasLeader
@@ -58,6 +59,7 @@ class Dispatcher:
         self.redirects = False
         """Whether clients should use other members (cluster/apply/readiness.py). Also true while apply is not
         running."""
+        self.backlogs = Backlogs(lambda record: outgoing.to_apply.append(record))
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)
         self.internal = InternalCalls(outgoing, metrics.reads_abandoned.add, node_token)

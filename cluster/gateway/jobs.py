@@ -4,8 +4,7 @@
                             ├─ converting each JSON call       cluster/http/json_exchange.py
                             └─ `later`: the steps of locks and elections, in order
 
-The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address. The memory
-budget is that of the edge (native/src/edge/edge_room.c): each side counts what the other holds.
+The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address.
 """
 
 from __future__ import annotations
@@ -44,13 +43,11 @@ class Job:
 class _Actions:
     def __init__(self, jobs: Jobs, connection: int, on_empty: Callable[[int], object]) -> None:
         self._connection, self._on_empty = connection, on_empty
-        self.queue: deque[tuple[Callable[[], object], int]] = deque()
+        self.queue: deque[Callable[[], object]] = deque()
         self.job = jobs.new(connection, self._step)
 
     def _step(self) -> bool:
-        action, size = self.queue.popleft()
-        self.job.share.hold(-size)
-        action()
+        self.queue.popleft()()
         if not self.queue:
             self.job.end()
             self._on_empty(self._connection)
@@ -72,7 +69,6 @@ class Jobs:
         self._accounts: dict[int, str] = {}  # by connection
         self._shares: dict[int, Share] = {}  # of the connections that have had a job
         self._gone = scheduler.connect("")
-        self._elsewhere = Share(scheduler.root)
         self._actions: dict[int, _Actions] = {}
         self._after_poll: list[Job] = []
 
@@ -92,14 +88,13 @@ class Jobs:
             share = self._shares[connection] = self.scheduler.connect(self._accounts[connection])
         return Job(self, share or self._gone, step)
 
-    def later(self, id: int, action: Callable[[], object], size: int = 0) -> None:
-        """Run a short action after the earlier ones of this connection. It holds `size` bytes until then."""
+    def later(self, id: int, action: Callable[[], object]) -> None:
+        """Run a short action after the earlier ones of this connection."""
         connection = id >> 32 << 32
         actions = self._actions.get(connection)
         if actions is None:
             actions = self._actions[connection] = _Actions(self, connection, self._actions.pop)
-        actions.queue.append((action, size))
-        actions.job.share.hold(size)
+        actions.queue.append(action)
         actions.job.wake()
 
     # ---- the edge
@@ -117,13 +112,3 @@ class Jobs:
         self.polls += 1
         while self._after_poll:
             self._after_poll.pop().wake()
-
-    @property
-    def held(self) -> int:
-        """The bytes that jobs hold."""
-        return self.scheduler.root.held - self._elsewhere.held
-
-    def count_others(self, size: int) -> None:
-        """So many bytes of the budget are held outside of jobs."""
-        if size != self._elsewhere.held:
-            self._elsewhere.hold(size - self._elsewhere.held)

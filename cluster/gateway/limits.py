@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
+from cluster.serving import budget
 from native.edge import Limits
 
 OWN_DESCRIPTORS = 150
@@ -31,7 +32,7 @@ def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
         inbound_connection_max=inbound,
         inbound_max=inbound_max,
         outbound_max=max(Limits.outbound_max, 4 * message_max),
-        memory_max=max(Limits.memory_max, 2 * inbound_max),
+        memory_max=budget.bytes_max() + inbound_max,
         handshake_ms=5_000,
         streams_max=config.streams_max,
         ping_min_ms=config.keepalive_min_ms,
@@ -53,10 +54,10 @@ def _texts(limits: Limits) -> dict[str, str]:
         "one connection is reached, so a call was refused",
         "over_inbound_max": f"the limit of {limits.inbound_max} bytes of unfinished requests on all connections is "
         "reached, so a call was refused or the connection with the most such bytes was closed",
-        "over_outbound_max": f"the limit of {limits.outbound_max} bytes of unsent responses is reached, so a "
-        "connection was closed whose client had stopped reading",
+        "dropped": f"clients have not read {budget.BYTES} bytes of responses, or the memory for requests and responses "
+        "is used up, so the connection that held the most was closed",
         "over_memory_max": f"the limit of {limits.memory_max} bytes of memory for requests and responses is reached, "
-        "so a client was refused or the connection using the most memory was closed",
+        "so a client was refused or disconnected",
         "over_assembly_ms": f"a call was ended: its request did not arrive within the limit of {limits.assembly_ms} ms",
         "over_frame_budget": f"a connection was closed: it pinged more often than --grpc-keepalive-min-time="
         f"{limits.ping_min_ms}ms allows, or was over the limit of {limits.reset_rate} cancelled calls or "

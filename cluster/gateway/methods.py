@@ -49,9 +49,7 @@ def methods() -> list[edge.Method]:
             table.append(edge.Method(shape.path, method, edge.STREAM | edge.CALLS))
         elif method == Method.RANGE_STREAM:
             table.append(edge.Method(shape.path, method, edge.UNARY))
-        elif method == Method.RANGE:
-            table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES | edge.REPEATABLE))
-        elif method in (Method.PUT, Method.DELETE_RANGE, Method.TXN):
+        elif method in (Method.RANGE, Method.PUT, Method.DELETE_RANGE, Method.TXN):
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
         elif method not in (Method.HELLO, Method.SNAPSHOT, *NATIVE_ONLY):
             table.append(edge.Method(shape.path, method, edge.PIPE))

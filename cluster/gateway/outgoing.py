@@ -25,7 +25,7 @@ FRAME_ITEMS_MAX = 4_096
 up to 10,240 records in total, and every other item holds one."""
 UNSENT_TICKS = 50
 """How long a call waits for an apply process that is starting or hangs."""
-UNSENT_BYTES_MAX = 16 << 20
+UNSENT_BYTES_MAX = 32 << 20
 """More than the edge passes on in large requests (native/src/edge/edge_dispatch.c)."""
 JOINED_BYTES_MAX: Final = 64 << 10
 """Unsent frames are joined up to this size, at which they cannot have too many records."""

@@ -64,10 +64,6 @@ class ResponseWriter(Protocol):
 
     def write(self, part: bytes) -> None: ...
     def finish(self) -> None: ...
-    def abort(self) -> None:
-        """End the response so that the client sees that it is incomplete."""
-        ...
-
     def switch(self, headers: Iterable[tuple[str, str]], handler: Callable[[RawConnection], RequestHandler]) -> None:
         """Send status 101 and switch protocols: all further bytes go to `handler`. Call only after the request is
         complete."""

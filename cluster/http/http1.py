@@ -89,10 +89,6 @@ class _Response:
             if not self._rest:
                 self.finish()
 
-    def abort(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-
     def finish(self) -> None:
         if self._connection is not None:
             connection, self._connection = self._connection, None

@@ -1,6 +1,6 @@
 """One call or stream of the JSON API, from its request to its response. Each is a job (cluster/gateway/jobs.py).
 
-    the body ──▶ decoded in steps ──▶ the Dispatcher ──▶ room for the response (json_room.py) ──▶ json_output.py
+    the body ──▶ decoded in steps ──▶ the Dispatcher ──▶ json_output.py
 
 An error has the HTTP status that corresponds to its gRPC code, and etcd 3.6's body
 {"code":N,"message":"...","details":[]}. The text is repeated in "error", where clients written for etcd 3.5 and earlier
@@ -24,7 +24,6 @@ from cluster.gateway.local_calls import LOCAL, STREAMS
 from cluster.http.handlers import ResponseWriter
 from cluster.http.json_headers import DEADLINE_EXCEEDED, Deadlines, Metadata
 from cluster.http.json_output import Lines, Output, memory_of
-from cluster.http.json_room import Room
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
@@ -38,7 +37,6 @@ STREAM_VALUES_MAX = 1_000
 """A message of a stream is decoded at once. A meaningful one has about ten values."""
 NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}
 NUMBERS |= {local.path: number for number, local in LOCAL.items()}
-_READS = (Method.RANGE, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES)
 
 _STATUS: dict[int, int] = {
     Code.OK: 200,
@@ -90,13 +88,6 @@ def _too_large(size: int, size_max: int) -> str:
     return f"grpc: received message larger than max ({size} vs. {size_max})"
 
 
-def _is_read(method: int, request: Message) -> bool:
-    """Whether the call has no effect, and can have a large response."""
-    if isinstance(request, pb.TxnRequest):
-        return all(op.HasField("request_range") for ops in (request.success, request.failure) for op in ops)
-    return method in _READS
-
-
 class Context:
     """What all calls use.
 
@@ -106,8 +97,7 @@ class Context:
     def __init__(self, dispatcher: Dispatcher, message_max: int) -> None:
         self.dispatcher = dispatcher
         self.message_max, self.body_max = message_max, 2 * message_max
-        self.deadlines, self.lines = Deadlines(), Lines()
-        self.room = Room(dispatcher.jobs.scheduler, dispatcher.metrics.clients_dropped.add)
+        self.deadlines, self.lines = Deadlines(), Lines(dispatcher.backlogs)
 
 
 class _Exchange:
@@ -118,9 +108,12 @@ class _Exchange:
         self._kind = _response_of(path) if self._method in LOCAL else wire.METHODS[Method(self._method)].response
         self._deadline = context.deadlines.add(self, metadata.ticks)
         self.job = self._dispatcher.jobs.new(id, self._step)
-        self._output: Output | None = Output(self._dispatcher.jobs, self.job, context.lines, response, self._pause)
+        self._output: Output | None = Output(
+            self._dispatcher.jobs, self.job, self.connection, context.lines, response, self._pause
+        )
         self._id = 0  # at the dispatcher, until the last response
         self._ended = False  # there will be no further response
+        self._held = 0  # the memory of a unary response
 
     def _step(self) -> bool:
         return self._output is not None and self._output.step()
@@ -131,7 +124,6 @@ class _Exchange:
 
     def blocked(self, blocked: bool) -> None:
         if self._output is not None:
-            self._context.room.set_blocked(self, blocked)
             self._output.set_blocked(blocked)
 
     def on_disconnect(self) -> None:
@@ -142,18 +134,11 @@ class _Exchange:
         self._cancel()
         self._on_response(edge.END, Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
 
-    def abort(self) -> None:
-        self.on_disconnect()
-        self._response.abort()
-
     def _cancel(self) -> None:
-        self._close_call()
-        self._end()
-
-    def _close_call(self) -> None:
         id, self._id = self._id, 0
         if id:
             self._dispatcher.close_json_call(id)
+        self._end()
 
     def _end(self) -> None:
         self._id, self._ended = 0, True
@@ -164,7 +149,11 @@ class _Exchange:
             self._output.drop()
             self._output = None  # it refers to this object
             self.job.end()
-            self._context.room.release(self)
+            self._hold(0)
+
+    def _hold(self, size: int) -> None:
+        self._dispatcher.backlogs.add_json(self.connection, size - self._held)
+        self._held = size
 
     def _refuse(self, status: int, body: bytes) -> None:
         self._end()
@@ -203,7 +192,6 @@ class Unary(_Exchange):
         super().__init__(context, response, path, metadata, id)
         self._body = bytearray()
         self._decoding: tuple[Message, Iterator[None]] | None = None
-        self._read: bytes | None = None  # the request, if it can be sent again
 
     def __len__(self) -> int:
         return len(self._body)
@@ -236,44 +224,23 @@ class Unary(_Exchange):
         self._decoding, payload = None, request.SerializeToString()
         if len(payload) > self._context.message_max:
             self._fail(Code.RESOURCE_EXHAUSTED, _too_large(len(payload), self._context.message_max))
-        elif not _is_read(self._method, request):
-            self._send(payload)
-        elif expected := self._context.room.expected(payload):
-            self._context.room.reserve(self, expected, lambda: self._send(payload, is_read=True))
         else:
-            self._send(payload, is_read=True)
+            self._id = self._dispatcher.open_json_call(self._on_response, self.connection)
+            self._dispatcher.on_call(self._id, self._method, payload, self._metadata.flags, self._metadata.token)
         return False
-
-    def _send(self, payload: bytes, *, is_read: bool = False) -> None:
-        self._read = payload if is_read else None
-        self._id = self._dispatcher.open_json_call(self._on_response, self.connection)
-        self._dispatcher.on_call(self._id, self._method, payload, self._metadata.flags, self._metadata.token)
 
     def _on_response(self, kind: int, status: int, body: bytes) -> None:
         if self._path in STREAMS:
             super()._on_response(kind, status, body)
         elif kind == edge.PART:
-            self._take_room(status)
+            self._hold(memory_of(status))
         elif status:
             self._fail(status, body.decode("utf-8", "replace"))
-        else:
-            self._id = 0
-            if self._take_room(len(body)) and self._output is not None:
-                self._end()
-                self._output.add_body(body, self._kind)
-                self._output.end(self._release)
-
-    def _take_room(self, response_size: int) -> bool:
-        """Returns False if there is none. The read is then sent again later."""
-        room, read, size = self._context.room, self._read, memory_of(response_size)
-        if read is not None:
-            room.remember(read, size)
-        if room.take(self, size, force=read is None) or read is None:
-            return True
-        self._dispatcher.metrics.reads_repeated.add()
-        self._close_call()
-        room.reserve(self, size, lambda: self._send(read))
-        return False
+        elif self._output is not None:
+            self._end()
+            self._hold(memory_of(len(body)))
+            self._output.add_body(body, self._kind)
+            self._output.end(self._release)
 
     def _fail(self, code: int, text: str) -> None:
         self._refuse(status_of(code), error_text(code, text))
@@ -281,7 +248,7 @@ class Unary(_Exchange):
     def _end(self) -> None:
         super()._end()
         self._body.clear()
-        self._decoding = self._read = None
+        self._decoding = None
 
 
 class Stream(_Exchange):

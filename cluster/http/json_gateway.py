@@ -202,7 +202,6 @@ class JsonGateway:
         self._connections.tick()
         self._pages.tick()
         self.deadlines.tick()
-        self._context.room.tick()
 
     def route(self, request: Request, response: ResponseWriter) -> RequestHandler:
         path = pages.clean(request.target.partition("?")[0])
@@ -243,7 +242,6 @@ class JsonGateway:
 
 _NOT_FOUND = b'{"code":5,"message":"Not Found","details":[]}'
 _NOT_ALLOWED = b'{"code":12,"message":"Method Not Allowed","details":[]}'
-_ENHANCE_YOUR_CALM = 11
 _NO_SNIFF = [("X-Content-Type-Options", "nosniff")]
 
 
@@ -293,10 +291,6 @@ class _Http2Response:
 
     def finish(self) -> None:
         self._responses.to_edge(edge.END, self._id)
-        self._on_end()
-
-    def abort(self) -> None:
-        self._responses.to_edge(edge.RESET, self._id, status=_ENHANCE_YOUR_CALM)
         self._on_end()
 
     def switch(self, headers: Iterable[tuple[str, str]], handler: Callable[[RawConnection], RequestHandler]) -> None:

@@ -15,10 +15,10 @@ from typing import Final
 
 from google.protobuf.message import Message
 
+from cluster.gateway.backlogs import Backlogs
 from cluster.gateway.jobs import Job, Jobs
 from cluster.http import json_text
 from cluster.http.handlers import ResponseWriter
-from cluster.scheduler import Share
 
 PIECE_BYTES = 32 << 10
 """A call writes about this much, and then waits for the edge to report whether its client has taken it."""
@@ -34,9 +34,10 @@ def memory_of(size: int) -> int:
 
 
 class Text:
-    """A message, whose text is complete when `rest` is None. `payer` holds its memory."""
+    """A message, whose text is complete when `rest` is None. A line of a stream has a `payer`: the connection that
+    is charged for its memory."""
 
-    def __init__(self, message: bytes, kind: type[Message], payer: Share | None) -> None:
+    def __init__(self, message: bytes, kind: type[Message], payer: int | None) -> None:
         self.memory, self.payer = memory_of(len(message)), payer
         self.key = (message, kind) if payer is not None else None
         self.rest: Iterator[bytes] | None = json_text.slices(message, kind, 0, len(message))
@@ -62,14 +63,15 @@ class Text:
 class Lines:
     """The messages in the queues of all streams."""
 
-    def __init__(self) -> None:
+    def __init__(self, backlogs: Backlogs) -> None:
+        self._backlogs = backlogs
         self._texts: dict[tuple[bytes, type[Message]], Text] = {}
 
-    def acquire(self, message: bytes, kind: type[Message], payer: Share) -> Text:
+    def acquire(self, message: bytes, kind: type[Message], payer: int) -> Text:
         text = self._texts.get((message, kind))
         if text is None:
             text = self._texts[message, kind] = Text(message, kind, payer)
-            payer.hold(text.memory)
+            self._backlogs.add_json(payer, text.memory)
         text.users += 1
         return text
 
@@ -78,7 +80,7 @@ class Lines:
             text.users -= 1
             if not text.users:
                 del self._texts[text.key]
-                text.payer.hold(-text.memory)
+                self._backlogs.add_json(text.payer, -text.memory)
 
 
 class Output:
@@ -88,9 +90,16 @@ class Output:
     """
 
     def __init__(
-        self, jobs: Jobs, job: Job, lines: Lines, response: ResponseWriter, on_pause: Callable[[bool], None]
+        self,
+        jobs: Jobs,
+        job: Job,
+        connection: int,
+        lines: Lines,
+        response: ResponseWriter,
+        on_pause: Callable[[bool], None],
     ) -> None:
         self._jobs, self._job, self._lines, self._response, self._on_pause = jobs, job, lines, response, on_pause
+        self._connection = connection
         self._queue: deque[Text] = deque()
         self._queued = 0  # the memory of the queue, shared or not
         self._at = 0  # the next piece of the first text
@@ -106,9 +115,8 @@ class Output:
 
     def add_line(self, message: bytes, kind: type[Message]) -> None:
         self.start()
-        share = self._job.share
-        self._add(self._lines.acquire(message, kind, share))
-        if len(self._queue) > 1 and (self._queued > QUEUE_BYTES or not self._jobs.scheduler.has_room(share)):
+        self._add(self._lines.acquire(message, kind, self._connection))
+        if len(self._queue) > 1 and self._queued > QUEUE_BYTES:
             self._pause(True)
 
     def _add(self, text: Text) -> None:

@@ -167,10 +167,6 @@ class WebSocket:
         if self._is_last and not self._rest:
             self.finish()
 
-    def abort(self) -> None:
-        self._ended = True
-        self._connection.close()
-
     def finish(self) -> None:
         if not self._ended:
             self._close(CloseConnection(code=CloseReason.NORMAL_CLOSURE))

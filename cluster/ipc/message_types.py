@@ -450,8 +450,12 @@ class WatchDetach(NamedTuple):
     session: int
 
 
+ROW_BYTES = 512
+"""A row of the history takes as long to read as this many bytes."""
+
+
 class HistoryRequest(NamedTuple):
-    """Ask for the changes from revision `first` on, about `bytes_max` of them. With a `selection`
+    """Ask for the changes from revision `first` on: about `bytes_max`, with ROW_BYTES for each row. With a `selection`
     (storage.mvcc.selected_history.pack), the response may omit all others."""
 
     session: int

@@ -7,7 +7,7 @@
                                           peer that returns must not get a flood of old ones
     clients            ROUTER tcp         reports a full queue or a missing client instead of dropping messages. The
                                           queue is short, and very short for responses, which can be large: a client
-                                          that never reads costs little memory (cluster/apply/calls/outbox.py)
+                                          that never reads costs little memory (cluster/serving/outbox.py)
     subscribers        XPUB tcp           XPUB_MANUAL: a subscription counts only when it is granted
                                           (cluster/ipc/subscribers.py). A slow subscriber loses messages and notices it
                                           (cluster/watch/broadcast.py)

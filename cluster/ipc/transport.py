@@ -229,19 +229,11 @@ def message_of(frames: list[bytes], head: int) -> Message:
     return messages.decode(frames[head], frames[head + 1] if len(frames) > head + 1 else b"")
 
 
-def frames_of(records: list[bytes], bytes_max: int = wire.BATCH_BYTES_MAX) -> Iterator[tuple[bytes, int]]:
-    """Join records into frames of at most `bytes_max`. Yields each frame and its number of records. A larger
-    record gets a frame of its own."""
-    part: list[bytes] = []
-    size = 0
-    for record in records:
-        if part and size + len(record) > bytes_max:
-            yield b"".join(part), len(part)
-            part, size = [], 0
-        part.append(record)
-        size += len(record)
-    if part:
-        yield b"".join(part), len(part)
+def _count_records(batch: bytes) -> int:
+    at = count = 0
+    while at < len(batch):
+        at, count = at + wire.HEADER.size + wire.HEADER.unpack_from(batch, at)[0], count + 1
+    return count
 
 
 def _begins_with_hello(batch: bytes) -> bool:
@@ -320,7 +312,7 @@ class ApplyLink:
         if passing.asks_for_watches(batch) and self.address(identity):
             if not self._passer.is_ready():
                 self._meter.received(identity, batch, _now())
-                if self.reply(identity, [passing.refusal(batch)]):
+                if self.send(identity, passing.refusal(batch)) is False:
                     self.disconnect(identity)  # it does not read its responses
                 return True
             if self._passer.pass_on(identity, batch):
@@ -346,20 +338,16 @@ class ApplyLink:
     def set_visible_revision(self, revision: int) -> None:
         self._visible.set(revision)
 
-    def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
-        sent = 0
-        for frame, count in frames_of(records):
-            accepted = self._sockets.reply(self._clients, identity, frame)
-            if accepted is None:
-                self._metrics.responses_dropped.add(len(records) - sent - records.count(b""))  # a probe is no response
-                self._meter.undeliverable(identity, _now())
-                return None
-            if not accepted:
-                break
-            sent += count
+    def send(self, identity: bytes, frame: bytes) -> bool | None:
+        """Returns False if the client's queue is full, None if the client is gone."""
+        accepted = self._sockets.reply(self._clients, identity, frame)
+        if accepted:
             self._meter.sent(identity, frame, _now())
             self._metrics.sent_bytes.add(len(frame))
-        return records[sent:]
+        elif accepted is None:
+            self._metrics.responses_dropped.add(_count_records(frame))
+            self._meter.undeliverable(identity, _now())
+        return accepted
 
     def queued_bytes(self, identity: bytes) -> int:
         return self._sockets.poller.queued_bytes(self._clients, identity)
@@ -367,7 +355,7 @@ class ApplyLink:
     def disconnect(self, identity: bytes) -> None:
         self._sockets.poller.disconnect(self._clients, identity)
 
-    def pause(self, identity: bytes, paused: bool) -> None:
+    def pause_input(self, identity: bytes, paused: bool) -> None:
         self._sockets.poller.pause(self._clients, identity, paused)
 
 

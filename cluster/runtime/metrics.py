@@ -265,7 +265,7 @@ class ApplyMetrics(MemberMetricSet):
         )
         self.responses_dropped = self.counter(
             "kvorum_client_replies_dropped_total",
-            "Responses dropped because the client had disconnected or was not reading.",
+            "Responses dropped because the client had disconnected.",
         )
         self.refused = self.counter(
             "kvorum_apply_too_many_requests_total", "Requests rejected because too many were in flight."
@@ -288,10 +288,10 @@ class ApplyMetrics(MemberMetricSet):
             "kvorum_apply_abandoned_reads_total", "Reads dropped because their client had cancelled or disconnected."
         )
         self.clients_dropped = self.counter(
-            "kvorum_apply_dropped_clients_total", "Native clients disconnected for not reading while memory was short."
+            "kvorum_apply_dropped_clients_total", "Clients disconnected for holding the most unread responses."
         )
         self.held_bytes = self.gauge(
-            "kvorum_apply_held_bytes", "Memory of queued requests and of responses, which has a budget of 64 MiB."
+            "kvorum_apply_held_bytes", "Memory of queued requests and of unread responses, also those in gateways."
         )
         self.batch_entries = self.histogram(
             "kvorum_apply_batch_entries", "Raft entries applied per event loop turn.", exponential_buckets(1, 10)
@@ -551,9 +551,7 @@ class WatchMetrics(MetricSet):
             )
             for kind in ("request", "event")
         )
-        self.held_bytes = self.gauge(
-            "kvorum_watch_held_bytes", "Memory of queued requests, events and responses, which has a budget of 48 MiB."
-        )
+        self.held_bytes = self.gauge("kvorum_watch_held_bytes", "Memory of queued requests, events and responses.")
         self.refused = self.counter(
             "kvorum_watch_too_many_requests_total", "Watch streams closed because their requests found no memory."
         )
@@ -562,7 +560,7 @@ class WatchMetrics(MetricSet):
             "Batches of events not kept for a slow client. Its watchers read them again later, and lose nothing.",
         )
         self.clients_dropped = self.counter(
-            "kvorum_watch_dropped_clients_total", "Native clients disconnected for not reading while memory was short."
+            "kvorum_watch_dropped_clients_total", "Native clients disconnected for holding the most unread events."
         )
         self.malformed_frames = self.counter(
             "kvorum_watch_malformed_frames_total", "Malformed client frames received by the watch process."
@@ -594,14 +592,14 @@ class GatewayMetrics(MetricSet):
             "Reads and transactions that the gateway process cancelled because their client no longer waited.",
             which,
         )
-        self.reads_repeated = self.counter(
+        self.counter(
             "kvorum_gateway_repeated_reads_total",
-            "Responses that the gateway process dropped for lack of memory. Their reads wait and are repeated.",
+            "Always 0: no response is dropped and read again.",
             which,
         )
         self.clients_dropped = self.counter(
             "kvorum_gateway_dropped_clients_total",
-            "Clients that the gateway process disconnected for not reading while memory was short.",
+            "Clients that the gateway process disconnected for holding the most memory.",
             which,
         )
         self.queue_seconds = self.histogram(
@@ -612,7 +610,7 @@ class GatewayMetrics(MetricSet):
         )
         self.held_bytes = self.gauge(
             "kvorum_gateway_held_bytes",
-            "Memory of the gateway process's queues and responses, which has a budget of 48 MiB.",
+            "Memory of the gateway process's queues and responses.",
             which,
         )
 

@@ -12,6 +12,10 @@ together with all others that were late. So late watchers neither delay the earl
 There is a *lane* of passes for each order of magnitude of the distance from `head`, so a watcher that is slightly
 behind does not wait for a long pass. The passes are jobs of one account of the scheduler, and take turns at apply.
 
+A pass must be faster than the writes, however long its slices wait for apply or for a turn. So a slice grows by a
+multiple of what was written since the last one of its lane. Reading it takes apply's time, which slows the writers
+down.
+
 A pass with few watchers asks apply only for the changes that they watch (storage/mvcc/selected_history.py). A watcher
 of other changes that arrives while such a slice is being fetched is late for that slice.
 """
@@ -34,8 +38,10 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.mvcc.selected_history import Selected, pack
 from storage.protobuf import DELETE, PUT
 
-SLICE_BYTES = 64 << 10
-"""The size of a slice of the ring."""
+SLICE_BYTES, SLICE_BYTES_MAX = 256 << 10, 16 << 20
+"""The size of a slice without writes, which takes about as long as a turn, and its limit. See HistoryRequest."""
+SPEED = 3
+"""The multiple. It allows for slices that are read in vain, because a client was not ready."""
 STEP_WATCHERS = 64
 NEAR_REVISIONS = 64
 """The first lane is for distances below twice this. Each further lane reaches four times as far."""
@@ -76,6 +82,7 @@ class CatchUp:
         self._passes: dict[Pass, None] = {}  # also those that have left their lane
         self._fetching: deque[Pass] = deque()  # those that need history; it is requested for the first
         self._sequence = 0
+        self._added: dict[int, int] = {}  # by lane: Ring.added at its last slice
         delivery.fall_behind = self._add
 
     def _add(self, watcher: Watcher) -> None:
@@ -109,12 +116,25 @@ class CatchUp:
         adopted = [one.scan.position + 1 for one in self._passes if one.scan.is_synced]
         return min([self._delivery.oldest_needed(), *adopted])
 
+    def _slice_bytes(self, current: Pass) -> int:
+        added = self._delivery.ring.added
+        written, self._added[current.lane] = added - self._added.get(current.lane, added), added
+        return min(SLICE_BYTES + SPEED * written, SLICE_BYTES_MAX)
+
+    def tick(self) -> None:
+        if self._added:
+            self._added = {one.lane: self._added[one.lane] for one in self._passes if one.lane in self._added}
+
     # ---- history
 
     @property
     def wanted(self) -> int:
         """The first revision that must be fetched from apply; 0 if there is none. It stays until `on_history`."""
         return self._fetching[0].scan.position + 1 if self._fetching else 0
+
+    def wanted_bytes(self) -> int:
+        """The size for a request of the `wanted` revision."""
+        return self._slice_bytes(self._fetching[0])
 
     def select(self) -> bytes:
         """The selection for a request of the `wanted` revision."""
@@ -163,7 +183,7 @@ class CatchUp:
             if first > delivery.head:
                 self._take(current, Slice([], [], scan.position, 0))
             elif first > delivery.ring.floor:
-                changes, covered = delivery.ring.since(first, SLICE_BYTES)
+                changes, covered = delivery.ring.since(first, self._slice_bytes(current))
                 self._take(current, Slice(changes, delivery.ring.tombstones(first, covered), covered, 0))
             else:
                 self._fetching.append(current)

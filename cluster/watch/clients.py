@@ -7,9 +7,8 @@ A step handles about STEP_WORK watchers or requests. A job that cannot send wait
 meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
 only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
 
-The socket reports that a client is gone only when something is sent to it, so an idle client is probed periodically
-with an empty batch. A client that is still connected is always notified that a stream was closed. Otherwise it would
-wait for events forever.
+A client that is still connected is always notified that a stream was closed. Otherwise it would wait for events
+forever.
 
 cluster/watch/delivery.py decides what a watcher is sent, which determines its state. `set_state` makes every
 transition.
@@ -20,24 +19,26 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
-from zlib import crc32
 
 from cluster.ipc.origins import Origins
 from cluster.scheduler import Scheduler, Share
+from cluster.serving.budget import ITEM_BYTES, Budget, Holder
+from cluster.serving.connection import Connection, Connections, Sockets
+from cluster.serving.outbox import Outbox
 from cluster.watch.broadcast import WatchSpec
 from cluster.watch.encoding import count_events, encode_response
 from cluster.watch.guard import Login
-from cluster.watch.outbox import Outbox, Sockets
+from cluster.watch.sender import Sender
 from cluster.watch.streams import (
     NEVER,
     Bundle,
     Client,
-    Connection,
     Parcel,
     Request,
     Response,
     Stream,
     Task,
+    WatchConnection,
     Watcher,
     WatcherState,
 )
@@ -45,20 +46,14 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
 
-STREAMS_MAX = 200_000
+STREAMS_MAX = 1_000_000
 STEP_WORK = 32
 WORK_BYTES: Final = 8 << 10
 """Sending this many bytes counts as much as handling one watcher."""
-PROBE_TICKS = 100
-"""How often a client is sent an empty batch."""
 WAIT_TICKS = 2
 """How long the tasks of a client wait for it to read."""
 PATIENCE_TICKS = 20
 """A watcher that falls behind counts as current until it has waited for its client for this many ticks in total."""
-LIGHT_BYTES = 8 << 10
-"""A client always has room for this much."""
-ITEM_BYTES: Final = 200
-"""The size of the objects of a task or a request."""
 
 
 def _unset(stream: Stream) -> bool:
@@ -73,15 +68,17 @@ class WatchClients:
     """
 
     def __init__(
-        self, sockets: Sockets, scheduler: Scheduler, origins: Origins, on_gone: Callable[[bytes], None]
+        self, sockets: Sockets, scheduler: Scheduler, budget: Budget, origins: Origins, on_gone: Callable[[bytes], None]
     ) -> None:
-        self.scheduler, self._origins, self._on_gone = scheduler, origins, on_gone
-        self.outbox = Outbox(sockets, scheduler, self._remove_connection)
+        self.scheduler, self.budget, self._origins, self._on_gone = scheduler, budget, origins, on_gone
+        self.connections = Connections(sockets, budget, self._new_connection, self._close_connection)
+        self.outbox = Outbox(self.connections, scheduler, budget)
+        self._sender = Sender(self.outbox)
         self.serve_request: Callable[[Stream], bool] = _unset
         """Serves the stream's first request. Returns False if the stream must wait."""
         self.resume: Callable[[Watcher], None] = self.remove
         """Called for each stalled watcher when its stream can take responses again."""
-        self.connections: dict[bytes, Connection] = {}
+        self.all: dict[Client, None] = {}
         self.streams: dict[Stream, None] = {}
         self.requiring_leader: OrderedDict[Stream, int] = OrderedDict()
         """With the tick at which each was opened, the oldest first (cluster/watch/leader.py)."""
@@ -100,37 +97,46 @@ class WatchClients:
         self.now = self.oldest_task = 0.0
         """In seconds: when this turn began, and when the oldest task was queued that has begun since the last reset."""
         self._blocked: dict[Client, None] = {}  # whose tasks wait
-        self._probes: list[dict[Connection, None]] = [{} for _ in range(PROBE_TICKS)]  # by the tick of their probe
         self._count_by_spec: dict[WatchSpec, int] = {}
 
     # ---- connections and clients
 
-    def connect(self, identity: bytes, address: str) -> Connection:
-        share = self.scheduler.connect(address)
-        connection = self.connections[identity] = Connection(identity, address, share, Share(self.outbox.memory))
-        self._probes[crc32(identity) % PROBE_TICKS][connection] = None
+    def _new_connection(self, identity: bytes, address: str, holder: Holder) -> Connection:
+        return WatchConnection(identity, address, holder, self.scheduler.connect(address))
+
+    def connection(self, identity: bytes) -> WatchConnection:
+        connection = self.connections.get(identity)
+        assert isinstance(connection, WatchConnection)
         return connection
 
-    def _remove_connection(self, connection: Connection) -> None:
-        """The connection's job closes its streams."""
-        del self.connections[connection.identity]
-        del self._probes[crc32(connection.identity) % PROBE_TICKS][connection]
+    def _close_connection(self, connection: Connection) -> None:
+        """A job closes its streams."""
+        assert isinstance(connection, WatchConnection)
+        streams = connection.streams
+
+        def step() -> bool:
+            for _ in range(min(STEP_WORK, len(streams))):
+                self.work += 1
+                self.close(streams.popitem()[1])
+            return bool(streams)
+
+        connection.waiting.clear()
+        self.scheduler.wake(Share(connection.share, step))
         self.scheduler.disconnect(connection.address)
-        self.scheduler.wake(connection.job)
         self._on_gone(connection.identity)
 
-    def _acquire(self, connection: Connection, id: int, login: Login | None) -> Client:
+    def _acquire(self, connection: WatchConnection, id: int, login: Login | None) -> Client:
         """The client of a new stream."""
-        if login is not None and login.user:
-            account = f"user {login.user}"
-        else:
-            origin = self._origins.of(connection.identity, id)
-            account = "" if origin is None else origin.address
+        origin = self._origins.of(connection.identity, id)
+        address = "" if origin is None else origin.address
+        account = f"user {login.user}" if login is not None and login.user else address
         number = self._origins.connection(connection.identity, id)
         client = connection.clients.get((number, account))
         if client is None:
-            client = Client(connection, number, account, self.scheduler.connect(account))
+            holder = self.budget.open(address, None) if number else connection.holder
+            client = Client(connection, number, account, self.scheduler.connect(account), holder)
             connection.clients[number, account] = client
+            self.all[client] = None
         client.streams += 1
         if client in self._blocked:  # its tasks may wait for a stream that is no longer the only one
             self.scheduler.wake(client.job)
@@ -140,23 +146,20 @@ class WatchClients:
         client.streams -= 1
         if not client.streams:
             del client.connection.clients[client.number, client.account]
+            del self.all[client]
             self.scheduler.disconnect(client.account)
+            if client.number:
+                self.budget.close(client.holder)
             client.recheck = None
-
-    def has_room(self, job: Share, size: int) -> bool:
-        """Whether a job of a client may hold `size` more bytes."""
-        assert job.parent is not None
-        return job.parent.held + size <= LIGHT_BYTES or self.scheduler.has_room(job)
 
     # ---- streams
 
-    def open(self, connection: Connection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
+    def open(self, connection: WatchConnection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
         """Open a stream. Raises Refused if it is open already, and TooManyRequests."""
         if id in connection.streams:
             raise errors.Refused(f"kvorum: stream {id} is already open", errors.Code.ALREADY_EXISTS)
         if len(self.streams) >= STREAMS_MAX:
             raise errors.TooManyRequests
-        self.outbox.drop_close(connection, id)
         stream = connection.streams[id] = Stream(self._acquire(connection, id, login), id, accepts_shared, login)
         stream.job.step = lambda: self._serve(stream)
         self.streams[stream] = None
@@ -168,23 +171,22 @@ class WatchClients:
         if login is not None and login.user and not stream.watchers and client.account != f"user {login.user}":
             stream.client = self._acquire(stream.connection, stream.id, login)
             stream.job, job.step = Share(stream.client.share, job.step), None
-            stream.job.hold(job.held)
-            job.hold(-job.held)
+            client.holder.add_requests(-_queued_bytes(stream.requests))
+            stream.client.holder.add_requests(_queued_bytes(stream.requests))
             self._release(client)
             self.scheduler.wake(stream.job)
 
     def add_request(self, stream: Stream, request: Request) -> None:
         """Queue a request. Raises TooManyRequests."""
-        size = len(request.payload) + ITEM_BYTES
-        if not self.has_room(stream.job, size):
+        if not self.budget.admits_request(stream.client.holder):
             raise errors.TooManyRequests
-        stream.job.hold(size)
+        stream.client.holder.add_requests(len(request.payload) + ITEM_BYTES)
         stream.requests.append(request)
         if len(stream.requests) == 1:
             self.scheduler.wake(stream.job)
 
     def pop_request(self, stream: Stream) -> None:
-        stream.job.hold(-len(stream.requests.pop(0).payload) - ITEM_BYTES)
+        stream.client.holder.add_requests(-len(stream.requests.pop(0).payload) - ITEM_BYTES)
 
     def pause(self, stream: Stream, paused: bool) -> None:
         stream.paused = paused
@@ -201,18 +203,17 @@ class WatchClients:
             self.requiring_leader.pop(stream, None)
             self.waiting.pop(stream, None)
             self.unsent_events -= sum([count_events(response) for response in stream.unsent])
+            stream.client.holder.add_requests(-_queued_bytes(stream.requests))
             stream.unsent, stream.requests = [], []
-            stream.job.hold(-stream.job.held)
             self.scheduler.wake(stream.job)
             self._unblock(stream.client)
 
-    def refuse(self, connection: Connection, id: int, method: int, error: errors.KvorumError) -> None:
+    def refuse(self, connection: WatchConnection, id: int, method: int, error: errors.KvorumError) -> None:
         """Close the stream, if it is open, and send the client the reason."""
         stream = connection.streams.get(id)
         if stream is not None:
             self.close(stream)
-        record = wire.encode(method, Kind.STREAM_CLOSE, error.code, id, error.text.encode())
-        self.outbox.put_close(connection, id, record)
+        self.outbox.put(connection, wire.encode(method, Kind.STREAM_CLOSE, error.code, id, error.text.encode()))
 
     def _serve(self, stream: Stream) -> bool:
         """The step of a stream's job."""
@@ -227,7 +228,7 @@ class WatchClients:
                 self.remove(stream.watchers.popitem()[1])
             elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
                 return False
-            elif not self.outbox.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
+            elif not self._sender.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
                 self.outbox.wait(stream.connection, job)
                 return False
             elif stream.unsent:
@@ -324,7 +325,7 @@ class WatchClients:
         """A task has grown by `size` bytes, of which its client pays for `held`."""
         task.size += size
         task.held += held
-        client.job.hold(held)
+        client.holder.add_building(held)
         if task.bundle is not None:
             task.bundle.queued_bytes += size
 
@@ -376,7 +377,7 @@ class WatchClients:
 
     def is_ready(self, stream: Stream, size: int = 0) -> bool:
         """Whether the stream can take a response of this size."""
-        return not stream.paused and not stream.unsent and self.outbox.accepts(stream.client, size)
+        return not stream.paused and not stream.unsent and self._sender.accepts(stream.client, size)
 
     def send(self, stream: Stream, responses: list[Response]) -> bool:
         """Send `responses` in order. Returns False if the stream is not ready.
@@ -399,7 +400,7 @@ class WatchClients:
         if not self.is_ready(stream, parcel.size):
             return False
         stream.client.waiting_since = NEVER
-        self.work += self.outbox.put_shared(watcher, parcel) // WORK_BYTES
+        self.work += self._sender.put_shared(watcher, parcel) // WORK_BYTES
         return True
 
     def respond(self, stream: Stream, response: pb.WatchResponse) -> None:
@@ -413,7 +414,7 @@ class WatchClients:
 
     def _put(self, stream: Stream, response: Response) -> None:
         self.work += _size(response) // WORK_BYTES
-        self.outbox.put(stream, response)
+        self._sender.put(stream, response)
 
     def _defer(self, stream: Stream, response: Response) -> None:
         stream.unsent.append(response)
@@ -439,16 +440,19 @@ class WatchClients:
         return True
 
     def tick(self, now: int) -> None:
-        """Probe the clients that are due, and end the waits that have lasted too long. `now` counts ticks."""
+        """End the waits that have lasted too long. `now` counts ticks."""
         self.ticks = now
+        self.connections.tick()
         self.outbox.tick()
         for client in self._blocked:
             if client.waiting_since != NEVER:
                 client.waited += 1
                 if now - client.waiting_since >= WAIT_TICKS:
                     self.scheduler.wake(client.job)
-        for connection in list(self._probes[now % PROBE_TICKS]):
-            self.outbox.probe(connection)
+
+
+def _queued_bytes(requests: list[Request]) -> int:
+    return sum([len(request.payload) + ITEM_BYTES for request in requests])
 
 
 def _size(response: Response) -> int:

@@ -75,9 +75,8 @@ class RequestHandler:
         before any later ones. A check that is queued and has not begun serves for these rules too."""
         self._clients.unblock_all()
         if self._guard.on:
-            for connection in self._clients.connections.values():
-                for client in connection.clients.values():
-                    self._queue_recheck(client)
+            for client in self._clients.all:
+                self._queue_recheck(client)
 
     def _queue_recheck(self, client: Client) -> None:
         if client.watchers and (client.recheck is None or client.recheck.rest is not None):

@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from cluster.ipc.message_types import ROW_BYTES
 from cluster.watch.broadcast import ParsedChange
 from storage.mvcc.range_tombstones import RangeTombstone
 
@@ -30,6 +31,8 @@ class Ring:
         self._tombstones: list[RangeTombstone] = []
         self._bytes = 0
         self.floor = 0
+        self.added = 0
+        """The size of all changes so far, with ROW_BYTES for each."""
 
     def restart(self, floor: int) -> None:
         """Drop everything: the changes up to `floor` are unknown."""
@@ -48,6 +51,7 @@ class Ring:
         self._ends.append(revision)
         self._sizes.append(size)
         self._bytes += size
+        self.added += self._weight(-1)
         dropped = 0
         # Drop many blocks at once, because each deletion moves all remaining ones.
         while self._bytes > self._bytes_max or 0 < dropped < len(self._blocks) // 128:
@@ -60,17 +64,20 @@ class Ring:
     def since(self, revision: int, bytes_max: int) -> tuple[list[ParsedChange], int]:
         """The changes from `revision` on, and the last revision that they cover.
 
-        Returns the rest of a block, and further ones while they fit into `bytes_max`. `revision` must be above the
-        floor and not newer than the newest block.
+        Returns the rest of a block, and further ones while they fit into `bytes_max`, with ROW_BYTES for each change.
+        `revision` must be above the floor and not newer than the newest block.
         """
         assert self.floor < revision <= self._ends[-1], (self.floor, revision)
         at = bisect_left(self._ends, revision)
-        changes, size = [one for one in self._blocks[at] if one.revision >= revision], self._sizes[at]
-        while at + 1 < len(self._ends) and size + self._sizes[at + 1] <= bytes_max:
+        changes, size = [one for one in self._blocks[at] if one.revision >= revision], self._weight(at)
+        while at + 1 < len(self._ends) and size + self._weight(at + 1) <= bytes_max:
             at += 1
             changes += self._blocks[at]
-            size += self._sizes[at]
+            size += self._weight(at)
         return changes, self._ends[at]
+
+    def _weight(self, at: int) -> int:
+        return self._sizes[at] + ROW_BYTES * len(self._blocks[at])
 
     def tombstones(self, first: int, last: int) -> list[RangeTombstone]:
         """The range tombstones of these revisions, which are above the floor."""

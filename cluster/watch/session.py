@@ -38,8 +38,6 @@ DELIVERY_BYTES: Final = 1 << 18
 ACKNOWLEDGE_BYTES: Final = 1 << 18
 """Changes are acknowledged after this many bytes, and at every tick. More frequent acknowledgements would only wake
 apply: its flow-control window is far larger (cluster/apply/feed.py)."""
-HISTORY_BYTES = 1 << 18
-"""The size of a slice of history. One is requested at a time, so a turn of apply reads at most one."""
 PARTS_AHEAD = 2
 """The number of parts of a large revision that are requested ahead."""
 
@@ -173,13 +171,15 @@ class ApplySession:
         return self._history_requested or self._delivery.large.fetching > 0
 
     def fetch(self) -> None:
-        """Request from apply what watchers lack and the ring does not hold."""
+        """Request from apply what watchers lack and the ring does not hold. One slice of history is requested at a
+        time, so a turn of apply reads at most one."""
         delivery = self._delivery
         oldest = 0 if self._history_requested else self._catch_up.wanted
         if oldest:
             self._history_id += 1
             self._history_requested = True
-            self._to_apply(HistoryRequest(self.id, self._history_id, oldest, HISTORY_BYTES, self._catch_up.select()))
+            size, selection = self._catch_up.wanted_bytes(), self._catch_up.select()
+            self._to_apply(HistoryRequest(self.id, self._history_id, oldest, size, selection))
         if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
             revision = delivery.large.begin()

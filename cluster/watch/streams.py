@@ -20,6 +20,8 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from cluster.scheduler import Share
+from cluster.serving.budget import Holder
+from cluster.serving.connection import Connection
 from cluster.watch.broadcast import ParsedChange, WatchSpec, event_field
 from cluster.watch.guard import Login
 from cluster.watch.range_index import RangeIndex
@@ -163,8 +165,9 @@ class Task:
 class Client:
     """A connection of a native client or of a gateway's client, and a user. `job` runs its `tasks`."""
 
-    def __init__(self, connection: Connection, number: int, account: str, share: Share) -> None:
-        self.connection, self.number, self.account, self.share = connection, number, account, share
+    def __init__(self, connection: WatchConnection, number: int, account: str, share: Share, holder: Holder) -> None:
+        self.connection, self.number, self.account = connection, number, account
+        self.share, self.holder = share, holder
         self.job = Share(share)
         self.tasks: deque[Task] = deque()
         self.watchers: dict[Watcher, None] = {}
@@ -219,49 +222,16 @@ class Stream:
         self.awaits_progress = False  # a task responds to its last request
         self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
         self.stalled: dict[Watcher, None] = {}
-        self.stalled_at = self.waited = (
-            0  # in ticks: since when it has stalled watchers, and for how long it had before
-        )
+        self.stalled_at = 0  # the tick since which it has stalled watchers
+        self.waited = 0  # the ticks for which it had some before
         self.last_record = 0  # the number of its last record in the outbox
 
 
-class SharedRecord:
-    """The same response for several watchers. More can be added until the connection is flushed."""
+class WatchConnection(Connection):
+    """A connection to the watch port. `share` has the jobs that read its input and that close it."""
 
-    __slots__ = ("number", "parcel", "watchers")
-
-    def __init__(self, number: int, parcel: Parcel) -> None:
-        self.number, self.parcel = number, parcel
-        self.watchers: list[Watcher] = []
-
-
-class Input(NamedTuple):
-    """A frame from a client. See Request."""
-
-    frame: bytes
-    revision: int
-    arrived: float
-
-
-class Connection:
-    """A connection to the watch port. `address` is "" for a process of this node. `job` reads its `input`
-    (cluster/watch/intake.py), and cluster/watch/outbox.py writes to it."""
-
-    def __init__(self, identity: bytes, address: str, share: Share, memory: Share) -> None:
-        self.identity, self.address, self.job = identity, address, Share(share)
+    def __init__(self, identity: bytes, address: str, holder: Holder, share: Share) -> None:
+        super().__init__(identity, address, holder)
+        self.share = share
         self.clients: dict[tuple[int, str], Client] = {}  # by number and account
         self.streams: dict[int, Stream] = {}
-        self.gone = False
-        self.input: deque[Input] = deque()
-        self.input_paused = False
-        self.records: list[bytes | SharedRecord] = []  # not yet in a frame
-        self.shared: dict[Parcel, SharedRecord] = {}  # of `records`
-        self.frames: deque[bytes] = deque()  # that its queue has not accepted
-        self.closes: dict[int, bytes] = {}  # unsent STREAM_CLOSE records, by stream
-        self.new_bytes = self.unsent_bytes = 0  # of `records`; of `frames` and `closes`
-        self.unmeasured_bytes = 0  # in its queue when that was last measured, and sent since
-        self.memory = memory  # holds its backlog
-        self.shrunk_at = 0  # the tick at which its backlog began or last shrank
-        self.full = False
-        self.overdraft = 0  # the bytes that light clients have added since it became full
-        self.waiting: dict[Share, dict[Share, None]] = {}  # jobs that wait for free space, by their parents

@@ -66,7 +66,6 @@ _DROPPED = {
     "disconnects": "kvorum_apply_dropped_clients_total",
     "watch: too many requests": "kvorum_watch_too_many_requests_total",
     "watch: disconnects": "kvorum_watch_dropped_clients_total",
-    "gateway: repeated reads": "kvorum_gateway_repeated_reads_total",
     "gateway: disconnects": "kvorum_gateway_dropped_clients_total",
 }
 
@@ -246,7 +245,7 @@ GRAPHS = (
     ),
     graph(
         "Memory held for clients",
-        "Queued requests and responses. One client can take half of a process's budget.",
+        "Queued requests and responses. Near 1 GiB, the clients that hold the most wait.",
         "bytes",
         {
             "apply": "kvorum_apply_held_bytes",

@@ -102,6 +102,8 @@ class WriteTxn(Changes):
         self._permitted_end = 0  # the end of the last run of plain puts whose permissions were checked
         self._format = applied.format
         self._needs_padding = False  # an entry was large, so there can be large values
+        self.costs: dict[int, int] = {}
+        """The cost of each record of the last entry that has cost at least a scan, by the index of its result."""
         self._entry_end = 0  # the value of `spent` at which the current entry ends
 
     @property
@@ -121,6 +123,7 @@ class WriteTxn(Changes):
         their way here, and continuing would make this member diverge.
         """
         self._advance(index, term)
+        self.costs = {}
         try:
             proposal = proposal_format.unpack_proposal(data)
         except ValueError:
@@ -225,7 +228,10 @@ class WriteTxn(Changes):
                     continue
                 request = _parse_at(batch, scanned.numbers(), at)
             if not self._set_context(request):
+                spent = self.spent
                 results.append(self._apply_record(scanned.numbers()[at + offsets.RECORD_ID], request))
+                if self.spent - spent >= limits.SCAN_BYTES:
+                    self.costs[len(results) - 1] = self.spent - spent
             at += offsets.RECORD_NUMBERS
         return Outcome(False, results)
 

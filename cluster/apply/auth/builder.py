@@ -35,7 +35,9 @@ class Auth(NamedTuple):
 
 def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Propose) -> Auth:
     keyspace, clock, jwt = session.keyspace, session.clock, options.jwt
-    logins = Logins(keyspace, clock, options.token_seconds, options.secret, calls.outbox.is_gone, jwt, options.key_user)
+    logins = Logins(
+        keyspace, clock, options.token_seconds, options.secret, calls.origins.is_gone, jwt, options.key_user
+    )
     passwords = Passwords(
         keyspace, calls.replies, options.hasher, options.bcrypt_cost, propose, session.metrics, clock, jwt
     )

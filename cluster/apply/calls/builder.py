@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.apply.calls.clients import Clients
-from cluster.apply.calls.outbox import Connections, Outbox
 from cluster.apply.calls.replies import Audit, Replies
 from cluster.apply.calls.request_metrics import RequestMetrics
 from cluster.apply.calls.routes import Routes
@@ -14,14 +13,12 @@ from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
 from cluster.ipc.origins import Origins
 from cluster.scheduler import Scheduler
-
-MEMORY_BYTES = 64 << 20
-"""The budget for queued requests and for responses."""
+from cluster.serving.budget import Budget
+from cluster.serving.connection import Connection, Connections, Sockets
+from cluster.serving.outbox import Outbox
 
 
 class CallOptions(NamedTuple):
-    address: Callable[[bytes], str | None]
-    """Returns the address of a connection: "" for a process of this node, None if the connection is closed."""
     audit: Audit | None
     work_clock: Callable[[], float]
     """See Scheduler."""
@@ -29,8 +26,10 @@ class CallOptions(NamedTuple):
 
 class Calls(NamedTuple):
     scheduler: Scheduler
-    clients: Clients
+    budget: Budget
+    connections: Connections
     outbox: Outbox
+    clients: Clients
     replies: Replies
     request_metrics: RequestMetrics
     origins: Origins
@@ -39,14 +38,13 @@ class Calls(NamedTuple):
 
 
 def build_calls(
-    options: CallOptions,
-    session: Session,
-    connections: Connections,
-    on_disconnect: Callable[[bytes], None],
-    on_stream_failure: Callable[[Caller], None],
+    options: CallOptions, session: Session, sockets: Sockets, on_stream_failure: Callable[[Caller], None]
 ) -> Calls:
-    metrics, origins, scheduler = session.metrics, Origins(options.address), Scheduler(options.work_clock, MEMORY_BYTES)
-    outbox = Outbox(connections, scheduler, metrics.responses_dropped.add, on_disconnect, origins.is_local)
+    metrics, origins, scheduler = session.metrics, Origins(sockets.address), Scheduler(options.work_clock)
+    budget = Budget(scheduler, metrics.clients_dropped.add)
+    connections = Connections(sockets, budget, Connection, lambda gone: clients.disconnected(gone.identity))
+    outbox = Outbox(connections, scheduler, budget)
+    clients: Clients = Clients(scheduler, budget, connections, outbox, origins)
     request_metrics = RequestMetrics(metrics, session.keyspace.read_operations, session.clock)
     replies = Replies(session.node, session.raft, outbox, on_stream_failure, options.audit, request_metrics)
-    return Calls(scheduler, Clients(scheduler, origins), outbox, replies, request_metrics, origins, routes={})
+    return Calls(scheduler, budget, connections, outbox, clients, replies, request_metrics, origins, routes={})

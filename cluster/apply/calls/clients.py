@@ -1,7 +1,8 @@
-"""The clients among which the apply process shares its time and memory (cluster/scheduler.py).
+"""The clients among which the apply process shares its time (cluster/scheduler.py) and memory (cluster/serving/).
 
 A client is a connection and a user. The connection is a native one, or one that a gateway serves
-(cluster/ipc/origins.py). The client's account is its user, or its address if it has none. Pure.
+(cluster/ipc/origins.py). Time is shared by account: the client's user, or its address if it has none. Memory is charged
+to the connection. A gateway reports what its clients have not read, so one budget decides for all transports. Pure.
 """
 
 from __future__ import annotations
@@ -12,6 +13,11 @@ from typing import Final
 from cluster.apply.session.callers import Caller
 from cluster.ipc.origins import Origins
 from cluster.scheduler import Scheduler
+from cluster.serving.budget import Budget, Holder
+from cluster.serving.connection import Connections
+from cluster.serving.outbox import Outbox
+from kvorum import wire
+from kvorum.wire import Kind
 
 IDLE_TICKS: Final = 20
 """A client without work is forgotten after one to two such periods."""
@@ -20,21 +26,42 @@ IDLE_TICKS: Final = 20
 class Client:
     """`connection` is 0 for a native client, and `address` is "" for a process of this node."""
 
-    def __init__(self, identity: bytes, connection: int, user: str, address: str, scheduler: Scheduler) -> None:
+    def __init__(
+        self, identity: bytes, connection: int, user: str, address: str, holder: Holder, scheduler: Scheduler
+    ) -> None:
         self.identity, self.connection, self.user, self.address = identity, connection, user, address
+        self.holder = holder
         self.account = f"user {user}" if user else address
         self.share = scheduler.connect(self.account)
         self.is_used = True
 
 
-class Clients:
-    """`on_forget` has the callbacks of the components that keep something for each client."""
+class _Peer:
+    """The clients of one connection. `unread` is what its gateway has reported."""
 
-    def __init__(self, scheduler: Scheduler, origins: Origins) -> None:
-        self._scheduler, self._origins = scheduler, origins
-        self._clients: dict[bytes, dict[int, dict[str, Client]]] = {}  # by identity, connection and user
+    def __init__(self, address: str, holder: Holder) -> None:
+        self.address, self.holder = address, holder
+        self.users: dict[str, Client] = {}
+        self.unread = 0
+
+    def set_unread(self, size: int) -> None:
+        self.holder.add_unread(size - self.unread)
+        self.unread = size
+
+
+class Clients:
+    """The components that keep something for each client add callbacks to `on_gone` and `on_forget`."""
+
+    def __init__(
+        self, scheduler: Scheduler, budget: Budget, connections: Connections, outbox: Outbox, origins: Origins
+    ) -> None:
+        self._scheduler, self._budget, self._origins = scheduler, budget, origins
+        self._connections, self._outbox = connections, outbox
+        self._peers: dict[bytes, dict[int, _Peer]] = {}  # by identity and connection
         self._last: Client | None = None
         self._ticks = 0
+        self.on_gone: list[Callable[[Client], object]] = []
+        """Drop the responses that are being made for the client."""
         self.on_forget: list[Callable[[Client], object]] = []
 
     def of(self, caller: Caller) -> Client:
@@ -44,65 +71,87 @@ class Clients:
     def get(self, identity: bytes, connection: int, user: str) -> Client:
         client = self._last
         if client is None or client.connection != connection or client.identity != identity or client.user != user:
-            client = self._last = self._find(identity, connection, user)
-            client.is_used = True
+            peer = self._peer(identity, connection)
+            client = peer.users.get(user)
+            if client is None:
+                client = Client(identity, connection, user, peer.address, peer.holder, self._scheduler)
+                peer.users[user] = client
+            self._last, client.is_used = client, True
         return client
 
-    def _find(self, identity: bytes, connection: int, user: str) -> Client:
-        connections = self._clients.get(identity)
-        if connections is None:
-            connections = self._clients[identity] = {}
-        users = connections.get(connection)
-        if users is None:
-            users = connections[connection] = {}
-        client = users.get(user)
-        if client is None:
+    def _peer(self, identity: bytes, connection: int) -> _Peer:
+        peers = self._peers.get(identity)
+        if peers is None:
+            peers = self._peers[identity] = {}
+        peer = peers.get(connection)
+        if peer is None:
             origin = self._origins.of(identity, connection << 32)
-            address = "" if origin is None else origin.address
-            client = users[user] = Client(identity, connection, user, address, self._scheduler)
-        return client
+            address, holder = "" if origin is None else origin.address, self._connections.get(identity).holder
+            if connection:
+                holder = self._budget.open(address, lambda: self._disconnect(identity, connection))
+            peer = peers[connection] = _Peer(address, holder)
+        return peer
 
     def at(self, identity: bytes, id: int) -> list[Client]:
         """The clients on the connection of this call, one for each user."""
-        return list(self._clients.get(identity, {}).get(self._origins.connection(identity, id), {}).values())
-
-    def behind(self, identity: bytes) -> list[Client]:
-        """The clients of a native connection, or all clients of a gateway."""
-        return [client for users in self._clients.get(identity, {}).values() for client in users.values()]
-
-    def with_work(self) -> list[bytes]:
-        """The identities of the clients that hold memory, as every queued or running request does."""
-        if not self._scheduler.root.held:
-            return []
-        return [identity for identity in self._clients if any(client.share.held for client in self.behind(identity))]
-
-    def count_writes(self, callers: list[Caller], seconds: float) -> None:
-        """Divide the time that an entry took among its callers, by their estimated costs. Only operators see it."""
-        each = seconds / max(1, sum([1 + caller.range_cost for caller in callers]))
-        for caller in callers:
-            if caller.identity:
-                self.of(caller).share.seconds += each * (1 + caller.range_cost)
+        peer = self._peers.get(identity, {}).get(self._origins.connection(identity, id))
+        return [] if peer is None else list(peer.users.values())
 
     def all(self) -> Iterator[Client]:
-        for identity in list(self._clients):
-            yield from self.behind(identity)
+        for peers in list(self._peers.values()):
+            yield from [client for peer in peers.values() for client in peer.users.values()]
+
+    # ---- memory
+
+    def report_unread(self, identity: bytes, id: int, payload: bytes) -> bool:
+        """Handle a gateway's record of Kind.UNREAD. Returns False if the sender is not a gateway."""
+        connection = self._origins.connection(identity, id)
+        if connection:
+            self._peer(identity, connection).set_unread(int.from_bytes(payload, "little"))
+        return connection > 0
+
+    def _disconnect(self, identity: bytes, connection: int) -> None:
+        self._outbox.put_to(identity, wire.encode(0, Kind.CLIENT, 0, connection << 32, b""))
+        self._drop(self._peers[identity][connection])
+
+    def disconnected(self, identity: bytes) -> None:
+        """A native client or a gateway has gone."""
+        for peer in self._peers.get(identity, {}).values():
+            self._drop(peer)
+
+    def _drop(self, peer: _Peer) -> None:
+        peer.set_unread(0)
+        for client in peer.users.values():
+            for callback in self.on_gone:
+                callback(client)
+
+    # ---- time
 
     def tick(self) -> None:
+        """Drop the work of clients that have disconnected, and forget the idle ones."""
         self._ticks += 1
+        if self._budget.total.held:
+            for identity, peers in list(self._peers.items()):
+                if any(peer.holder.held for peer in peers.values()):
+                    self._connections.check(self._connections.get(identity))
         if self._ticks % IDLE_TICKS == 0:
             self._last = None
-            for client in self.all():
-                if not (client.is_used or client.share.held or client.share.active):
-                    self._forget(client)
-                client.is_used = False
+            for identity, peers in list(self._peers.items()):
+                for connection, peer in list(peers.items()):
+                    if not peer.holder.held and not self._forget_idle(peer):
+                        del peers[connection]
+                        if connection:
+                            self._budget.close(peer.holder)
+                if not peers:
+                    del self._peers[identity]
 
-    def _forget(self, client: Client) -> None:
-        connections = self._clients[client.identity]
-        del connections[client.connection][client.user]
-        if not connections[client.connection]:
-            del connections[client.connection]
-        if not connections:
-            del self._clients[client.identity]
-        self._scheduler.disconnect(client.account)
-        for callback in self.on_forget:
-            callback(client)
+    def _forget_idle(self, peer: _Peer) -> int:
+        """Returns the number of clients that are left."""
+        for client in list(peer.users.values()):
+            if not (client.is_used or client.share.active):
+                del peer.users[client.user]
+                self._scheduler.disconnect(client.account)
+                for callback in self.on_forget:
+                    callback(client)
+            client.is_used = False
+        return len(peer.users)

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from cluster.apply.calls.outbox import Outbox
 from cluster.apply.calls.request_metrics import RequestMetrics
 from cluster.apply.session.callers import Caller
 from cluster.apply.session.raft_client import RaftClient
 from cluster.config.identity import Node
 from cluster.ipc.origins import Origin
 from cluster.runtime import log
+from cluster.serving.outbox import Outbox
 from kvorum import errors, wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
@@ -73,11 +73,11 @@ class Replies:
             header, body = self._node.header(result.revision, self._raft.high_water.term), result.body
             if result.parts is None:
                 head = _pack_head(len(header) + len(body), caller.method, 1, 0, caller.id)
-                self._outbox.put(caller.identity, b"".join([head, header, body]))
+                self._outbox.put_to(caller.identity, b"".join([head, header, body]))
             else:
                 size = len(header) + sum(map(len, result.parts))
                 head = _pack_head(size, caller.method, 1, 0, caller.id)
-                self._outbox.put(caller.identity, b"".join([head, header, *result.parts]))
+                self._outbox.put_to(caller.identity, b"".join([head, header, *result.parts]))
             self.record_success(caller)
 
     def record_success(self, caller: Caller) -> None:
@@ -102,13 +102,13 @@ class Replies:
 
     def _put(self, caller: Caller, status: int, payload: bytes, kind: int = 1) -> None:
         record = _pack_head(len(payload), caller.method, kind, status, caller.id) + payload
-        self._outbox.put(caller.identity, record)
+        self._outbox.put_to(caller.identity, record)
         if self._audit is not None:
             self._write_audit(self._audit, caller, status, payload)
 
     def end_stream(self, caller: Caller, status: int, text: bytes) -> None:
         """End a RangeStream."""
-        self._outbox.put(caller.identity, wire.encode(caller.method, Kind.STREAM_CLOSE, status, caller.id, text))
+        self._outbox.put_to(caller.identity, wire.encode(caller.method, Kind.STREAM_CLOSE, status, caller.id, text))
         if self._audit is not None:
             self._write_audit(self._audit, caller, status, text)
 

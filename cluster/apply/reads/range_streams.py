@@ -4,8 +4,8 @@
               pause / resume / close ─────────────────┘ between two parts
 
 All parts have the same revision: the requested one, or the newest when the first part is read. Between two parts a
-stream holds only the next key, and no iterator or snapshot. So a stream that its client does not read costs a hundred
-bytes, however long it stays open. If its revision is compacted meanwhile, it ends with that error.
+stream holds only its request, and no iterator or snapshot. So a stream that its client does not read costs little,
+however long it stays open. If its revision is compacted meanwhile, it ends with that error.
 
 Each part is a read of its own (cluster/apply/reads/reader.py), so it gets its client's share of time and memory. A
 client can apply backpressure in three ways: it pauses the stream (as the gateway does when its own client reads
@@ -20,6 +20,7 @@ from __future__ import annotations
 import struct
 
 from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.clients import Client
 from cluster.apply.reads.reader import Reader
 from cluster.apply.session.callers import Caller
 from kvorum import errors, wire
@@ -34,18 +35,15 @@ FIRST_KEYS = 10
 """Keys in the first part. It is small, as in etcd, so that the client gets it soon."""
 PART_BYTES = 512 << 10
 """The approximate size of a part. One KeyValue may be larger."""
-STREAMS_MAX = 10_000
-REQUESTS_BYTES_MAX = 64 << 20
-"""The size limit for the requests of all streams together."""
-PROBE_TICKS = 100
-"""The interval at which clients with paused streams are checked for disconnection."""
+STREAM_BYTES = 1024
+"""What an open stream is charged besides its request (cluster/serving/budget.py)."""
 _PARTS = struct.Struct("<I")
 """The payload of STREAM_RESUME: the number of further parts that the client accepts."""
 
 
 class _Stream:
-    def __init__(self, caller: Caller, request: pb.RangeRequest, payload: bytes) -> None:
-        self.caller, self.request, self.payload = caller, request, payload
+    def __init__(self, caller: Caller, request: pb.RangeRequest, payload: bytes, client: Client) -> None:
+        self.caller, self.request, self.payload, self.client = caller, request, payload, client
         self.is_latest = request.revision <= 0
         self.left = request.limit if request.limit > 0 else 1 << 63
         self.revision = 0  # in the header of the last part
@@ -67,9 +65,10 @@ class RangeStreams:
     def __init__(self, keyspace: Keyspace, reader: Reader, calls: Calls) -> None:
         self._keyspace, self._reader, self._replies, self._outbox = keyspace, reader, calls.replies, calls.outbox
         self._streams: dict[bytes, dict[int, _Stream]] = {}  # by client and id
-        self._count = 0
-        self._ticks = 0
-        self._bytes = 0
+        self._count, self._clients = 0, calls.clients
+        self._of_client: dict[Client, dict[_Stream, None]] = {}
+        calls.clients.on_gone.append(self._on_gone)
+        calls.clients.on_forget.append(lambda client: self._of_client.pop(client, None))
 
     def __len__(self) -> int:
         return self._count
@@ -111,17 +110,13 @@ class RangeStreams:
             or request.max_create_revision
         ):
             raise errors.Unimplemented("RangeStream does not support revision filters")
-        if self._count >= STREAMS_MAX or self._bytes + len(payload) > REQUESTS_BYTES_MAX:
-            raise errors.TooManyRequests
-        self._streams.setdefault(caller.identity, {})[caller.id] = _Stream(caller, request, payload)
+        self._reader.add(caller, payload, serializable=request.serializable)
+        stream = _Stream(caller, request, payload, self._clients.of(caller))
+        self._streams.setdefault(caller.identity, {})[caller.id] = stream
+        self._of_client.setdefault(stream.client, {})[stream] = None
+        stream.client.holder.add_requests(STREAM_BYTES + len(payload))
         self._count += 1
         self._keyspace.read_operations.ranges += 1
-        self._bytes += len(payload)
-        try:
-            self._reader.add(caller, payload, serializable=request.serializable)
-        except errors.KvorumError:
-            self.drop(caller)
-            raise
 
     def drop(self, caller: Caller) -> None:
         """Forget the stream, if it is open."""
@@ -132,24 +127,17 @@ class RangeStreams:
             if not of_client:
                 del self._streams[caller.identity]
             self._count -= 1
-            self._bytes -= len(stream.payload)
+            del self._of_client[stream.client][stream]
+            stream.client.holder.add_requests(-STREAM_BYTES - len(stream.payload))
             if stream.reading:
                 self._reader.cancel(caller)
 
-    def on_disconnect(self, identity: bytes) -> None:
-        """Forget the streams of a client that has disconnected."""
-        for stream in list(self._streams.get(identity, {}).values()):
+    def _on_gone(self, client: Client) -> None:
+        for stream in list(self._of_client.get(client, {})):
             self.drop(stream.caller)
 
     def _find(self, caller: Caller) -> _Stream | None:
         return self._streams.get(caller.identity, {}).get(caller.id)
-
-    def tick(self) -> None:
-        self._ticks += 1
-        if self._ticks % PROBE_TICKS == 0:
-            for identity, of_client in list(self._streams.items()):
-                if any(one.paused for one in of_client.values()) and self._outbox.is_gone(identity):
-                    self.on_disconnect(identity)
 
     # ---- the parts
 
@@ -227,4 +215,4 @@ class RangeStreams:
 
     def _put(self, stream: _Stream, kind: Kind, status: int, payload: bytes) -> None:
         record = wire.encode(Method.RANGE_STREAM, kind, status, stream.caller.id, payload)
-        self._outbox.put(stream.caller.identity, record)
+        self._outbox.put_to(stream.caller.identity, record)

@@ -4,9 +4,9 @@
                                                                                               └──▶ long_reads.py
 
 The first slice is small, and a client's reads of single keys have a queue of their own. So a short read never waits for
-a long one, even on the same connection. A queue waits while its connection has no space for responses
-(cluster/apply/calls/outbox.py). Requests count against the memory budget from their arrival, and a client without room
-gets "too many requests". A read whose client cancels it or disconnects is dropped, wherever it is.
+a long one, even on the same connection. A queue waits while its client does not read (cluster/serving/). Requests are
+charged to their connection from their arrival, and one without room gets "too many requests". A read whose client
+cancels it or disconnects is dropped, wherever it is.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from typing import Final
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
 from cluster.apply.calls.requests import parsed
-from cluster.apply.reads.long_reads import REQUEST_BYTES, LongReads, size_of
+from cluster.apply.reads.long_reads import LongReads
 from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.reads.store_reads import StoreReads
 from cluster.apply.session.builder import Session
 from cluster.apply.session.callers import Caller
 from cluster.scheduler import Share
+from cluster.serving import budget
+from cluster.serving.budget import ITEM_BYTES
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.keyspace import Result, Scan
+from storage.keyspace import Result
 from storage.state.requests import single_key
 
-SMALL_BYTES = 64 << 10
-"""A response up to this size needs no room, nor do requests that are no larger together."""
 STEP_GETS: Final = 32
 """The number of single keys that one step reads."""
 _RANGE: Final = int(Method.RANGE)
@@ -42,6 +42,7 @@ class _Queue:
 
     def __init__(self, reader: Reader, client: Client, step_reads: int) -> None:
         self._reader, self.client, self.step_reads = reader, client, step_reads
+        self.holder = client.holder
         self.reads: deque[tuple[Caller, bytes, float]] = deque()
         self.job = Share(client.share, self._step)
 
@@ -52,7 +53,9 @@ class _Queue:
 class Reader:
     def __init__(self, session: Session, calls: Calls, pending: PendingReads, store: StoreReads) -> None:
         self._raft, self._metrics, self._clock = session.raft, session.metrics, session.clock
+        self._keyspace = session.keyspace
         self._scheduler, self._clients, self._outbox = calls.scheduler, calls.clients, calls.outbox
+        self._budget, self._connections, self._replies = calls.budget, calls.connections, calls.replies
         self._pending, self._store = pending, store
         self.long = LongReads(store, calls)
         self._gets: dict[Client, _Queue] = {}
@@ -63,6 +66,7 @@ class Reader:
         """The number of reads that can start."""
         self.now = session.clock()
         """When this turn began."""
+        calls.clients.on_gone.append(lambda client: self._drop(client, None))
         calls.clients.on_forget.append(self._forget)
 
     # ---- arrival
@@ -72,10 +76,9 @@ class Reader:
         if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
             self.drop_cancelled()  # the ID is reused
         queue = self._queue(caller, payload)
-        if queue.job.held > SMALL_BYTES and not self._scheduler.has_room(queue.job):
-            self._metrics.refused.add()
+        if not self._budget.admits_request(queue.holder):
             raise errors.TooManyRequests
-        queue.job.hold(REQUEST_BYTES + len(payload))
+        queue.holder.add_requests(ITEM_BYTES + len(payload))
         if (serializable or self._raft.is_single_member) and not self._pending.recovering:
             self._enqueue(queue, caller, payload)
         else:
@@ -96,7 +99,7 @@ class Reader:
     def read(self, caller: Caller, payload: bytes) -> None:
         """Serve the read without waiting for a more recent store."""
         queue = self._queue(caller, payload)
-        queue.job.hold(REQUEST_BYTES + len(payload))
+        queue.holder.add_requests(ITEM_BYTES + len(payload))
         self._enqueue(queue, caller, payload)
 
     def confirmed(self, read: Read) -> None:
@@ -107,11 +110,15 @@ class Reader:
         """Such a read will not be served."""
         if read.caller.method == _RANGE:
             self._metrics.read_delay_seconds.observe(self.now - read.caller.arrived)
-        self._queue(read.caller, read.payload).job.hold(-REQUEST_BYTES - len(read.payload))
+        self._queue(read.caller, read.payload).holder.add_requests(-ITEM_BYTES - len(read.payload))
 
-    def finish(self, caller: Caller, scan: Scan) -> None:
-        """Build the response to a write in slices."""
-        self.long.begin(self._clients.of(caller), caller, b"", scan, self._clock())
+    def respond_to_write(self, caller: Caller, result: Result) -> None:
+        """A large response is built in slices, and waits for its client like that to a read."""
+        if caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
+            work = result if result.steps is None else self._keyspace.finish(result)
+            self.long.begin(self._clients.of(caller), caller, None, work, self.now)
+        else:
+            self._replies.reply(caller, result)
 
     def _queue(self, caller: Caller, payload: bytes) -> _Queue:
         client, is_get = self._clients.of(caller), caller.method == _RANGE and single_key(payload) is not None
@@ -130,21 +137,23 @@ class Reader:
     # ---- the job
 
     def step(self, queue: _Queue) -> bool:
-        reads, store, identity = queue.reads, self._store, queue.client.identity
+        reads, store, connection = queue.reads, self._store, self._connections.get(queue.client.identity)
         for count in range(queue.step_reads):
             if not reads:
                 return False
-            if not self._outbox.has_space(identity, queue.job):
+            if not (
+                self._outbox.has_space(connection, queue.job) and self._budget.may_respond(queue.holder, queue.job)
+            ):
                 self._started[queue.client.account] = float("inf")
                 return False
             caller, payload, since = reads.popleft()
             self.queued -= 1
-            queue.job.hold(-REQUEST_BYTES - len(payload))
+            queue.holder.add_requests(-ITEM_BYTES - len(payload))
             began = self._clock()
             if not count:
                 self._measure(queue.client.account, caller, since, began)
             work = store.start(caller, payload)
-            if isinstance(work, Result) and work.parts is None and size_of(work) <= SMALL_BYTES:
+            if isinstance(work, Result) and work.parts is None and len(work.body) <= budget.SMALL_BYTES:
                 store.record(caller, work, began)
                 store.respond(caller, work)
             elif work is not None:
@@ -178,18 +187,14 @@ class Reader:
             for client in {client for id in ids for client in self._clients.at(identity, id)}:
                 self._drop(client, ids)
 
-    def on_disconnect(self, identity: bytes) -> None:
-        """Drop the reads that can start or have begun. Applyd repeats this for those that wait for a read index."""
-        for client in self._clients.behind(identity):
-            self._drop(client, None)
-
     def _drop(self, client: Client, ids: Container[int] | None) -> None:
+        """Drop the reads that can start or have begun. Clients repeats this for those that wait for a read index."""
         dropped = self.long.drop(client, ids)
         for queue in (self._gets.get(client), self._others.get(client)):
             if queue is not None and queue.reads:
                 sizes = [len(read[1]) for read in queue.reads if ids is None or read[0].id in ids]
                 queue.reads = deque([read for read in queue.reads if ids is not None and read[0].id not in ids])
-                queue.job.hold(-REQUEST_BYTES * len(sizes) - sum(sizes))
+                queue.holder.add_requests(-ITEM_BYTES * len(sizes) - sum(sizes))
                 self.queued -= len(sizes)
                 dropped += len(sizes)
         self._metrics.reads_abandoned.add(dropped)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from cluster.ipc.origins import Origin
+from kvorum import wire
 
 
 class Principal(NamedTuple):
@@ -24,7 +25,7 @@ class Caller:
     `principal` is None if permissions are not checked. `origin` is set for logins. With an audit log it is set for all
     clients, and `payload` is the request. For the metrics, `arrived` is the monotonic time at which a client request
     was admitted, and `read_only` marks a read-only Txn. `resendable` marks a write that the client can safely send
-    to another member (cluster/apply/client_sessions.py). For `range_cost`, see cluster/apply/write_queue.py.
+    to another member (cluster/apply/client_sessions.py).
     """
 
     identity: bytes
@@ -36,7 +37,6 @@ class Caller:
     arrived: float
     read_only: bool
     resendable: bool
-    range_cost: int
 
     def __init__(
         self,
@@ -49,12 +49,22 @@ class Caller:
         arrived: float = -1.0,
         read_only: bool = False,
         resendable: bool = False,
-        range_cost: int = 0,
     ) -> None:
         self.identity, self.id, self.method, self.principal = identity, id, method, principal
         self.origin, self.payload = origin, payload
         self.arrived, self.read_only, self.resendable = arrived, read_only, resendable
-        self.range_cost = range_cost
+
+
+class Write:
+    """An admitted write. `session` is the session record that covers it. For `operations` and `is_ranged`, see
+    cluster/apply/write_queue.py."""
+
+    def __init__(
+        self, caller: Caller, payload: bytes, session: wire.Record | None, operations: int, is_ranged: bool
+    ) -> None:
+        self.caller, self.payload, self.session = caller, payload, session
+        self.operations, self.is_ranged = operations, is_ranged
+        self.tick = 0  # of its arrival
 
 
 class AfterSweep(Caller):

@@ -8,7 +8,7 @@
               ├── its only attempt was refused: certainly not applied
               └── timed out: perhaps applied; certainly not if it was never sent
 
-All writes of a turn form a *batch*, which is one log entry. Its header has the member ID, the epoch of this process,
+A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process,
 and a number. A batch can be sent again under the same number, because the store applies the numbers of an epoch only in
 ascending order, and so each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied
 after a higher number of the same epoch. Only then does it get a new number. Pure.
@@ -20,21 +20,37 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.session.callers import Caller, Write
 from storage.mvcc import limits
 from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, pack_proposal, time_in, time_record
 
 _TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
 
 
+class Load:
+    """What a batch takes of its lane's window (cluster/apply/write_queue.py). `writes` are by the index of their
+    caller."""
+
+    def __init__(self, cost: int, is_ranged: bool, writes: dict[int, Write]) -> None:
+        self.cost, self.is_ranged, self.writes = cost, is_ranged, writes
+
+    def after(self, applied: int) -> Load:
+        """The load of the records that follow the first `applied` ones."""
+        writes = {at - applied: write for at, write in self.writes.items() if at >= applied}
+        return Load(self.cost, self.is_ranged, writes)
+
+
+_NO_LOAD: Final = Load(0, False, {})
+
+
 class Pending:
     """A batch whose result is not known yet. Times are ticks. `attempts` counts the sends that may have succeeded."""
 
-    __slots__ = ("arrived", "attempts", "callers", "data", "number", "once", "sent")
+    __slots__ = ("arrived", "attempts", "callers", "data", "load", "number", "once", "sent")
 
-    def __init__(self, number: int, data: bytes, callers: list[Caller], arrived: int, once: bool) -> None:
+    def __init__(self, number: int, data: bytes, callers: list[Caller], arrived: int, once: bool, load: Load) -> None:
         self.number, self.data, self.callers, self.arrived, self.once = number, data, callers, arrived, once
-        self.sent = arrived
+        self.load, self.sent = load, arrived
         self.attempts = 0
 
     @property
@@ -75,6 +91,8 @@ class Proposals:
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
         """The size of all pending batches."""
+        self.plain_cost = self.ranged_cost = self.ranged_count = 0
+        """The sums of their loads."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -84,11 +102,13 @@ class Proposals:
         """The number of requests in all pending batches."""
         return sum([len(pending.callers) for pending in self._pending.values()])
 
-    @property
-    def range_cost(self) -> int:
-        return sum([caller.range_cost for pending in self._pending.values() for caller in pending.callers])
+    def load_of(self, number: int) -> Load:
+        pending = self._pending.get(number)
+        return _NO_LOAD if pending is None else pending.load
 
-    def add(self, batches: Sequence[bytes], callers: list[Caller], now: int, *, once: bool = False) -> int:
+    def add(
+        self, batches: Sequence[bytes], callers: list[Caller], now: int, *, once: bool = False, load: Load = _NO_LOAD
+    ) -> int:
         """Propose the batches as one, and return its number.
 
         A batch that is proposed `once` never gets a new number. So when a higher number has been applied, the batch has
@@ -99,9 +119,10 @@ class Proposals:
         if mark and (time_ms := self._time_ms()):
             mark += time_record(time_ms, self._level())
         data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
-        pending = Pending(self._number, data, callers, now, once)
+        pending = Pending(self._number, data, callers, now, once, load)
         self._pending[pending.number] = pending
         self.bytes += len(data)
+        self._count(load, 1)
         self._send(pending, now)
         return pending.number
 
@@ -121,19 +142,20 @@ class Proposals:
                 break
             self._remove(first)
             if not first.once:
-                self._add_again(first, first.records(), first.callers, now)
+                self._add_again(first, first.records(), 0, now)
         pending = self._pending.get(number)
         if pending is None:
             return []
         self._remove(pending)
         if not rest:
             return pending.callers
-        self._add_again(pending, rest, pending.callers[applied:], now)
+        self._add_again(pending, rest, applied, now)
         return pending.callers[:applied]
 
-    def _add_again(self, earlier: Pending, batch: bytes, callers: list[Caller], now: int) -> None:
+    def _add_again(self, earlier: Pending, batch: bytes, applied: int, now: int) -> None:
         """Propose records in a new batch, because the old one can no longer apply them. They keep its deadline."""
-        self._pending[self.add([batch], callers, now)].arrived = earlier.arrived
+        number = self.add([batch], earlier.callers[applied:], now, load=earlier.load.after(applied))
+        self._pending[number].arrived = earlier.arrived
 
     def rejected(self, number: int, now: int, *, final: bool) -> list[Caller]:
         """An attempt to propose batch `number` was refused. If it was the only attempt, the batch is certainly not in
@@ -189,3 +211,11 @@ class Proposals:
     def _remove(self, pending: Pending) -> None:
         del self._pending[pending.number]
         self.bytes -= len(pending.data)
+        self._count(pending.load, -1)
+
+    def _count(self, load: Load, change: int) -> None:
+        if load.is_ranged:
+            self.ranged_cost += change * load.cost
+            self.ranged_count += change
+        else:
+            self.plain_cost += change * load.cost

@@ -23,16 +23,16 @@ class SnapshotOptions(NamedTuple):
 
 
 def build_snapshots(
-    options: SnapshotOptions, session: Session, calls: Calls, flushes: Flushes, address: Callable[[bytes], str | None]
+    options: SnapshotOptions, session: Session, calls: Calls, flushes: Flushes
 ) -> tuple[Snapshots, CatchUp]:
-    """Returns the sender and the receiver. `address` returns None for a closed connection."""
+    """Returns the sender and the receiver."""
     raft = session.raft
     sender = Snapshots(
         lambda order: TimedExport(options.export(order), session.metrics, session.clock),
         calls.replies.send,
         flushes,
         options.transfers,
-        is_gone=lambda client: address(client) is None,
+        is_gone=calls.origins.is_gone,
         epoch=raft.epoch,
         election_ticks=raft.election_ticks,
     )

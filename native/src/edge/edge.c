@@ -69,10 +69,8 @@ struct edge *edge_new(const struct edge_config *config, const struct edge_method
     e->version_count = 2;
     e->trace_per_million = -1;
     e->flow_timer.of = EDGE_TIMER_FLOW;
-    e->room_timer.of = EDGE_TIMER_ROOM;
     edge_list_init(&e->handshakes);
     edge_list_init(&e->due);
-    edge_list_init(&e->starved);
     edge_list_init(&e->throttled);
     edge_list_init(&e->held);
     edge_memory(e);
@@ -177,7 +175,6 @@ static void run_timers(struct edge *e) {
     while ((t = edge_timer_due(e))) {
         if (t->of == EDGE_TIMER_CALL) edge_call_timer(EDGE_OWNER(t, struct edge_call, timer));
         else if (t->of == EDGE_TIMER_BDP) edge_http2_answer_bdp(EDGE_OWNER(t, struct edge_connection, bdp_timer));
-        else if (t->of == EDGE_TIMER_ROOM) edge_room_tick(e);
         else if (t->of == EDGE_TIMER_FLOW) edge_flow_tick(e);
         else edge_connection_timer(EDGE_OWNER(t, struct edge_connection, timer));
     }
@@ -261,7 +258,6 @@ static bool carry_out_call(struct edge *e, uint8_t kind, uint16_t status, uint64
             edge_answer_call(c, status, payload, length);
             return true;
         }
-        if (!status && edge_dispatch_drops(c, length, length)) return true;
         if (!status) edge_answer_message(c, payload, length, NULL, NULL, 0);
         edge_answer_end(c, status, (const char *)payload, status ? length : 0);
         return true;
@@ -293,8 +289,11 @@ static bool carry_out_call(struct edge *e, uint8_t kind, uint16_t status, uint64
 static bool carry_out_connection(struct edge *e, uint8_t kind, uint16_t status, uint64_t id, const uint8_t *payload,
                                  uint32_t length) {
     struct edge_connection *k = edge_connection_find(e, (uint32_t)(id >> 32));
-    if (!k || (k->mode != MODE_HTTP1 && kind != EDGE_CLOSE && kind != EDGE_IDENTIFY)) return false;
+    if (!k || (k->mode != MODE_HTTP1 && kind != EDGE_CLOSE && kind != EDGE_IDENTIFY && kind != EDGE_DROP)) return false;
     switch (kind) {
+    case EDGE_DROP:
+        edge_drop(k);
+        return true;
     case EDGE_IDENTIFY:
         k->user = status;
         k->unidentified = !status;
@@ -350,6 +349,7 @@ int64_t edge_deliver(struct edge *e, const uint8_t *batch, size_t size) {
         case EDGE_RESPONSE_BEGUN:
             found += carry_out_call(e, record[5], status, id, payload, (uint32_t)length);
             break;
+        case EDGE_DROP:
         case EDGE_WRITE:
         case EDGE_CLOSE:
         case EDGE_PAUSE:

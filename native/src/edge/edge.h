@@ -17,7 +17,7 @@
  * Bounds. The edge reads only while its caller is in edge_poll(), and one call gathers at most batch_bytes and
  * batch_records, so what Python doesn't take stays in the sockets. The edge holds unfinished messages (inbound_*,
  * assembly_ms) and answers that a slow reader has not taken (outbound_*). Flow control slows clients down
- * before they reach these limits (edge_flow.c, edge_dispatch.c, edge_room.c). When a call or a connection exceeds one
+ * before they reach these limits (edge_flow.c, edge_dispatch.c, EDGE_UNREAD). When a call or a connection exceeds one
  * all the same, it ends with a status that says so, and all others are still served. When memory_max is exceeded, the
  * connection that holds most is closed. Frames that cost the peer almost nothing (PING, SETTINGS, RST_STREAM, empty
  * frames, CONTINUATION) count against a budget.
@@ -35,7 +35,7 @@
  *
  * For one thread. Only edge_poll() blocks, if it is given a timeout. Files: edge.c (the functions below), edge_conn.c
  * (sockets and connections), edge_write.c, edge_tls.c, edge_selfsigned.c, edge_http2.c (sessions), edge_grpc.c (calls
- * and messages), edge_headers.c, edge_flow.c, edge_dispatch.c, edge_room.c, edge_gzip.c, edge_answer.c, edge_json.c,
+ * and messages), edge_headers.c, edge_flow.c, edge_dispatch.c, edge_gzip.c, edge_answer.c, edge_json.c,
  * edge_util.c (memory, time, the batch). */
 #ifndef KVORUM_EDGE_H
 #define KVORUM_EDGE_H
@@ -58,9 +58,7 @@ enum edge_shape {
                                          error. A call with metadata is an ordinary stream instead */
     EDGE_PROVES = 16,                 /* an answer without an error proves that the call's token was good, if auth is on */
     EDGE_MUTATES = 32,                /* a write, which must be applied at most once: see "Resends" above */
-    EDGE_RETRIED = 64,                /* with EDGE_MUTATES: client libraries resend it after UNAVAILABLE */
-    EDGE_REPEATABLE = 128             /* with EDGE_PIPE: a read. If there is no room for its answer, the edge drops that,
-                                         and later passes the call on a second time, with the same id */
+    EDGE_RETRIED = 64                 /* with EDGE_MUTATES: client libraries resend it after UNAVAILABLE */
 };
 
 enum edge_event_kind {
@@ -84,8 +82,10 @@ enum edge_event_kind {
     EDGE_REQUEST = 12,                /* HTTP/2 but not gRPC (curl, TLS): payload: body; extra: "METHOD path", then,
                                          each after a NUL, names and values of the headers that the gateway uses:
                                          authorization, origin, grpc-timeout and some of grpc-metadata-* */
-    EDGE_TRACED = 13                  /* a call that edge_trace() chose has ended; method; status: gRPC's; payload:
+    EDGE_TRACED = 13,                 /* a call that edge_trace() chose has ended; method; status: gRPC's; payload:
                                          struct edge_span */
+    EDGE_UNREAD = 14                  /* a connection; payload: the memory of its unsent responses to EDGE_PIPE, u64.
+                                         Reported when that has changed by outbound_high, or has become 0 */
 };
 
 enum edge_protocol { EDGE_HTTP2 = 2, EDGE_HTTP1 = 1 };
@@ -136,6 +136,7 @@ enum edge_answer {
     EDGE_REPLY = 1,                   /* status 0: the one message and the end; else the error's code and text */
     EDGE_SEND = 3,                    /* one message of many */
     EDGE_END = 4,                     /* the end of many: status, text */
+    EDGE_DROP = 9,                    /* close a connection at once, because it holds too much */
     EDGE_PART = 10,                   /* a part of the one message, which ends with its last byte. The first part has
                                          status 1 and begins with the length of the message, u32 */
     EDGE_HEADERS = 16,                /* send the response headers now, before there is a message */
@@ -164,7 +165,7 @@ struct edge_method {
     uint8_t shape;
 };
 
-/* Bounds: bytes, milliseconds, counts. Only keepalive_ms (no keep-alive) and stall_ms (at once) may be 0. */
+/* Bounds: bytes, milliseconds, counts. Only keepalive_ms (no keep-alive) may be 0. */
 struct edge_config {
     uint32_t connections_max;         /* above it, an idle one is closed for a new one, or a stranger's: see make_room */
     uint32_t streams_max;             /* at once, per connection */
@@ -181,8 +182,7 @@ struct edge_config {
     uint64_t outbound_connection_high;                 /* the same for all calls of a connection together;
                                                           EDGE_WRITABLE below half of it, or when the call's own
                                                           queue is empty */
-    uint64_t outbound_max;            /* the memory budget of all answers (edge_room.c) */
-    uint32_t stall_ms;                /* a client that reads nothing for so long is closed if others need its memory */
+    uint64_t outbound_max;            /* the same for the streams of all connections together */
     uint64_t memory_max;              /* memory in all, beyond 32 KiB for each connection: above it the connection that
                                          holds most is closed, and none is accepted */
     uint32_t reset_burst, reset_rate; /* calls that a client may reset: at once, and more per second */
@@ -203,7 +203,7 @@ struct edge_stats {
     uint64_t payload_in, payload_out;          /* bytes of the messages, uncompressed and without framing */
     uint64_t memory, inbound, outbound;        /* held in all (without OpenSSL's), of it unfinished messages, and
                                                   answers */
-    uint64_t repeated;                         /* answers that were dropped for lack of room (EDGE_REPEATABLE) */
+    uint64_t dropped;                          /* connections that were closed to free their memory */
     uint64_t resets, floods, timeouts, handshake_failures;
     uint64_t tls_loads, tls_load_failures;     /* how often the TLS files were read, and how often changed files were
                                                   unusable */
@@ -212,7 +212,7 @@ struct edge_stats {
     /* How often a limit turned a client away: those of edge_config by their names, the process's file descriptors, and
      * the budgets for frames. streams_max counts when it is reached, because clients then hold their calls back. */
     uint64_t over_connections_max, over_streams_max, over_inbound_connection_max, over_inbound_max;
-    uint64_t over_outbound_max, over_memory_max, over_assembly_ms, over_descriptors, over_frame_budget;
+    uint64_t over_memory_max, over_assembly_ms, over_descriptors, over_frame_budget;
 };
 
 struct edge;
@@ -304,9 +304,6 @@ void edge_hold(struct edge *e, int holding);
 /* Report calls with EDGE_TRACED from now on: those that their client records, as the flag in their traceparent says, and
  * of each million calls without a traceparent so many, chosen at random. -1, as at first: none. */
 void edge_trace(struct edge *e, int per_million);
-
-/* The caller holds so many bytes of outbound_max itself. Returns how many the edge holds. */
-uint64_t edge_share(struct edge *e, uint64_t bytes);
 
 void edge_stats(const struct edge *e, struct edge_stats *stats);
 

@@ -27,19 +27,20 @@ struct edge_shared *edge_shared_new(struct edge *e, const uint8_t *bytes, size_t
     s->serial = ++e->serial;
     s->references = 1;
     s->length = (uint32_t)size;
-    e->uncharged += size;
+    e->streamed += size;
     if (size) memcpy(s->bytes, bytes, size);
     return s;
 }
 
 void edge_shared_let(struct edge *e, struct edge_shared *s) {
-    if (s->references == 1) e->uncharged -= s->length;
+    if (s->references == 1) e->streamed -= s->length;
     if (--s->references == 0) edge_release(e, s);
 }
 
-/* What the piece adds to edge.uncharged. A shared payload counts by itself. */
-static uint64_t uncharged(const struct edge_queue *q, const struct edge_piece *p) {
-    return q->charged ? 0 : sizeof *p + (p->shared ? 0 : p->body);
+/* Count the memory of a piece, or with `sign` -1 release it. A shared payload counts in edge.streamed by itself. */
+static void count_piece(struct edge *e, struct edge_queue *q, const struct edge_piece *p, int64_t sign) {
+    *q->owned += (uint64_t)(sign * p->cost);
+    *(q->unread ? q->unread : &e->streamed) += (uint64_t)sign * (sizeof *p + (p->shared ? 0 : p->body));
 }
 
 uint32_t edge_queue_add(struct edge *e, struct edge_queue *q, const uint8_t *framing, const uint8_t *body,
@@ -52,9 +53,7 @@ uint32_t edge_queue_add(struct edge *e, struct edge_queue *q, const uint8_t *fra
     p->body = shared ? shared->length : length;
     p->sent = 0;
     p->cost = (uint32_t)sizeof *p + (charged ? p->body : 0);
-    *q->owned += p->cost;
-    q->cost += p->cost;
-    e->uncharged += uncharged(q, p);
+    count_piece(e, q, p, 1);
     p->head = framing ? EDGE_FRAMING_BYTES : 0;
     p->suffix = suffix_length;
     if (framing) memcpy(p->framing, framing, EDGE_FRAMING_BYTES);
@@ -71,9 +70,7 @@ uint32_t edge_queue_add(struct edge *e, struct edge_queue *q, const uint8_t *fra
 static void remove_first(struct edge *e, struct edge_queue *q) {
     struct edge_piece *p = q->first;
     q->first = p->next;
-    *q->owned -= p->cost;
-    q->cost -= p->cost;
-    e->uncharged -= uncharged(q, p);
+    count_piece(e, q, p, -1);
     if (p->shared) edge_shared_let(e, p->shared);
     edge_release(e, p);
 }
@@ -113,14 +110,15 @@ void edge_queue_copy(struct edge *e, struct edge_queue *q, uint8_t *to, size_t s
 
 static bool is_long(const struct edge_call *c) {
     const struct edge_connection *k = c->connection;
-    return edge_room_is_long(k->edge, c->queue.bytes) ||
+    return edge_is_long(k->edge, c->queue.bytes) ||
            (c->queue.bytes && k->outbound >= k->edge->config.outbound_connection_high);
 }
 
 /* After a message was queued. EDGE_BLOCKED is reported only if the queue is still long after the next write. */
-static void measure(struct edge_call *c, uint64_t cost) {
+static void measure(struct edge_call *c) {
     struct edge_connection *k = c->connection;
-    if (edge_overdrawn(k, &c->queue, cost)) return;
+    edge_evict(k->edge);
+    if (k->gone || c->shape & EDGE_PIPE) return;
     if (c->flags & (CALL_BLOCKED | CALL_FINISHED) || !(c->flags & CALL_TOLD) || c->shape & EDGE_CALLS) return;
     if (is_long(c)) edge_call_list(c, &k->blocked_calls, CALL_BLOCKED);
 }
@@ -141,7 +139,7 @@ void edge_answer_written(struct edge_connection *k) {
         next = c->also_next;
         if (c->flags & CALL_BLOCKED_TOLD) {
             if (!has_room) return; /* those that were not reported are first in the list */
-            if (!edge_room_is_long(e, 2 * c->queue.bytes)) go_on(c);
+            if (!edge_is_long(e, 2 * c->queue.bytes)) go_on(c);
         } else if (is_long(c)) {
             c->flags |= CALL_BLOCKED_TOLD;
             edge_event(e, edge_call_id(c), EDGE_BLOCKED, c->method, 0, 0, NULL, 0, NULL, 0);
@@ -237,24 +235,19 @@ void edge_answer_message(struct edge_call *c, const uint8_t *payload, uint32_t l
     if (!plain) e->stats.payload_out += whole;
     if (c->flags & CALL_ANSWERED) resume(c);
     else submit_headers(c);
-    measure(c, cost);
+    measure(c);
 }
 
 void edge_answer_part(struct edge_call *c, const uint8_t *payload, uint32_t length, bool first) {
     struct edge *e = c->connection->edge;
     uint8_t framing[EDGE_FRAMING_BYTES] = {0};
     if (c->flags & (CALL_FINISHED | CALL_PLAIN)) return;
-    if (!first && c->skipped && edge_dispatch_drops(c, 0, length)) return;
     bool valid = first == !(c->flags & CALL_ANSWERED);
     if (valid && first && length > 4) {
         for (int i = 0; i < 4; i++) framing[1 + i] = payload[3 - i];
         c->left = (uint32_t)payload[0] | (uint32_t)payload[1] << 8 | (uint32_t)payload[2] << 16 | (uint32_t)payload[3] << 24;
         payload += 4;
         length -= 4;
-        if (edge_dispatch_drops(c, c->left, length)) {
-            c->left = 0;
-            return;
-        }
     }
     uint32_t cost = valid && length && length <= c->left
                         ? edge_queue_add(e, &c->queue, first ? framing : NULL, payload, length, NULL, true, NULL, 0)
@@ -270,7 +263,7 @@ void edge_answer_part(struct edge_call *c, const uint8_t *payload, uint32_t leng
     e->tallies[c->method].sent += first;
     if (c->flags & CALL_ANSWERED) resume(c);
     else submit_headers(c);
-    measure(c, c->queue.cost); /* the parts are one answer, which may have any size */
+    measure(c);
     if (!c->left) edge_answer_end(c, 0, "", 0);
 }
 
@@ -413,7 +406,7 @@ void edge_answer_http(struct edge_call *c, uint16_t status, const uint8_t *paylo
     if (nghttp2_submit_response(c->connection->session, c->stream, head, count, body || more ? &provider : NULL))
         give_up(c);
     edge_ready(c->connection);
-    if (body) measure(c, cost);
+    if (body) measure(c);
 }
 
 void edge_answer_reset(struct edge_call *c, uint32_t code) {

@@ -173,7 +173,6 @@ void edge_flow_tick(struct edge *e) {
 
 static void serve(struct edge_connection *k) {
     struct edge *e = k->edge;
-    edge_dispatch_waiting(k);
     reserve(k);
     bool relaxed = !holds_much(k) || (k->inbound <= e->config.inbound_connection_max / 16 && !is_scarce(e));
     if (is_narrow(k) && relaxed && edge_is_empty(&k->waiting)) set_windows(k, e->config.stream_window);
@@ -202,15 +201,12 @@ void edge_flow_turn(struct edge *e) {
 void edge_flow_begin(struct edge_connection *k) {
     k->window = k->edge->config.stream_window;
     edge_list_init(&k->waiting);
-    edge_list_init(&k->briefs.waiting);
-    edge_list_init(&k->reads.waiting);
-    edge_list_init(&k->repeats.waiting);
-    edge_list_init(&k->others.waiting);
+    edge_list_init(&k->held_calls);
 }
 
 void edge_flow_end(struct edge_connection *k) {
     edge_unlink(&k->due);
     edge_unlink(&k->throttled);
-    edge_unlink(&k->starved);
+    edge_unlink(&k->turn);
     end_favour(k);
 }

@@ -46,6 +46,7 @@ static bool find_method(const struct edge *e, struct edge_call *c) {
         if (e->methods[at].length != c->path_length || memcmp(e->methods[at].path, c->path, c->path_length)) continue;
         c->method = e->methods[at].number;
         c->shape = e->methods[at].shape;
+        if (c->shape & EDGE_PIPE) c->queue.unread = &c->connection->unread;
         return true;
     }
     return false;
@@ -92,7 +93,6 @@ void edge_call_tally(struct edge_call *c, uint16_t status) {
 
 /* Count the memory of an unfinished call: the message being assembled, and the token. */
 void edge_call_hold(struct edge_call *c, int64_t bytes) {
-    if (c->flags & CALL_KEPT) return;
     c->connection->inbound += (uint64_t)bytes;
     c->connection->edge->stats.inbound += (uint64_t)bytes;
 }
@@ -155,7 +155,8 @@ void edge_call_drop(struct edge_call *c, uint32_t error_code) {
     edge_call_unlist(c, &e->piped, CALL_PIPED);
     edge_timer_stop(e, &c->timer);
     drop_message(c);
-    edge_dispatch_closed(c);
+    edge_dispatch_finished(c);
+    if (k->unread_told && !k->gone) edge_ready(k); /* for EDGE_UNREAD */
     k->outbound -= c->queue.bytes;
     e->stats.outbound -= c->queue.bytes;
     edge_queue_drop(e, &c->queue);

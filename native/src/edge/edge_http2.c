@@ -280,7 +280,6 @@ static int send_data(nghttp2_session *session, nghttp2_frame *frame, const uint8
     memcpy(e->scratch + e->scratch_used, head, 9);
     edge_queue_copy(e, &c->queue, e->scratch + e->scratch_used + 9, length);
     e->scratch_used += 9 + length;
-    k->sent_at = e->now;
     k->outbound -= length;
     e->stats.outbound -= length;
     return 0;

@@ -104,7 +104,7 @@ struct edge_timer {
     uint8_t of;                     /* enum edge_timer_of */
 };
 
-enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION, EDGE_TIMER_BDP, EDGE_TIMER_ROOM, EDGE_TIMER_FLOW };
+enum edge_timer_of { EDGE_TIMER_CALL, EDGE_TIMER_CONNECTION, EDGE_TIMER_BDP, EDGE_TIMER_FLOW };
 
 /* ---- the data of epoll's events */
 
@@ -146,8 +146,7 @@ struct edge_queue {
     struct edge_piece *first, **last;
     uint64_t bytes;                 /* not sent yet */
     uint64_t *owned;                /* the connection's */
-    uint64_t cost;                  /* this queue's share of it */
-    bool charged;                   /* it holds a response that an edge_account has paid for */
+    uint64_t *unread;               /* the connection's, for a call of EDGE_PIPE; NULL for a stream */
 };
 
 /* ---- a call */
@@ -164,7 +163,6 @@ enum edge_call_flag {
     CALL_DISCARD_INPUT = 1 << 8,             /* its input is dropped */
     CALL_HAS_MESSAGE = 1 << 9,      /* the one message of a unary call is complete */
     CALL_PLAIN = 1 << 10,           /* no gRPC: EDGE_REQUEST */
-    CALL_KEPT = 1 << 11,            /* its request is kept for a repetition, and no longer counts as inbound */
     CALL_GRPC = 1 << 12,            /* content-type says so */
     CALL_UNGRANTED = 1 << 13,       /* EDGE_GRANTED: a message has come since the last EDGE_GRANT */
     CALL_PACKED = 1 << 14,          /* its message is complete, and still compressed */
@@ -194,9 +192,7 @@ struct edge_call {
     uint8_t *message;               /* being assembled */
     uint32_t have, want, room;
     struct edge_link link;          /* while it waits for window (edge_flow.c), or to be passed on (edge_dispatch.c) */
-    struct edge_account *account;   /* NULL until it waits for room or is charged */
-    uint32_t reserved, passed, charged;     /* its shares of connection->reserved, edge.passed and its edge_account */
-    uint32_t expected, skipped;     /* the size of its response that was dropped; bytes of that which are still to come */
+    uint32_t reserved, passed;      /* its shares of connection->reserved and edge.passed */
     uint32_t unanswered;            /* of the calls that its messages are (EDGE_CALLS) */
     uint32_t left;                  /* bytes of its answer that are to come (EDGE_PART) */
     char *path;                     /* until the headers are complete, and of EDGE_REQUEST */
@@ -243,12 +239,6 @@ struct edge_budget {
     uint64_t at;
 };
 
-/* The responses to unary calls of one kind on a connection, except small ones (edge_dispatch.c). */
-struct edge_account {
-    uint64_t bytes;                 /* of those that are expected, or not sent completely */
-    struct edge_link waiting;       /* calls that wait for room */
-};
-
 struct edge_connection {
     struct edge_source source;
     uint8_t mode, sniffed, strikes;
@@ -293,8 +283,7 @@ struct edge_connection {
     uint8_t *out;                   /* what the socket did not take */
     uint32_t out_at, out_size;
     struct edge_queue queue;        /* HTTP/1: bytes to write */
-    uint64_t sent_at;               /* ms: when its client last took bytes of answers, or had none to take */
-    uint64_t largest;               /* of its messages that are not charged, since it last had no others */
+    uint64_t unread, unread_told;   /* see EDGE_UNREAD: now, and as last reported */
     /* flow control, of HTTP/2 alone */
     bool released;                  /* a message has left since the last edge_flow_turn() */
     uint32_t window;                /* the last SETTINGS_INITIAL_WINDOW_SIZE that was submitted */
@@ -302,11 +291,9 @@ struct edge_connection {
     uint64_t resumed_at, favoured_at;   /* ms; 0: never throttled, not favoured */
     uint64_t favoured_inbound;      /* `inbound` at favoured_at */
     struct edge_link waiting;       /* calls that wait for a reservation */
-    struct edge_link due, throttled, starved;   /* in the edge's queues of these names */
-    struct edge_account briefs, reads, repeats; /* EDGE_REPEATABLE calls: modest responses; larger ones; repeated ones */
-    struct edge_account others;     /* the other calls of EDGE_PIPE */
-    uint64_t round;                 /* while it is starved: the queue is in this order */
-    uint32_t usual;                 /* a decaying maximum of the sizes of their responses */
+    struct edge_link due, throttled;    /* in the edge's queues of these names */
+    struct edge_link held_calls, turn;  /* calls that wait to be passed on; in the edge's queue `held` */
+    uint64_t passed_bytes;          /* its share of edge.passed */
 };
 
 /* ---- TLS */
@@ -340,13 +327,9 @@ struct edge {
     struct edge_link handshakes;    /* connections whose TLS handshake can continue */
     struct edge_link due;           /* connections that edge_flow_turn() must look at */
     struct edge_link throttled;     /* connections that are not read */
-    struct edge_link held;          /* calls that wait for `passed` to fall */
-    uint64_t passed, charged;       /* large requests without a response; the sum of all edge_accounts */
-    uint64_t uncharged, outside;    /* memory of the answers that are in no account; edge_share() */
-    struct edge_call *unbounded;    /* its response does not count (edge_room.c) */
-    struct edge_link starved;       /* connections whose reads wait for the memory of others */
-    bool has_new_room;              /* since they were last looked at */
-    struct edge_timer room_timer;
+    struct edge_link held;          /* connections whose calls wait for `passed` to fall */
+    uint64_t passed;                /* large requests without a response */
+    uint64_t streamed;              /* memory of the unsent messages of streams */
     uint32_t favoured, favour_step; /* connections: now; added by the last tick */
     uint64_t favoured_bytes;        /* read from them since the last tick */
     struct edge_timer flow_timer;
@@ -414,11 +397,6 @@ static inline uint64_t edge_small(const struct edge *e) {
     return 4 * (uint64_t)e->config.stream_window_min;
 }
 
-/* A connection always has room for responses of this size in total. */
-static inline uint64_t edge_modest(const struct edge *e) {
-    return e->config.outbound_max / 512;
-}
-
 static inline uint64_t edge_memory_max(const struct edge *e) {
     return e->config.memory_max + e->stats.connections * EDGE_CONNECTION_BYTES;
 }
@@ -469,17 +447,9 @@ void edge_evict(struct edge *e);      /* if too much memory is used, close the c
 /* Whether unfinished messages of k may take so much more. If all take too much, the connection with the most is closed,
  * and false means that it would be k. */
 bool edge_may_hold(struct edge_connection *k, uint64_t added);
-/* After `q` has got a message whose memory is `newest`. Returns whether the connection was closed to free memory. */
-bool edge_overdrawn(struct edge_connection *k, const struct edge_queue *q, uint64_t newest);
+void edge_drop(struct edge_connection *k);                     /* close it to free its memory */
+bool edge_is_long(const struct edge *e, uint64_t queued);      /* whether a stream with so many unsent bytes is blocked */
 void edge_count_outbound(struct edge_connection *k, uint64_t added);
-
-/* ---- edge_room.c */
-
-uint64_t edge_room_free(const struct edge *e);
-bool edge_room_is_long(const struct edge *e, uint64_t queued); /* whether a stream with so many unsent bytes is blocked */
-void edge_room_starve(struct edge_connection *k);
-void edge_room_watch(struct edge *e);                          /* edge_room_tick() runs while memory is short */
-void edge_room_tick(struct edge *e);
 
 /* ---- edge_http2.c */
 
@@ -545,11 +515,7 @@ void edge_dispatch(struct edge_call *c);                       /* a complete una
 bool edge_dispatch_fits(const struct edge_call *c);
 bool edge_dispatch_is_due(const struct edge *e);               /* edge_dispatch_held() has something to do */
 void edge_dispatch_held(struct edge *e);
-void edge_dispatch_waiting(struct edge_connection *k);
-/* `part` bytes of a response of `size` have come. True: they must be dropped, and the call will be repeated. */
-bool edge_dispatch_drops(struct edge_call *c, uint32_t size, uint32_t part);
-void edge_dispatch_finished(struct edge_call *c);              /* it has its status */
-void edge_dispatch_closed(struct edge_call *c);                /* it is about to be freed */
+void edge_dispatch_finished(struct edge_call *c);              /* it has its status, or is about to be freed */
 
 /* ---- edge_gzip.c */
 

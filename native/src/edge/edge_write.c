@@ -72,7 +72,6 @@ static void fill(struct edge_connection *k) {
     } else {
         e->scratch_used = k->queue.bytes < EDGE_SCRATCH_BYTES ? k->queue.bytes : EDGE_SCRATCH_BYTES;
         edge_queue_copy(e, &k->queue, e->scratch, e->scratch_used);
-        k->sent_at = e->now;
         k->outbound -= e->scratch_used;
         e->stats.outbound -= e->scratch_used;
     }
@@ -95,6 +94,15 @@ static void finish_writing(struct edge_connection *k) {
     if (edge_timer_set(e, &k->timer, e->now + EDGE_LINGER_MS)) e->failed = true;
 }
 
+static void tell_unread(struct edge_connection *k) {
+    uint64_t change = k->unread > k->unread_told ? k->unread - k->unread_told : k->unread_told - k->unread;
+    if (!change || (k->unread && change < k->edge->config.outbound_high)) return;
+    uint8_t bytes[8];
+    for (int i = 0; i < 8; i++) bytes[i] = (uint8_t)(k->unread >> 8 * i);
+    k->unread_told = k->unread;
+    edge_event(k->edge, edge_connection_id(k), EDGE_UNREAD, 0, 0, 0, bytes, sizeof bytes, NULL, 0);
+}
+
 static void write_all(struct edge_connection *k) {
     struct edge *e = k->edge;
     k->more = false;
@@ -109,7 +117,8 @@ static void write_all(struct edge_connection *k) {
     }
     if (k->gone) return;
     edge_answer_written(k);
-    if (k->mode == MODE_HTTP1 && k->blocked != edge_room_is_long(e, k->blocked ? 2 * k->outbound : k->outbound)) {
+    tell_unread(k);
+    if (k->mode == MODE_HTTP1 && k->blocked != edge_is_long(e, k->blocked ? 2 * k->outbound : k->outbound)) {
         k->blocked = !k->blocked;
         edge_event(e, edge_connection_id(k), k->blocked ? EDGE_BLOCKED : EDGE_WRITABLE, 0, 0, 0, NULL, 0, NULL, 0);
     }
@@ -131,10 +140,15 @@ static uint64_t holds(const struct edge_connection *k) {
     return k->owned + k->inbound + (uint64_t)k->call_count * EDGE_CALL_BYTES;
 }
 
+bool edge_is_long(const struct edge *e, uint64_t queued) {
+    return queued && (queued >= e->config.outbound_high || queued + e->streamed >= e->config.outbound_max);
+}
+
 /* Close one connection at a time, because its memory is free only after edge_reap(). */
-static void evict(struct edge_connection *k) {
+void edge_drop(struct edge_connection *k) {
     k->edge->evicting = true;
     k->edge->stats.floods++;
+    k->edge->stats.dropped++;
     edge_lose(k, EDGE_TOO_MUCH); /* no GOAWAY: a client that reads nothing would not read it either */
 }
 
@@ -144,7 +158,7 @@ void edge_evict(struct edge *e) {
     e->stats.over_memory_max++;
     for (struct edge_connection *k = e->connections; k; k = k->next)
         if (!k->gone && (!most || holds(k) > holds(most))) most = k;
-    if (most) evict(most);
+    if (most) edge_drop(most);
 }
 
 bool edge_may_hold(struct edge_connection *k, uint64_t added) {
@@ -154,20 +168,11 @@ bool edge_may_hold(struct edge_connection *k, uint64_t added) {
     e->stats.over_inbound_max++;
     for (struct edge_connection *other = e->connections; other; other = other->next)
         if (!other->gone && other->inbound > most->inbound + added) most = other;
-    if (most != k) evict(most);
+    if (most != k) edge_drop(most);
     return most != k;
 }
 
-bool edge_overdrawn(struct edge_connection *k, const struct edge_queue *q, uint64_t newest) {
-    if (k->owned <= newest) k->largest = 0;
-    if (!q->charged && newest > k->largest) k->largest = newest;
-    edge_room_watch(k->edge);
-    edge_evict(k->edge);
-    return k->gone;
-}
-
 void edge_count_outbound(struct edge_connection *k, uint64_t added) {
-    if (!k->outbound) k->sent_at = k->edge->now;
     k->outbound += added;
     k->edge->stats.outbound += added;
 }
@@ -182,5 +187,5 @@ void edge_connection_write(struct edge_connection *k, const uint8_t *bytes, uint
     }
     edge_count_outbound(k, size);
     edge_ready(k);
-    edge_overdrawn(k, &k->queue, cost);
+    edge_evict(e);
 }

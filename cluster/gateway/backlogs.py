@@ -1,0 +1,56 @@
+"""Reports to apply how many bytes of responses each client has not read.
+
+Apply makes the responses, so its budget decides who waits and who is disconnected (cluster/serving/budget.py). A
+client's backlog is what the edge holds of its unary responses, plus the JSON that is being converted or written for it.
+The edge's streams are left out: they are paused one by one, and a client may leave them unread while it makes calls.
+Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kvorum import wire
+from kvorum.wire import Kind
+
+STEP_BYTES = 256 << 10
+"""A smaller change is not reported, unless nothing is left."""
+
+
+class _Backlog:
+    def __init__(self) -> None:
+        self.in_edge = self.as_json = self.reported = 0
+
+
+class Backlogs:
+    """An `id` is that of a connection or of one of its calls."""
+
+    def __init__(self, to_apply: Callable[[bytes], object]) -> None:
+        self._to_apply = to_apply
+        self._backlogs: dict[int, _Backlog] = {}
+        self.json_bytes = 0
+
+    def set_in_edge(self, id: int, size: int) -> None:
+        backlog = self._of(id)
+        backlog.in_edge = size
+        self._report(id, backlog)
+
+    def add_json(self, id: int, size: int) -> None:
+        backlog = self._of(id)
+        backlog.as_json += size
+        self.json_bytes += size
+        self._report(id, backlog)
+
+    def _of(self, id: int) -> _Backlog:
+        backlog = self._backlogs.get(id >> 32)
+        if backlog is None:
+            backlog = self._backlogs[id >> 32] = _Backlog()
+        return backlog
+
+    def _report(self, id: int, backlog: _Backlog) -> None:
+        size = backlog.in_edge + backlog.as_json
+        if abs(size - backlog.reported) >= STEP_BYTES or (backlog.reported and not size):
+            backlog.reported = size
+            self._to_apply(wire.encode(0, Kind.UNREAD, 0, id >> 32 << 32, size.to_bytes(8, "little")))
+        if not size:
+            del self._backlogs[id >> 32]

@@ -1,0 +1,7 @@
+"""The one way to a client, for the apply and watch processes: connections, their input and output, and their memory.
+
+    socket ──▶ Intake ──▶ the process's jobs (cluster/scheduler.py) ──▶ Outbox ──▶ socket
+                  └──────────────── each byte is charged to a connection ───┴──▶ Budget
+
+A gateway is one connection here. Its clients have their own shares of time and memory.
+"""

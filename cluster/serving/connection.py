@@ -1,0 +1,122 @@
+"""The connections to a process's port: those of native clients, and those of this node's other processes. Pure."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from cluster.scheduler import Share
+from cluster.serving.budget import Budget, Holder
+
+CHECK_TICKS = 20
+"""The socket reports an end only when something is sent, so each connection is checked at this interval."""
+_GONE: Final = "gone"
+
+
+class Sockets(Protocol):
+    """The port of a process."""
+
+    def send(self, identity: bytes, frame: bytes) -> bool | None:
+        """Returns False if the connection's queue is full, None if the connection has ended. A queue that has refused a
+        frame wakes the process when it is empty again."""
+        ...
+
+    def queued_bytes(self, identity: bytes) -> int:
+        """The size of the frames that a queue has accepted, and that the kernel has not taken yet."""
+        ...
+
+    def address(self, identity: bytes) -> str | None:
+        """The IP address of a client; "" for a process of this node, None if the connection has ended."""
+        ...
+
+    def pause_input(self, identity: bytes, paused: bool) -> None:
+        """Stop or resume receiving a connection's frames."""
+        ...
+
+    def disconnect(self, identity: bytes) -> None: ...
+
+
+class OpenRecord:
+    """A record that can still be extended. It is encoded when its frame is made."""
+
+    def encode(self) -> bytes:
+        raise NotImplementedError
+
+
+class Connection:
+    """`address` is "" for a process of this node. The attributes from `records` on are those of the Outbox."""
+
+    def __init__(self, identity: bytes, address: str, holder: Holder) -> None:
+        self.identity, self.address, self.holder = identity, address, holder
+        self.gone = False
+        self.check_at = 0  # its index in Connections._checks
+        self.records: list[bytes | OpenRecord] = []  # not yet in a frame
+        self.frames: deque[bytes] = deque()  # that its queue has refused
+        self.new_bytes = self.unsent_bytes = 0  # of `records`; of `frames`
+        self.queued_bytes = 0  # in its queue when that was last measured, and sent since
+        self.backlog = 0  # what `holder` is charged for its frames and its queue
+        self.read_at = 0  # the tick at which the backlog began or last shrank
+        self.full = False
+        self.overdraft = 0  # the unsent bytes that were put although it was full
+        self.waiting: dict[Share, dict[Share, None]] = {}  # jobs that wait until it is not full, by their parents
+
+
+class Connections:
+    """Args:
+    new: makes a Connection, or an object of a subclass.
+    on_gone: called once for each connection that has ended.
+    """
+
+    def __init__(
+        self,
+        sockets: Sockets,
+        budget: Budget,
+        new: Callable[[bytes, str, Holder], Connection],
+        on_gone: Callable[[Connection], None],
+    ) -> None:
+        self.sockets, self._budget, self._new, self._on_gone = sockets, budget, new, on_gone
+        self.by_identity: dict[bytes, Connection] = {}
+        self._checks: list[dict[Connection, None]] = [{} for _ in range(CHECK_TICKS)]
+        self._ticks = self._opened = 0
+
+    def get(self, identity: bytes) -> Connection:
+        """A connection that has ended unnoticed is returned too, because its requests are still served."""
+        connection = self.by_identity.get(identity)
+        return self._open(identity) if connection is None else connection
+
+    def _open(self, identity: bytes) -> Connection:
+        found = self.sockets.address(identity)
+        address = _GONE if found is None else found
+
+        def disconnect() -> None:
+            self.sockets.disconnect(identity)
+            self.remove(self.by_identity[identity])
+
+        holder = self._budget.open(address, disconnect if address else None)
+        connection = self.by_identity[identity] = self._new(identity, address, holder)
+        self._opened += 1
+        connection.check_at = (self._ticks + 1 if found is None else self._opened) % len(self._checks)
+        self._checks[connection.check_at][connection] = None
+        return connection
+
+    def check(self, connection: Connection) -> None:
+        """Remove the connection if it has ended."""
+        if self.sockets.address(connection.identity) is None:
+            self.remove(connection)
+
+    def remove(self, connection: Connection) -> None:
+        if self.by_identity.get(connection.identity) is connection:
+            del self.by_identity[connection.identity]
+            del self._checks[connection.check_at][connection]
+            connection.gone = connection.full = True
+            connection.frames.clear()
+            connection.holder.add_unread(-connection.backlog)
+            connection.backlog = 0
+            self._budget.close(connection.holder)
+            self._on_gone(connection)
+
+    def tick(self) -> None:
+        self._ticks += 1
+        for connection in list(self._checks[self._ticks % len(self._checks)]):
+            self.check(connection)

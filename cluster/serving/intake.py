@@ -1,0 +1,101 @@
+"""Handles a connection's frames in slices, as a job of the scheduler (cluster/scheduler.py).
+
+One frame can hold 16,384 requests, and handling them at once would delay all other clients. While more than a little of
+a connection's input waits here, it is not read. So the input takes bounded memory, and TCP slows the client down. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from cluster.scheduler import Scheduler, Share
+from cluster.serving import budget
+from cluster.serving.budget import ITEM_BYTES
+from cluster.serving.connection import Connection, Sockets
+from kvorum import wire
+from kvorum.wire import Kind
+from storage.state.client_sessions import NAME_BYTES
+
+SLICE_RECORDS = 256
+_HEADER_BYTES: Final = wire.HEADER.size
+_KIND_AT: Final = 5
+_SESSION: Final = int(Kind.SESSION)
+
+
+def is_long(frame: bytes) -> bool:
+    """Whether it can have more than one slice."""
+    return len(frame) > SLICE_RECORDS * _HEADER_BYTES
+
+
+def slices(frame: bytes) -> list[bytes]:
+    """Cut a batch into batches that mean the same: each repeats the session record that is in effect. A malformed batch
+    stays whole, so that it is refused as a whole."""
+    found: list[bytes] = []
+    at = begin = count = 0
+    session = before = b""
+    while at + _HEADER_BYTES <= len(frame) and count <= wire.BATCH_RECORDS_MAX:
+        if count and count % SLICE_RECORDS == 0:
+            found.append(before + frame[begin:at])
+            begin, before = at, session
+        length = frame[at] | frame[at + 1] << 8 | frame[at + 2] << 16 | frame[at + 3] << 24
+        if frame[at + _KIND_AT] == _SESSION:  # a longer name is as invalid as its beginning
+            name = frame[at + _HEADER_BYTES : at + _HEADER_BYTES + min(length, NAME_BYTES + 1)]
+            session = len(name).to_bytes(4, "little") + frame[at + 4 : at + _HEADER_BYTES] + name if name else b""
+        at, count = at + _HEADER_BYTES + length, count + 1
+    if at != len(frame) or count > wire.BATCH_RECORDS_MAX or not found:
+        return [frame]
+    return [*found, before + frame[begin:]]
+
+
+class _Input:
+    def __init__(self, intake: Intake, connection: Connection, share: Share) -> None:
+        self._intake, self.connection = intake, connection
+        self.frames: deque[tuple[bytes, Callable[[bytes], None]]] = deque()
+        self.size, self.paused = 0, False
+        self.job = Share(share, self._step)
+
+    def _step(self) -> bool:
+        return self._intake.step(self)
+
+
+class Intake:
+    def __init__(self, sockets: Sockets, scheduler: Scheduler) -> None:
+        self._sockets, self._scheduler = sockets, scheduler
+        self.inputs: dict[bytes, _Input] = {}
+        """By identity: the connections whose frames wait. Their later frames must be added too."""
+
+    def add(self, connection: Connection, share: Share, frames: list[bytes], handle: Callable[[bytes], None]) -> None:
+        """Call `handle` for each of the `slices` of a frame, in a job below `share`."""
+        waiting = self.inputs.get(connection.identity)
+        if waiting is None:
+            waiting = self.inputs[connection.identity] = _Input(self, connection, share)
+            self._scheduler.wake(waiting.job)
+        for frame in frames:
+            waiting.frames.append((frame, handle))
+            _hold(waiting, ITEM_BYTES + len(frame))
+        if waiting.size > budget.SMALL_BYTES and not waiting.paused:
+            waiting.paused = True
+            self._sockets.pause_input(connection.identity, True)
+
+    def step(self, waiting: _Input) -> bool:
+        """Handle a slice, or as many short frames as cannot have more records."""
+        frames, room = waiting.frames, SLICE_RECORDS * _HEADER_BYTES
+        while frames:
+            frame, handle = frames.popleft()
+            _hold(waiting, -ITEM_BYTES - len(frame))
+            handle(frame)
+            room -= _HEADER_BYTES + len(frame)
+            if frames and len(frames[0][0]) > room:
+                return True
+        del self.inputs[waiting.connection.identity]
+        waiting.job.step = None
+        if waiting.paused:
+            self._sockets.pause_input(waiting.connection.identity, False)
+        return False
+
+
+def _hold(waiting: _Input, size: int) -> None:
+    waiting.size += size
+    waiting.connection.holder.add_requests(size)

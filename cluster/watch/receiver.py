@@ -1,0 +1,103 @@
+"""Handles the frames of clients: opens and closes streams, and queues their requests.
+
+    frame ──▶ cluster/serving/intake.py ──▶ tokens, clients of a gateway, open, close, pause and resume take effect
+                                            a WatchRequest joins its stream's queue (cluster/watch/requests.py)
+
+A request that finds no room in the memory budget closes its stream with "too many requests". A gateway's input waits
+for none of its clients. It pauses the streams whose readers are slow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from google.protobuf.message import DecodeError
+
+from cluster.ipc.origins import Origins
+from cluster.runtime.metrics import WatchMetrics
+from cluster.serving.intake import Intake, is_long, slices
+from cluster.watch.clients import WatchClients
+from cluster.watch.guard import Guard
+from cluster.watch.streams import ACCEPTS_SHARED, Request, WatchConnection
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Kind, Method
+
+
+class Receiver:
+    def __init__(
+        self,
+        clients: WatchClients,
+        guard: Guard,
+        origins: Origins,
+        metrics: WatchMetrics,
+        enable_chunks: Callable[[bytes], None],
+    ) -> None:
+        self._clients, self._guard, self._origins = clients, guard, origins
+        self._metrics, self._enable_chunks = metrics, enable_chunks
+        self._intake = Intake(clients.connections.sockets, clients.scheduler)
+
+    def on_frame(self, identity: bytes, frame: bytes, revision: int) -> None:
+        """`revision`: the newest one that was visible to clients when the frame had arrived."""
+        connection, arrived = self._clients.connection(identity), self._clients.now
+        frames = slices(frame) if is_long(frame) else [frame]
+        self._intake.add(
+            connection, connection.share, frames, lambda each: self._handle(connection, each, revision, arrived)
+        )
+
+    def _handle(self, connection: WatchConnection, frame: bytes, revision: int, arrived: float) -> None:
+        if connection.gone:
+            return
+        try:
+            records = wire.decode(frame, wire.BATCH_RECORDS_MAX)
+        except wire.MalformedBatch as malformed:
+            self._metrics.malformed_frames.add()
+            self._clients.refuse(connection, 0, 0, errors.Malformed(f"kvorum: {malformed}"))
+            return
+        self._clients.work += len(records)
+        for record in records:
+            try:
+                self._execute(connection, record, revision, arrived)
+            except errors.KvorumError as error:
+                if isinstance(error, errors.TooManyRequests):
+                    self._metrics.refused.add()
+                self._clients.refuse(connection, record.id, record.method, error)
+
+    def _execute(self, connection: WatchConnection, record: wire.Record, revision: int, arrived: float) -> None:
+        identity = connection.identity
+        if record.kind == Kind.TOKEN:
+            self._guard.set_token(identity, record.id, record.payload)
+            return
+        if record.kind == Kind.CLIENT and self._origins.record_client(identity, record.id, record.payload):
+            return
+        if record.method != Method.WATCH:
+            raise errors.Unimplemented(f"unknown method {record.method}")
+        stream = connection.streams.get(record.id)
+        match record.kind:
+            case Kind.STREAM_OPEN:
+                self._open(connection, record.id, record.payload, record.status)
+            case Kind.STREAM_MESSAGE:
+                if stream is None:
+                    raise errors.Refused(f"kvorum: stream {record.id} is not open", errors.Code.NOT_FOUND)
+                self._clients.add_request(stream, Request(record.payload, revision, arrived))
+            case Kind.STREAM_CLOSE:
+                if stream is not None:
+                    self._clients.close(stream)
+            case Kind.STREAM_PAUSE | Kind.STREAM_RESUME:
+                if stream is not None:
+                    self._clients.pause(stream, record.kind == Kind.STREAM_PAUSE)
+            case _:
+                raise errors.Unimplemented(f"kvorum: record kind {record.kind} is not valid on a watch stream")
+
+    def _open(self, connection: WatchConnection, id: int, payload: bytes, token_slot: int) -> None:
+        accepts_shared = payload == ACCEPTS_SHARED
+        try:
+            options = pb.WatchStreamOptions.FromString(b"" if accepts_shared else payload)
+        except DecodeError as error:
+            raise errors.Malformed("kvorum: the payload of a stream-open is not a WatchStreamOptions") from error
+        login = self._guard.login(connection.identity, token_slot)
+        stream = self._clients.open(connection, id, login, accepts_shared=accepts_shared)
+        if options.require_leader:
+            self._clients.requiring_leader[stream] = self._clients.ticks
+        if options.chunks:
+            self._enable_chunks(connection.identity)

@@ -1,0 +1,79 @@
+"""Puts the responses of streams into the outbox (cluster/serving/outbox.py).
+
+A gateway gets the same response for many watchers as one *shared* record. Those clients of a full gateway that have
+little to send may add one more frame together, so they do not wait for a round of the others' large responses. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.serving import outbox
+from cluster.serving.connection import OpenRecord
+from cluster.serving.outbox import Outbox
+from cluster.watch.encoding import encode_response, shared_record
+from cluster.watch.streams import Client, Parcel, Response, Stream, WatchConnection, Watcher
+from kvorum import wire
+from kvorum.wire import Kind, Method
+
+COPIES_PER_BYTE: Final = 8
+"""A gateway copies a shared record for each of its watchers. So many copied bytes count as one byte of a frame, which
+keeps the work that is queued for the gateway short."""
+_TARGET_BYTES: Final = 16
+_WATCH: Final = int(Method.WATCH)
+_MESSAGE: Final = int(Kind.STREAM_MESSAGE)
+
+
+class _SharedRecord(OpenRecord):
+    """More watchers can be added while it is in `open_records`."""
+
+    def __init__(
+        self,
+        number: int,
+        key: tuple[WatchConnection, Parcel],
+        open_records: dict[tuple[WatchConnection, Parcel], _SharedRecord],
+    ) -> None:
+        self.number, self._key, self._open_records = number, key, open_records
+        self.watchers: list[Watcher] = []
+
+    def encode(self) -> bytes:
+        self._open_records.pop(self._key, None)
+        parcel, watcher = self._key[1], self.watchers[0]
+        if len(self.watchers) > 1:
+            return shared_record(self.watchers, parcel.header, [parcel.events])
+        response = encode_response(parcel.header, watcher.id, [parcel.events])
+        return wire.join(_WATCH, _MESSAGE, 0, watcher.stream.id, response)
+
+
+class Sender:
+    def __init__(self, records: Outbox) -> None:
+        self._outbox = records
+        self._shared: dict[tuple[WatchConnection, Parcel], _SharedRecord] = {}
+        self._number = 0
+
+    def accepts(self, client: Client, size: int) -> bool:
+        """Whether a response of this size may be put now. If not, the client's connection is full."""
+        connection = client.connection
+        if not connection.full:
+            return True
+        is_light = client.number > 0 and client.holder.held + size <= outbox.BUFFERED_BYTES
+        return is_light and not connection.gone and connection.overdraft < outbox.FRAME_BYTES
+
+    def put(self, stream: Stream, response: Response) -> None:
+        self._number = stream.last_record = self._number + 1
+        self._outbox.put(stream.connection, wire.join(_WATCH, _MESSAGE, 0, stream.id, response))
+
+    def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
+        """Send a whole parcel on a stream that accepts shared records. Returns its weight in bytes."""
+        stream = watcher.stream
+        connection, size = stream.connection, _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
+        record = self._shared.get((connection, parcel))
+        if record is None or record.number < stream.last_record:  # it must not overtake another record of the stream
+            self._number += 1
+            record = self._shared[connection, parcel] = _SharedRecord(self._number, (connection, parcel), self._shared)
+            connection.records.append(record)
+            size += len(parcel.header) + len(parcel.events)
+        stream.last_record = record.number
+        record.watchers.append(watcher)
+        self._outbox.count(connection, size)
+        return size
