@@ -344,7 +344,7 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting(
         "max-concurrent-streams",
-        "10000",
+        "0",
         "N",
         "maximum number of concurrent gRPC calls and streams on one client connection; 0 means no limit",
     ),

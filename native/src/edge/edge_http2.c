@@ -15,7 +15,12 @@
 
 #include <string.h>
 
-enum { SETTINGS_COST = 10, INVALID_COST = 10 };
+enum {
+    SETTINGS_COST = 10,
+    INVALID_COST = 10,
+    YOUNG_MS = 100,             /* a call that is reset later has cost its client as much as an ordinary call */
+    UNREAD_CALLS_MAX = 100000   /* a client that reads nothing is not read once about so many calls have frames queued */
+};
 
 static struct edge_call *call_of(struct edge_connection *k, int32_t stream) {
     return nghttp2_session_get_stream_user_data(k->session, stream);
@@ -39,6 +44,15 @@ static int spend(struct edge_connection *k, uint32_t cost) {
     const struct edge_config *config = &k->edge->config;
     if (edge_spend(k->edge, &k->noise, config->noise_burst, config->noise_rate, cost)) return 0;
     return flood(k, "too many frames that carry nothing");
+}
+
+/* A stream is reset; `c` is NULL if it has no call. Clients cancel any number of established streams, or of calls that
+ * have waited, so only the reset of a young call without a response counts. */
+static int spend_reset(struct edge_connection *k, const struct edge_call *c) {
+    struct edge *e = k->edge;
+    if (c && (c->flags & (CALL_ANSWERED | CALL_FINISHED) || e->now - c->begun >= YOUNG_MS)) return 0;
+    if (edge_spend(e, &k->resets, e->config.reset_burst, e->config.reset_rate, 1)) return 0;
+    return flood(k, "too many calls reset");
 }
 
 /* ---- callbacks of the session */
@@ -199,7 +213,6 @@ static int on_ping(struct edge_connection *k, const uint8_t *data) {
 static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *user) {
     (void)session;
     struct edge_connection *k = user;
-    const struct edge_config *config = &k->edge->config;
     struct edge_call *c = NULL;
     switch (frame->hd.type) {
     case NGHTTP2_HEADERS:
@@ -225,8 +238,7 @@ static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *
         c = call_of(k, frame->hd.stream_id);
         if (!c || c->flags & CALL_FINISHED) return 0;
         k->edge->stats.resets++;
-        if (edge_spend(k->edge, &k->resets, config->reset_burst, config->reset_rate, 1)) return 0;
-        return flood(k, "too many calls reset");
+        return spend_reset(k, c);
     }
     if (c && frame->hd.flags & NGHTTP2_FLAG_END_STREAM) edge_call_half_closed(c);
     if (c && frame->hd.type == NGHTTP2_DATA) edge_flow_received(c);
@@ -254,9 +266,8 @@ static int on_stream_close(nghttp2_session *session, int32_t stream, uint32_t er
 static int on_frame_sent(nghttp2_session *session, const nghttp2_frame *frame, void *user) {
     struct edge_connection *k = user;
     const struct edge_config *config = &k->edge->config;
-    if (frame->hd.type == NGHTTP2_RST_STREAM && frame->rst_stream.error_code != NGHTTP2_NO_ERROR &&
-        !edge_spend(k->edge, &k->resets, config->reset_burst, config->reset_rate, 1))
-        flood(k, "too many calls reset");
+    if (frame->hd.type == NGHTTP2_RST_STREAM && frame->rst_stream.error_code != NGHTTP2_NO_ERROR)
+        spend_reset(k, call_of(k, frame->hd.stream_id));
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     k->ping_reset = true;
     if (k->noise.left < config->noise_burst) k->noise.left++; /* a client may send a PING or the like with each call */
@@ -304,9 +315,9 @@ int edge_http2_setup(struct edge *e) {
     nghttp2_option_set_no_auto_window_update(e->option, 1);
     nghttp2_option_set_no_auto_ping_ack(e->option, 1);
     nghttp2_option_set_no_closed_streams(e->option, 1);
-    /* The edge's own budgets must be reached first, because its GOAWAY says what is wrong. */
-    nghttp2_option_set_stream_reset_rate_limit(e->option, 2 * (uint64_t)e->config.reset_burst + 1000,
-                                               2 * (uint64_t)e->config.reset_rate);
+    /* nghttp2 would count every RST_STREAM, also those that spend_reset() allows. */
+    nghttp2_option_set_stream_reset_rate_limit(e->option, UINT32_MAX, UINT32_MAX);
+    /* The edge's own limit must be reached first, because its GOAWAY says what is wrong. */
     nghttp2_option_set_max_continuations(e->option, e->config.continuations_max + 1);
     return 0;
 }
@@ -315,17 +326,19 @@ void edge_http2_begin(struct edge_connection *k) {
     struct edge *e = k->edge;
     const struct edge_config *config = &e->config;
     const nghttp2_settings_entry settings[] = {
-        {NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, config->streams_max},
         {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, config->stream_window},
         {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, config->header_list_max},
+        {NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, config->streams_max},
     };
+    /* Without a limit, the last setting is omitted, as in grpc-go. */
+    size_t count = sizeof settings / sizeof settings[0] - (config->streams_max == UINT32_MAX);
     edge_flow_begin(k);
     k->held = e->holding;
     k->bdp_timer.of = EDGE_TIMER_BDP;
     k->resets = (struct edge_budget){config->reset_burst, e->now};
     k->noise = (struct edge_budget){config->noise_burst, e->now};
     if (nghttp2_session_server_new3(&k->session, e->callbacks, k, e->option, &e->memory) ||
-        nghttp2_submit_settings(k->session, NGHTTP2_FLAG_NONE, settings, sizeof settings / sizeof settings[0]) ||
+        nghttp2_submit_settings(k->session, NGHTTP2_FLAG_NONE, settings, count) ||
         nghttp2_session_set_local_window_size(k->session, NGHTTP2_FLAG_NONE, 0, (int32_t)config->connection_window)) {
         edge_lose(k, EDGE_BY_US);
         return;
@@ -362,7 +375,8 @@ bool edge_http2_over(const struct edge_connection *k) {
 }
 
 bool edge_http2_choked(const struct edge_connection *k) {
-    return nghttp2_session_get_outbound_queue_size(k->session) > (size_t)k->edge->config.streams_max + 1000;
+    size_t calls = k->edge->config.streams_max < UNREAD_CALLS_MAX ? k->edge->config.streams_max : UNREAD_CALLS_MAX;
+    return nghttp2_session_get_outbound_queue_size(k->session) > calls + 1000;
 }
 
 void edge_http2_ping(struct edge_connection *k) {
