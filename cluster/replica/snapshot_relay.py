@@ -29,8 +29,8 @@ from native.poller import Dealer
 
 _SLOT = 1
 FETCHERS_MAX = 4
-"""More than the number of concurrent snapshots (cluster/apply/snapshots/sender.py). A further fetcher evicts the one
-that has been idle longest."""
+"""More than MEMBER_SNAPSHOTS_MAX (cluster/apply/snapshots/sender.py). A further fetcher evicts the one that has been
+idle longest."""
 WAITING_MAX = 16
 """The limit on fetchers whose tickets are not verified yet."""
 CALL_BYTES_MAX = 1 << 20

@@ -14,6 +14,7 @@ from cluster import version
 from cluster.apply.session.callers import Caller
 from cluster.apply.snapshots.sender import (
     BUSY,
+    MEMBER_SNAPSHOTS_MAX,
     NO_SIZE,
     NO_SPACE,
     PIECE_BYTES,
@@ -120,6 +121,17 @@ def test_too_many_at_once_are_refused() -> None:
     harness.ask(1, ids.pop(), cancel=True)
     harness.told(1)
     assert harness.begin() not in ids
+
+
+@pytest.mark.parametrize("members", [(0, 5), (5, 0)])
+def test_clients_and_members_have_separate_limits(members: tuple[int, int]) -> None:
+    harness = SenderHarness()
+    for member in members:
+        for _ in range(MEMBER_SNAPSHOTS_MAX if member else SNAPSHOTS_MAX):
+            harness.begin(member=member)
+        with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
+            harness.begin(member=member)
+    assert len(harness.exports) == SNAPSHOTS_MAX + MEMBER_SNAPSHOTS_MAX
 
 
 @pytest.mark.parametrize("member", [0, 5])

@@ -38,8 +38,10 @@ from kvorum.errors import Code
 from storage.snapshot.export import CHECKSUM_BYTES
 
 PIECE_BYTES = 256 << 10
-SNAPSHOTS_MAX = 2
-"""The limit for concurrent snapshots."""
+SNAPSHOTS_MAX = 32
+"""The limit for concurrent snapshots of clients. Each has a process, and takes one of the poller's 64 slots."""
+MEMBER_SNAPSHOTS_MAX = 2
+"""The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
 WINDOW_MAX = 128
 """The requests for pieces that a member may have in flight; a client has one. Their 32 MiB can wait in this node's
 memory, and allow 670 MB/s at a round trip of 50 ms."""
@@ -120,6 +122,7 @@ class Snapshots:
       start: starts an export. Raises OSError.
       send: sends a response with this status and payload.
       is_gone: whether the connection of a client has ended.
+      on_refusal: called for each snapshot that is refused because there are too many.
       epoch: the epoch of this process. It makes the ids of snapshots unique.
     """
 
@@ -131,11 +134,12 @@ class Snapshots:
         transfers: Transfers,
         *,
         is_gone: Callable[[bytes], bool],
+        on_refusal: Callable[[], None],
         epoch: int,
         election_ticks: int,
     ) -> None:
         self._start, self._send, self._flushes, self._transfers = start, send, flushes, transfers
-        self._is_gone = is_gone
+        self._is_gone, self._on_refusal = is_gone, on_refusal
         self._wait_ticks, self._silence_ticks = WAIT_ELECTIONS * election_ticks, SILENCE_ELECTIONS * election_ticks
         self._snapshots: dict[int, _Snapshot] = {}
         self._last_id = epoch << 32
@@ -159,7 +163,9 @@ class Snapshots:
         if not self._flushes.possible:
             raise NO_SPACE
         self._end_abandoned()
-        if len(self._snapshots) >= SNAPSHOTS_MAX:
+        alike = [one for one in self._snapshots.values() if bool(one.order.member) == bool(request.member)]
+        if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SNAPSHOTS_MAX):
+            self._on_refusal()
             raise TOO_MANY
         mark = self._flushes.flush()
         if mark < request.applied:

@@ -352,18 +352,32 @@ def test_the_export_ends_when_its_client_disconnects(slow: Cluster, tmp_path: Pa
     assert content(slow.data_dir(0)) == before
 
 
-def test_two_at_once_are_served_and_a_third_is_refused(slow: Cluster, tmp_path: Path) -> None:
+def test_three_at_once_are_served(slow: Cluster, tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
-        first = [stack.enter_context(saving(slow, tmp_path / f"{number}.db")) for number in range(SNAPSHOTS_MAX)]
-        eventually(lambda: len(exports(slow)) == SNAPSHOTS_MAX, what="both exports")
-        third = save(slow, tmp_path / "third.db")
-        assert (third.returncode, TOO_MANY.text in third.stderr) == (INTERRUPTED, True), third.stderr
-        for process in first:
+        clients = [stack.enter_context(saving(slow, tmp_path / f"{number}.db")) for number in range(3)]
+        eventually(lambda: len(exports(slow)) == 3, what="all exports")
+        for process in clients:
             _, reported = process.communicate(timeout=WAIT)
             assert process.returncode == 0, reported
     revision = etcdctl_json(slow.gateway(0), "get", "any")["header"]["revision"]
-    assert {status("etcdutl", tmp_path / f"{number}.db")["revision"] for number in range(SNAPSHOTS_MAX)} == {revision}
-    assert not (tmp_path / "third.db").exists()
+    assert {status("etcdutl", tmp_path / f"{number}.db")["revision"] for number in range(3)} == {revision}
+
+
+@pytest.mark.soak
+def test_a_snapshot_beyond_the_limit_is_refused(tmp_path: Path) -> None:
+    """The exports never begin, so each takes a slot of the poller."""
+    stuck = {"KVORUM_FAILPOINT": "export.begin:sleep(600000)"}
+    with (
+        Cluster(tmp_path / "cluster", nodes=1, environment=stuck) as cluster,
+        grpc.insecure_channel(cluster.gateway(0).removeprefix("http://")) as channel,
+    ):
+        streams = [channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(b"") for _ in range(SNAPSHOTS_MAX)]
+        eventually(lambda: len(exports(cluster)) == SNAPSHOTS_MAX, what="all exports")
+        refused = save(cluster, tmp_path / "refused.db")
+        assert (refused.returncode, TOO_MANY.text in refused.stderr) == (INTERRUPTED, True), refused.stderr
+        assert not (tmp_path / "refused.db").exists()
+        assert cluster.metric(0, "kvorum_apply_too_many_requests_total") == 1
+        assert not any(stream.done() for stream in streams)
 
 
 def test_only_its_client_gets_an_error_when_an_export_dies(slow: Cluster, tmp_path: Path) -> None:
