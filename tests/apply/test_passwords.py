@@ -11,8 +11,9 @@ import bcrypt
 import pytest
 from google.protobuf.message import Message
 
+from cluster.apply.auth import passwords
 from cluster.apply.auth.login_limits import ADDRESS_FAILURES
-from cluster.apply.auth.passwords import WAITING_MAX, Thread, matches
+from cluster.apply.auth.passwords import Thread, matches
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -22,6 +23,8 @@ from tests.apply.harness import ApplydHarness, attached, get, proposals
 from tests.apply.slow_worker import Slow
 
 ADD = pb.AuthUserAddRequest(name="ada", password="secret")
+WAITING_MAX = 100
+"""The limit, scaled down."""
 
 
 def call(request: Message, id: int = 1) -> ClientFrame:
@@ -132,11 +135,21 @@ def test_others_are_answered_while_a_password_is_hashed() -> None:
     assert [*harness.keyspace.auth.users] == ["ada", "bob"]
 
 
-def test_too_many_passwords_are_refused() -> None:
+def test_too_many_passwords_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(passwords, "WAITING_MAX", WAITING_MAX)
     harness = ApplydHarness(hasher=Slow())
     harness.attach()
     harness.turn(*(call(ADD, id) for id in range(1, WAITING_MAX + 2)))
     assert {id: status for id, (status, _) in harness.answers().items()} == {WAITING_MAX + 1: Code.RESOURCE_EXHAUSTED}
+    assert harness.apply.metrics.refused.value == 1
+
+
+def test_few_large_requests_wait() -> None:
+    harness = ApplydHarness(hasher=Slow())
+    harness.attach()
+    large, last = pb.AuthUserAddRequest(name="x" * passwords.LARGE_BYTES, password="p"), passwords.LARGE_WAITING_MAX + 2
+    harness.turn(*(call(large, id) for id in range(1, last + 1)), call(ADD, last + 1))
+    assert {id: status for id, (status, _) in harness.answers().items()} == {last: Code.RESOURCE_EXHAUSTED}
 
 
 def results(thread: Thread, woken_by: list[int], count: int) -> list[bytes]:
@@ -229,8 +242,9 @@ def test_who_fails_too_often_is_refused_without_a_hash(capfd: pytest.CaptureFixt
         assert [one._cells[one._at] for one in counters] == [ADDRESS_FAILURES, 1]
 
 
-def test_a_flood_from_one_address_does_not_hold_up_the_others() -> None:
+def test_a_flood_from_one_address_does_not_hold_up_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those who wait when the limit is reached are refused, too."""
+    monkeypatch.setattr(passwords, "WAITING_MAX", WAITING_MAX)
     world = Guarded()
     world.worker.free = False
     for id in range(1, WAITING_MAX + 1):
@@ -245,6 +259,54 @@ def test_a_flood_from_one_address_does_not_hold_up_the_others() -> None:
         hashes += len(jobs)
         world.harness.turn()
     assert hashes <= 3
+
+
+@pytest.fixture
+def hashed_passwords(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The passwords that logins have hashed."""
+    seen: list[bytes] = []
+    monkeypatch.setattr(passwords, "matches", lambda password, hash: seen.append(password) or matches(password, hash))
+    return seen
+
+
+def statuses_of_waiting(world: Guarded, identity: bytes, count: int) -> list[int]:
+    world.worker.free = True
+    for _ in range(count):
+        world.harness.turn()
+    world.harness.commit(*proposals(world.harness))
+    return [status for _, (status, _) in sorted(world.harness.answers(identity).items())]
+
+
+def test_a_thousand_logins_at_once_share_a_hash(hashed_passwords: list[bytes]) -> None:
+    world = Guarded()
+    world.worker.free = False
+    logins = [("ada", "secret")] * 1000 + [("ada", "wrong"), ("ada", "wrong"), ("root", "secret"), ("root", "top")]
+    for id, (user, password) in enumerate(logins, 1):
+        world.begin(b"10.0.0.1", password, user, id)
+    assert statuses_of_waiting(world, b"10.0.0.1", len(logins)) == [0] * 1000 + [Code.INVALID_ARGUMENT] * 3 + [0]
+    assert hashed_passwords == [b"secret", b"wrong", b"wrong", b"secret", b"top"]
+    assert world.log_in(b"10.0.0.1", "secret") == 0
+    assert len(hashed_passwords) == 6, "no password is kept once the queue is empty"
+
+
+def test_a_guess_that_needs_no_hash_is_rate_limited_too() -> None:
+    world = Guarded()
+    world.worker.free = False
+    world.begin(b"10.0.0.2", "secret")
+    for id, guess in enumerate(["wrong"] * ADDRESS_FAILURES + ["secret"], 1):
+        world.begin(b"10.0.0.1", guess, id=id)
+    assert statuses_of_waiting(world, b"10.0.0.1", 2 * ADDRESS_FAILURES)[-1] == Code.RESOURCE_EXHAUSTED
+
+
+def test_the_login_of_a_disconnected_client_is_skipped(hashed_passwords: list[bytes]) -> None:
+    world = Guarded()
+    world.worker.free = False
+    for connection, password in enumerate(["first", "abandoned", "secret"], 1):
+        connected = wire.encode(0, Kind.CLIENT, 0, connection << 32, b"10.0.0.1")
+        world.begin(b"gateway", password, id=connection << 32 | 1, before=connected)
+    world.harness.turn(ClientFrame(b"gateway", wire.encode(0, Kind.CLIENT, 0, 2 << 32, b"")))
+    assert statuses_of_waiting(world, b"gateway", 3) == [Code.INVALID_ARGUMENT, Code.CANCELLED, 0]
+    assert hashed_passwords == [b"first", b"secret"]
 
 
 def test_each_client_of_a_gateway_has_its_own_address() -> None:

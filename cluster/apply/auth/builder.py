@@ -39,6 +39,14 @@ def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Pr
         keyspace, clock, options.token_seconds, options.secret, calls.origins.is_gone, jwt, options.key_user
     )
     passwords = Passwords(
-        keyspace, calls.replies, options.hasher, options.bcrypt_cost, propose, session.metrics, clock, jwt
+        keyspace,
+        calls.replies,
+        calls.origins,
+        options.hasher,
+        options.bcrypt_cost,
+        propose,
+        session.metrics,
+        clock,
+        jwt,
     )
     return Auth(logins, Guard(keyspace, calls.routes), passwords)

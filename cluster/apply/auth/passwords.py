@@ -11,6 +11,10 @@ then loads the library.
 Client addresses are served round-robin, and a client that fails too often is refused
 (cluster/apply/auth/login_limits.py). The error is etcd's "too many requests", which clients do not retry at once.
 
+After a restart, all clients log in at once, and most share a few users. So a password that has matched is not hashed
+again until the queue is empty. Such a login still waits for its turn and passes the rate limit, so guessing gains
+nothing. The login of a client that has disconnected is skipped, so clients that give up and reconnect add no work.
+
 This module persists nothing: if the process ends, the client sees its connection break, and the request has no effect.
 """
 
@@ -33,6 +37,7 @@ from cluster.apply.auth.login_limits import FairQueue, LoginLimits, network
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
 from cluster.apply.session.callers import Caller
+from cluster.ipc.origins import Origins
 from cluster.runtime import log
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import errors
@@ -40,9 +45,15 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.keyspace import Keyspace, Result
 
-WAITING_MAX = 100
+WAITING_MAX = 10_000
+"""The limit for requests that wait for a hash."""
+LARGE_BYTES, LARGE_WAITING_MAX = 1024, 100
+"""A larger request is refused if so many requests wait. That bounds the memory which unauthenticated clients hold."""
+TURN_TASKS = 4
+"""Logins that need no hash end at once, but signing a JWT takes up to a millisecond."""
 PASSWORD_BYTES_MAX = 72
 """bcrypt ignores further bytes."""
+_MATCH = b"yes"
 
 Job = Callable[[], bytes]
 Wake = Callable[[int, bool], None]
@@ -107,7 +118,7 @@ def matches(password: bytes, hash: bytes) -> bytes:
     import bcrypt
 
     try:
-        return b"yes" if bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hash) else b""
+        return _MATCH if bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hash) else b""
     except ValueError:
         return b""
 
@@ -145,12 +156,14 @@ def _address(caller: Caller) -> str:
 
 
 class _Task(NamedTuple):
-    """A job for the worker. `user` is the user who is logging in, or None for other requests."""
+    """A job for the worker. `user` is the user who is logging in, or None for other requests. `credentials` are the
+    hash and the password that a login compares."""
 
     caller: Caller
     job: Job
     on_done: Callable[[bytes], None]
     user: str | None = None
+    credentials: tuple[bytes, bytes] | None = None
 
 
 class Passwords:
@@ -164,6 +177,7 @@ class Passwords:
         self,
         keyspace: Keyspace,
         replies: Replies,
+        origins: Origins,
         worker: Worker,
         cost: int,
         propose: Propose,
@@ -171,11 +185,12 @@ class Passwords:
         clock: Callable[[], float],
         jwt: JwtTokens | None,
     ) -> None:
-        self._keyspace, self._replies = keyspace, replies
+        self._keyspace, self._replies, self._origins = keyspace, replies, origins
         self._worker, self._cost, self._propose, self._jwt = worker, cost, propose, jwt
         self._metrics, self._limits = metrics, LoginLimits(clock)
         self._waiting = FairQueue[_Task](WAITING_MAX - 1)
         self._current: _Task | None = None  # the task that the worker is running
+        self._matched: set[tuple[bytes, bytes]] = set()  # credentials, since the queue was last empty
         self._refusals = log.RateLimited()
         self._costs_of: object = None
         self._costs: list[bytes] = []  # the bcrypt costs of the users in the auth state `_costs_of`
@@ -209,7 +224,7 @@ class Passwords:
             request.hashedPassword = base64.b64encode(hash).decode()
             self._propose(caller, request.SerializeToString())
 
-        self._add(_Task(caller, lambda: hashed(password, self._cost), on_done))
+        self._add(_Task(caller, lambda: hashed(password, self._cost), on_done), len(payload))
 
     def login(self, caller: Caller, payload: bytes) -> None:
         """Handle Authenticate. A log entry creates the token, so every member knows it. Raises the client's error."""
@@ -233,10 +248,10 @@ class Passwords:
                 self._limits.failed(name, _address(caller))
                 self._replies.fail(caller, refusal())
 
-        job = partial(matches, password, hash or self._dummy_hash(name))
-        task = _Task(caller, job, on_done, name)
+        compared = hash or self._dummy_hash(name)
+        task = _Task(caller, partial(matches, password, compared), on_done, name, (compared, password))
         if not self._refused(task):
-            self._add(task)
+            self._add(task, len(payload))
 
     def _dummy_hash(self, name: str) -> bytes:
         """A hash that no password matches. It has the cost of some user's hash, always the same for one name, because
@@ -273,9 +288,16 @@ class Passwords:
         self._replies.send(task.caller, errors.TooManyRequests.code, errors.TooManyRequests.text.encode())
         return True
 
-    def _add(self, task: _Task) -> None:
-        dropped = self._waiting.add(network(_address(task.caller)), task)
+    def _is_abandoned(self, task: _Task) -> bool:
+        """Whether this is the login of a client that has disconnected since."""
+        origin = self._origins.of(task.caller.identity, task.caller.id)
+        return task.user is not None and bool(_address(task.caller)) and origin is not None and not origin.address
+
+    def _add(self, task: _Task, request_bytes: int) -> None:
+        fits = request_bytes <= LARGE_BYTES or len(self._waiting) < LARGE_WAITING_MAX
+        dropped = self._waiting.add(network(_address(task.caller)), task) if fits else task
         if dropped is not None:
+            self._metrics.refused.add()
             self._replies.fail(dropped.caller, errors.TooManyRequests())
         self._begin()
 
@@ -284,18 +306,25 @@ class Passwords:
         while self._current is None:
             task = self._waiting.pop()
             if task is None:
+                self._matched.clear()
                 return
-            if not self._refused(task):
+            if self._is_abandoned(task):
+                self._replies.fail(task.caller, errors.Refused("context canceled", errors.Code.CANCELLED))
+            elif not self._refused(task):
                 self._current = task
-                self._worker.begin(task.job)
+                self._worker.begin((lambda: _MATCH) if task.credentials in self._matched else task.job)
 
     def turn(self) -> None:
-        """Continue the requests whose bcrypt jobs are done."""
-        while self._current is not None:
+        """Continue the requests whose jobs are done, up to TURN_TASKS. The worker wakes the process for the next."""
+        for _ in range(TURN_TASKS):
+            if self._current is None:
+                return
             results = self._worker.drain()
             if not results:
                 return
             (result,) = results
             task, self._current = self._current, None
+            if result and task.credentials is not None:
+                self._matched.add(task.credentials)
             task.on_done(result)
             self._begin()
