@@ -192,6 +192,7 @@ def test_waiting_for_the_level_is_bounded(monkeypatch: pytest.MonkeyPatch) -> No
     replies = member.send(OPEN, OPEN)
     member.tick(TIMEOUT)
     assert [error(reply)[1] for reply in replies + member.settle()] == [errors.TooManyRequests, errors.NoLeader]
+    assert member.apply.metrics.refused.value == 1
 
 
 def test_a_full_store_opens_sessions_deletes_and_repeats_results() -> None:
