@@ -12,7 +12,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from queue import Empty, Full, Queue, SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import Any
 
 from google.protobuf.message import Message
@@ -27,8 +27,8 @@ from cluster.runtime.health_checks import HealthChecks
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 
-FETCHES_MAX = 16
-"""The maximum number of queued /metrics requests. Further requests are rejected."""
+FETCHES_MAX = 256
+"""The maximum number of /metrics requests without a response. Further requests are rejected."""
 FETCH_SECONDS = 5.0
 DEADLINE_EXCEEDED = "context deadline exceeded"
 
@@ -48,8 +48,9 @@ class ClientPages:
         cluster_version: Callable[[], str],
         metrics_path: str,
         tick_seconds: float,
+        on_refusal: Callable[[], None],
     ) -> None:
-        self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path)
+        self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path, on_refusal)
         self._cluster_version, self._run_dir = cluster_version, os.path.dirname(metrics_path)
         self._checks = HealthChecks(self._run_dir)
         self._ticks_max = max(1, int(pages.CHECK_SECONDS_MAX / tick_seconds))
@@ -138,11 +139,15 @@ def _status(payload: bytes) -> tuple[str, pb.StatusResponse]:
 
 
 class MetricsFetcher:
-    """Fetches /metrics from the supervisor's socket at `path`, in a thread that starts with the first request."""
+    """Fetches /metrics from the supervisor's socket at `path`, in a thread that starts with the first request.
 
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._wanted: Queue[Callable[[Page], None]] = Queue(FETCHES_MAX)
+    Requests that arrive during a fetch share the next one, so no page is older than its request.
+    """
+
+    def __init__(self, path: str, on_refusal: Callable[[], None]) -> None:
+        self._path, self._on_refusal = path, on_refusal
+        self._pending = 0
+        self._wanted: SimpleQueue[Callable[[Page], None]] = SimpleQueue()
         self._fetched: SimpleQueue[tuple[Callable[[Page], None], Page]] = SimpleQueue()
         self._thread: threading.Thread | None = None
 
@@ -151,9 +156,11 @@ class MetricsFetcher:
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, daemon=True)
             self._thread.start()
-        try:
-            self._wanted.put_nowait(callback)
-        except Full:
+        if self._pending < FETCHES_MAX:
+            self._pending += 1
+            self._wanted.put(callback)
+        else:
+            self._on_refusal()
             callback((503, TEXT, b"too many pending metrics requests\n"))
 
     def collect(self) -> None:
@@ -163,12 +170,16 @@ class MetricsFetcher:
                 callback, page = self._fetched.get_nowait()
             except Empty:
                 return
+            self._pending -= 1
             callback(page)
 
     def _run(self) -> None:
         while True:
-            callback = self._wanted.get()
-            self._fetched.put((callback, self._page()))
+            callbacks = [self._wanted.get()]
+            callbacks += [self._wanted.get() for _ in range(self._wanted.qsize())]
+            page = self._page()
+            for callback in callbacks:
+                self._fetched.put((callback, page))
 
     def _page(self) -> Page:
         connection = http.client.HTTPConnection("localhost", timeout=FETCH_SECONDS)

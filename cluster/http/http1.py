@@ -167,7 +167,7 @@ class _Connection:
     def _limit(self) -> None:
         if self.connections.held > HELD_BYTES_MAX and self.held:
             if self.upgraded:
-                self.connections.log_limit()
+                self.connections.report_limit()
                 self.close()
             elif self.unfinished and not self.unparsed:
                 self.connections.refuse_largest(self)
@@ -363,10 +363,17 @@ class Connections:
     """
 
     def __init__(
-        self, to_edge: Callable[..., None], jobs: Jobs, route: Route, tick_seconds: float, access: Access
+        self,
+        to_edge: Callable[..., None],
+        jobs: Jobs,
+        route: Route,
+        tick_seconds: float,
+        access: Access,
+        on_refusal: Callable[[], None],
     ) -> None:
         self.to_edge, self.jobs, self.route, self.access = to_edge, jobs, route, access
         self.held = 0
+        self._on_refusal = on_refusal
         self._limit_warnings = log.RateLimited(60.0)
         self.draining = False
         self._tick_seconds = tick_seconds
@@ -422,9 +429,10 @@ class Connections:
         up the budget with requests that it never completes."""
         unfinished = [one for one in self._all.values() if one.unfinished and not one.closing]
         max(unfinished, key=lambda one: (one.held, one is newest)).refuse(503)
-        self.log_limit()
+        self.report_limit()
 
-    def log_limit(self) -> None:
+    def report_limit(self) -> None:
+        self._on_refusal()
         self._limit_warnings.warn(
             f"client port: pending HTTP/1.1 requests exceed the limit of {HELD_BYTES_MAX} bytes; rejected one"
         )

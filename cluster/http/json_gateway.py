@@ -133,14 +133,22 @@ class JsonGateway:
     ) -> None:
         self.dispatcher, self._access, self._json_api = dispatcher, access, json_api
         self._context = Context(dispatcher, message_max)
+        refused = dispatcher.metrics.refused.add
         self._pages = ClientPages(
-            dispatcher.internal, dispatcher.leader, lambda: dispatcher.cluster_version, metrics_path, tick_seconds
+            dispatcher.internal,
+            dispatcher.leader,
+            lambda: dispatcher.cluster_version,
+            metrics_path,
+            tick_seconds,
+            refused,
         )
         self.deadlines = self._context.deadlines
         self._tick_seconds = tick_seconds
         self._http2: dict[int, tuple[RequestHandler, int]] = {}  # pending HTTP/2 requests, with their sizes
         self._http2_held = 0  # their bodies
-        self._connections = Connections(dispatcher.responses.to_edge, dispatcher.jobs, self.route, tick_seconds, access)
+        self._connections = Connections(
+            dispatcher.responses.to_edge, dispatcher.jobs, self.route, tick_seconds, access, refused
+        )
 
     def __len__(self) -> int:
         """The number of connections."""
@@ -171,6 +179,7 @@ class JsonGateway:
         headers = dict(zip(more[::2], more[1::2], strict=True))
         response = _Http2Response(self.dispatcher.responses, id, self._access.cors(headers), lambda: self._forget(id))
         if len(body) > http1.BODY_SLICE_BYTES and self._http2_held > http1.HELD_BYTES_MAX:
+            self.dispatcher.metrics.refused.add()
             busy = error_text(errors.TooManyRequests.code, errors.TooManyRequests.text)
             handler: RequestHandler = AfterBody(lambda: response.respond(429, busy))
             body = b""

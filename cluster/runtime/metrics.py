@@ -597,6 +597,9 @@ class GatewayMetrics(MetricSet):
             "Always 0: no response is dropped and read again.",
             which,
         )
+        self.refused = self.counter(
+            "kvorum_gateway_too_many_requests_total", "Requests that the gateway process rejected at a limit.", which
+        )
         self.clients_dropped = self.counter(
             "kvorum_gateway_dropped_clients_total",
             "Clients that the gateway process disconnected for holding the most memory.",

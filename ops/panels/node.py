@@ -66,6 +66,7 @@ _DROPPED = {
     "disconnects": "kvorum_apply_dropped_clients_total",
     "watch: too many requests": "kvorum_watch_too_many_requests_total",
     "watch: disconnects": "kvorum_watch_dropped_clients_total",
+    "gateway: too many requests": "kvorum_gateway_too_many_requests_total",
     "gateway: disconnects": "kvorum_gateway_dropped_clients_total",
 }
 

@@ -243,6 +243,7 @@ def test_the_bytes_of_all_requests_together_are_bounded(world: World, monkeypatc
     less.send(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n" + bytes(20_000))
     assert not less.closed, "whoever holds more makes room"
     assert sum(client.closed for client in clients) == 3
+    assert world.gateway.json.dispatcher.metrics.refused.value == 4
 
 
 def test_half_closed_connections(world: World, client: Client) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import threading
 import time
 
 import pytest
 
 from cluster import version
+from cluster.http import client_pages
 from cluster.http.access import Access
 from cluster.ipc.message_types import Tick
 from cluster.runtime.health_checks import HealthChecks
@@ -190,6 +192,32 @@ def test_metrics_fail_without_a_supervisor(world: World, client: Client) -> None
         answer = client.got()
     status, body = said(answer)
     assert (status, body.startswith(b"the supervisor of this node is not responding: ")) == (503, True)
+
+
+def test_concurrent_scrapes_share_a_fetch(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    release, fetches = threading.Event(), []
+
+    def page(_):
+        fetches.append(release.wait(20))
+        return 200, "text/plain", b"page"
+
+    monkeypatch.setattr(client_pages.MetricsFetcher, "_page", page)
+    monkeypatch.setattr(client_pages, "FETCHES_MAX", 50)
+    for first in (1, 100):  # the slots become free again
+        release.clear()
+        fetches.clear()
+        clients = [Client(world, number << 32) for number in range(first, first + 51)]
+        for client in clients:
+            client.get("/metrics")
+        assert said(clients.pop().got()) == (503, b"too many pending metrics requests\n")
+        release.set()
+        deadline = time.monotonic() + 20
+        for client in clients:
+            while not (answer := client.got()) and time.monotonic() < deadline:
+                world.arrives(Tick())
+            assert said(answer) == (200, b"page")
+        assert len(fetches) <= 2
+    assert world.gateway.json.dispatcher.metrics.refused.value == 2
 
 
 def test_origins_that_may_ask() -> None:
