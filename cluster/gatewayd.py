@@ -118,7 +118,7 @@ class Gateway:
         self._outgoing = Outgoing(link, clock)
         self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
-        self._dropped = 0  # the clients that the edge has dropped, as far as they are in the metrics
+        self._dropped = self._refused = 0  # by the edge, as far as they are in the metrics
         self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, election_ticks, clock, node_token)
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
@@ -305,7 +305,9 @@ class Gateway:
         if self._limit_log is not None:
             self._limit_log.check(stats, self._clock())
         self.metrics.clients_dropped.add(stats["dropped"] - self._dropped)
-        self._dropped = stats["dropped"]
+        refused = sum([count for name, count in stats.items() if name.startswith("over_")])
+        self.metrics.refused.add(refused - self._refused)
+        self._dropped, self._refused = stats["dropped"], refused
         self.metrics.held_bytes.set(
             stats["outbound"] + self.dispatcher.backlogs.json_bytes + self._outgoing.unsent_bytes
         )

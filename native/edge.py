@@ -100,7 +100,7 @@ class Limits:
     outbound_connection_high: int = 4 << 20
     outbound_max: int = 32 << 20
     memory_max: int = 1 << 30
-    reset_burst: int = 10_000
+    reset_burst: int = 100_000
     reset_rate: int = 2_000
     noise_burst: int = 5_000
     noise_rate: int = 500

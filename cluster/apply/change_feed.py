@@ -38,7 +38,7 @@ class ChangeFeedCalls:
     def __init__(self, session: Session, reader: Reader, replies: Replies) -> None:
         self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
         self._timeout_ticks, self._reader, self._replies = session.timeout_ticks, reader, replies
-        self._node, self._metrics = session.node, session.metrics
+        self._node = session.node
         self._waiting: list[tuple[Caller, bytes, int]] = []
         self._followers: dict[bytes, tuple[float, int]] = {}  # by client: its last call's time and next revision
         self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
@@ -61,7 +61,6 @@ class ChangeFeedCalls:
             raise errors.ChangesUnsupported
         if not self._available:
             if len(self._waiting) >= FOLLOWERS_MAX:
-                self._metrics.refused.add()
                 raise errors.TooManyRequests
             self._waiting.append((caller, payload, self._raft.ticks))
             return None

@@ -68,7 +68,6 @@ class ClientSessions:
         parsed(pb.SessionOpenRequest, payload)
         if not self._try_open(caller):
             if len(self._waiting) >= WAITING_MAX:
-                self._metrics.refused.add()
                 raise errors.TooManyRequests
             self._waiting.append((caller, self._raft.ticks))
 

@@ -180,8 +180,12 @@ class Dispatcher:
         events.append(event)
         if len(events) > WAITING_EVENTS_MAX:
             del self._waiting[id]
-            self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
+            self._refuse(id)
         return True
+
+    def _refuse(self, id: int) -> None:
+        self.metrics.refused.add()
+        self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
 
     def on_message(self, id: int, payload: bytes) -> None:
         if self._waiting and self._defer_if_waiting(id, lambda: self.on_message(id, payload)):
@@ -192,7 +196,7 @@ class Dispatcher:
             self.keepalives.message(id, payload)
         elif self._outgoing.watch_is_full:
             self.on_cancelled(id)
-            self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
+            self._refuse(id)
         else:
             self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, id, payload))
 

@@ -297,7 +297,6 @@ class Passwords:
         fits = request_bytes <= LARGE_BYTES or len(self._waiting) < LARGE_WAITING_MAX
         dropped = self._waiting.add(network(_address(task.caller)), task) if fits else task
         if dropped is not None:
-            self._metrics.refused.add()
             self._replies.fail(dropped.caller, errors.TooManyRequests())
         self._begin()
 

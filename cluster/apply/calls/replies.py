@@ -89,6 +89,8 @@ class Replies:
     def fail(self, caller: Caller, error: errors.KvorumError) -> None:
         """Respond with an error."""
         self._log_failure(caller.method, error.code, error.text)
+        if isinstance(error, errors.TooManyRequests):
+            self._metrics.count_refusal()
         if caller.method == Method.RANGE_STREAM:
             self._stream_failed(caller)
             self.end_stream(caller, error.code, error.text.encode())

@@ -72,6 +72,9 @@ class RequestMetrics:
             reason = PROMOTE_FAILURES.get(error, PROMOTE_FAILURES[""])
             self._metrics.promotions_failed[reason].add()
 
+    def count_refusal(self) -> None:
+        self._metrics.refused.add()
+
     def read(self, method: int, began: float, succeeded: bool) -> None:
         """The store has finished a read that began at this time."""
         seconds = self.clock() - began

@@ -220,7 +220,6 @@ class Lessor:
 
     def _add(self, call: Call) -> None:
         if not self.calls.add(call):
-            self._metrics.refused.add()
             raise errors.TooManyRequests
 
     def confirmed(self, caller: Confirmation) -> None:

@@ -132,7 +132,7 @@ class LongReads:
             read.hold(SCAN_BYTES + work.kept_bytes, 0)
         if read.building + read.unread > budget.bytes_max():
             text = f"kvorum: the response exceeds {budget.bytes_max()} bytes: use a limit, or RangeStream"
-            self._replies.fail(read.caller, errors.Refused(text, errors.Code.RESOURCE_EXHAUSTED))
+            self._replies.fail(read.caller, errors.TooManyRequests(text))
             read.work = None
         if read.work is None:
             self._end(read)

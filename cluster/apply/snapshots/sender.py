@@ -38,7 +38,7 @@ from kvorum.errors import Code
 from storage.snapshot.export import CHECKSUM_BYTES
 
 PIECE_BYTES = 256 << 10
-SNAPSHOTS_MAX = 32
+SNAPSHOTS_MAX = 16
 """The limit for concurrent snapshots of clients. Each has a process, and takes one of the poller's 64 slots."""
 MEMBER_SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
@@ -58,7 +58,7 @@ reason for the failure."""
 NO_SIZE = (1 << 64) - 1
 _REASON_BYTES = 4096
 
-TOO_MANY = errors.Unavailable("kvorum: too many snapshots in progress, try again later", Code.RESOURCE_EXHAUSTED)
+TOO_MANY = errors.TooManyRequests("kvorum: too many snapshots in progress, try again later")
 NO_SPACE = errors.Unavailable("kvorum: no space left on the disk to take a snapshot", Code.RESOURCE_EXHAUSTED)
 BEHIND = errors.Unavailable("kvorum: this member has not applied that entry yet", Code.UNAVAILABLE)
 EMPTY = errors.Unavailable("kvorum: this member has no data yet: it has never reached a quorum", Code.UNAVAILABLE)
@@ -122,7 +122,6 @@ class Snapshots:
       start: starts an export. Raises OSError.
       send: sends a response with this status and payload.
       is_gone: whether the connection of a client has ended.
-      on_refusal: called for each snapshot that is refused because there are too many.
       epoch: the epoch of this process. It makes the ids of snapshots unique.
     """
 
@@ -134,12 +133,11 @@ class Snapshots:
         transfers: Transfers,
         *,
         is_gone: Callable[[bytes], bool],
-        on_refusal: Callable[[], None],
         epoch: int,
         election_ticks: int,
     ) -> None:
         self._start, self._send, self._flushes, self._transfers = start, send, flushes, transfers
-        self._is_gone, self._on_refusal = is_gone, on_refusal
+        self._is_gone = is_gone
         self._wait_ticks, self._silence_ticks = WAIT_ELECTIONS * election_ticks, SILENCE_ELECTIONS * election_ticks
         self._snapshots: dict[int, _Snapshot] = {}
         self._last_id = epoch << 32
@@ -165,7 +163,6 @@ class Snapshots:
         self._end_abandoned()
         alike = [one for one in self._snapshots.values() if bool(one.order.member) == bool(request.member)]
         if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SNAPSHOTS_MAX):
-            self._on_refusal()
             raise TOO_MANY
         mark = self._flushes.flush()
         if mark < request.applied:

@@ -83,7 +83,6 @@ class Defragmenter:
     def defragment(self, caller: Caller, payload: bytes) -> None:
         parsed(pb.DefragmentRequest, payload)
         if len(self._waiting) >= CALLERS_MAX:
-            self._metrics.refused.add()
             raise errors.TooManyRequests
         self._waiting.append(caller)
 
