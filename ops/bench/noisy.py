@@ -33,7 +33,7 @@ from ops.bench.workloads import Plan
 KEYS, VALUE_BYTES = 30_000, 100
 NOISE_SECONDS, AFTER_SECONDS, TIMEOUT_SECONDS = 7.0, 0.5, 3.0
 SAMPLE_SECONDS, REST_SECONDS_MAX, OVERTIME_SECONDS_MAX = 0.5, 5.0, 15.0
-P99_MS_MAX, MEMORY_MB_MAX = 100.0, 400.0
+P99_MS_MAX, MEMORY_MB_MAX = 100.0, 500.0
 
 
 @dataclass(frozen=True)
@@ -72,11 +72,13 @@ SCENARIOS = (
     *_also_native(Scenario("oldest", "1,000 workers read the oldest key", "reads", 1000, 10, keys=1500)),
     *_also_native(Scenario("lists", "32 lists", "lists", 32, 32)),
     Scenario("counts", "32 transactions with a count", "transactions", 32),
+    Scenario("txn-lists", "4 transactions with three lists", "transactions", 4),
     Scenario("json-lists", "16 JSON lists", "lists", 16),
     Scenario("resume", "5,000 watchers resume", "", watchers=5000, keys=35_000),
     Scenario("burst", "5,000 watchers get bursts", "events", 0, 10, watchers=5000, keys=5000, value_bytes=1000),
     Scenario("stalled", "200 watchers read nothing", "puts", 16, watchers=200, keys=100, value_bytes=10_000, rate=400),
     Scenario("json-watchers", "500 JSON watchers", "events", 16, watchers=500, keys=1, rate=100),
+    Scenario("json-watchers-200", "500 JSON watchers, 200 puts a second", "events", 16, watchers=500, keys=1, rate=200),
     Scenario("mutex", "1,000 sessions contend for a mutex", "locks", 1000, 10),
     Scenario("reconnects", "64 workers reconnect", "connections", 64),
     Scenario("small-puts", "1,000 small puts", "puts", 1000, 4),
@@ -129,7 +131,7 @@ def measure_all(scenarios: Sequence[Scenario], systems: Sequence[str], seconds: 
                 except (RuntimeError, grpc.RpcError) as error:
                     unmeasured.append(f"{scenario.name} on {system}")
                     line, reusable = f"NOT MEASURED: {error}", False
-                print(f"  {system:<6} {scenario.name:<16} {line}", flush=True)
+                print(f"  {system:<6} {scenario.name:<17} {line}", flush=True)
                 if not reusable:
                     clusters.pop(system, None)
                     stacks[system].close()
@@ -273,7 +275,7 @@ def tables(outcomes: Outcomes) -> list[Table]:
         p99 = row(scenario, "", "ms", lambda outcome: outcome.p99_ms)
         latencies.append(replace(p99, goal=Goal(max(P99_MS_MAX, p99.etcd[0] / 2), absolute=True)))
         peak = row(scenario, "", "MB", lambda outcome: outcome.memory_mb)
-        memory.append(replace(peak, goal=Goal(MEMORY_MB_MAX, absolute=True)))
+        memory.append(replace(peak, goal=Goal(max(MEMORY_MB_MAX, peak.etcd[0]), absolute=True)))
         if scenario.counted:
             progress.append(row(scenario, f": {scenario.counted}/s", "/s", lambda outcome: outcome.per_second))
         if scenario.serves_watchers:

@@ -47,7 +47,7 @@ func (l *load) runNoise() {
 	case "stalled":
 		n.startWatchers(n.stall)
 		n.flood(&n.completed)
-	case "json-watchers":
+	case "json-watchers", "json-watchers-200":
 		n.startWatchers(n.watchJSON)
 		n.flood(new(atomic.Int64))
 	default:
@@ -96,6 +96,8 @@ func (n *noise) call(w *worker, c *clientv3.Client) (err error) {
 		_, err = c.Get(ctx, first, all, one, clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	case "counts":
 		err = w.putAndCount(ctx, c)
+	case "txn-lists":
+		err = w.listThrice(ctx, c)
 	case "json-lists":
 		err = w.listJSON(ctx)
 	case "mutex":
@@ -105,7 +107,7 @@ func (n *noise) call(w *worker, c *clientv3.Client) (err error) {
 			}
 		}
 		err = w.mutex(ctx, first)
-	case "small-puts", "large-puts", "stalled", "json-watchers":
+	case "small-puts", "large-puts", "stalled", "json-watchers", "json-watchers-200":
 		name := key(w.random.Intn(n.spec.Keys))
 		_, err = c.Put(ctx, name, string(w.value(name)))
 	case "leases":
@@ -120,6 +122,20 @@ func (n *noise) call(w *worker, c *clientv3.Client) (err error) {
 		log.Fatal("no such noise: ", n.spec.Workload)
 	}
 	return err
+}
+
+// listThrice lists all keys three times in one read-only transaction.
+func (w *worker) listThrice(ctx context.Context, c *clientv3.Client) error {
+	list := clientv3.OpGet(key(0), clientv3.WithRange(key(w.spec.Keys)))
+	r, err := c.Txn(ctx).Then(list, list, list).Commit()
+	if err != nil {
+		return err
+	}
+	listed := 0
+	for _, response := range r.Responses {
+		listed += len(response.GetResponseRange().Kvs)
+	}
+	return w.expectKeys(listed, 3*w.spec.Keys)
 }
 
 func (l *load) post(ctx context.Context, endpoint, path string, body any, read func(io.Reader) error) error {
