@@ -29,7 +29,7 @@ def tables(name, etcd, kvorum):
         ("lists-native", {}, {"failed_calls": 1}, ["all scenarios: failed calls"]),
         ("logins", {}, {"lost_leases": 1}, ["all scenarios: lost leases"]),
         ("logins", {}, {"elections": 1}, ["all scenarios: leader changes"]),
-        ("logins", {"memory_mb": 900}, {"memory_mb": 401}, ["64 logins"]),
+        ("logins", {"memory_mb": 900}, {"memory_mb": 901}, ["64 logins"]),
         ("resume", {}, {"served_seconds": 1.1}, ["5,000 watchers resume: until all are served"]),
         ("burst", {}, {"served_seconds": None}, ["5,000 watchers get bursts: until all are served"]),
     ],
