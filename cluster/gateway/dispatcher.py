@@ -140,9 +140,8 @@ class Dispatcher:
             self.leader.add(id)
         if method == Method.WATCH:
             self._watches[id] = None
-            accepts = b"" if id & INTERNAL else ACCEPTS_SHARED  # only the edge can fan out shared records
             slot = self.internal.tokens["watch"].slot(token)
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_OPEN, slot, id, accepts))
+            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_OPEN, slot, id, ACCEPTS_SHARED))
         else:
             self.keepalives.begin(id, token, direct=not (flags or id & INTERNAL))
 

@@ -1,6 +1,6 @@
 """Routes the frames of the watch process. A frame holds the records of any number of streams, in order.
 
-    messages and closes of gRPC streams ──▶ the edge, in runs      a shared record ──▶ the edge, for each of its streams
+    messages and closes of gRPC streams ──▶ the edge, in runs      a shared record ──▶ each of its streams
     records of JSON and internal watches ──▶ the dispatcher
 
 Frames that have only messages of gRPC streams usually do not come here: the relay forwards them in C.
@@ -17,7 +17,7 @@ from typing import Protocol
 
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.internal_calls import record_headers
-from cluster.gateway.responses import INTERNAL
+from cluster.gateway.responses import INTERNAL, Responses
 from cluster.watch.streams import SHARED_HEAD
 from kvorum import wire
 from kvorum.wire import Kind
@@ -37,8 +37,8 @@ class Front(Protocol):
 class _Shared:
     """One response for many streams, from consecutive shared records with the same watchers."""
 
-    def __init__(self, front: Front) -> None:
-        self._front = front
+    def __init__(self, front: Front, responses: Responses) -> None:
+        self._front, self._responses = front, responses
         self._watchers = self._header = b""
         self._events: list[bytes] = []
         self._size = 0
@@ -60,11 +60,17 @@ class _Shared:
         if not self._events:
             return
         suffixes, ends, calls = bytearray(), array("I"), array("Q")
+        payload = b"".join([self._header, *self._events])
         for id, watch_id in struct.iter_unpack("<Qq", self._watchers):
-            calls.append(id)
-            suffixes += int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
-            ends.append(len(suffixes))
-        self._front.fan_out(b"".join([self._header, *self._events]), calls, bytes(suffixes), ends)
+            suffix = int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
+            if id & INTERNAL:
+                self._responses.send(id, payload + suffix)
+            else:
+                calls.append(id)
+                suffixes += suffix
+                ends.append(len(suffixes))
+        if calls:
+            self._front.fan_out(payload, calls, bytes(suffixes), ends)
         self._events, self._size = [], 0
 
 
@@ -72,7 +78,7 @@ def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> Non
     """An empty frame is a liveness probe."""
     run = 0  # where the records begin that the edge has not been given
     closed: list[int] = []
-    shared = _Shared(front)
+    shared = _Shared(front, dispatcher.responses)
     for method, kind, status, id, start, end in record_headers(frame):
         if kind != Kind.STREAM_SHARE:
             shared.send()
