@@ -35,7 +35,7 @@ from storage.mvcc import compaction, deleted_keys, dense_sweep
 from storage.mvcc.history import Change, HistoricalState, deleted_by, events, revision_changes
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
-from storage.mvcc.reads import Meter, Page, PageCounts, Steps, page_steps
+from storage.mvcc.reads import Meter, Page, PageCounts, Pieces, Steps, joined, page_steps
 from storage.mvcc.recent import RecentKeys
 from storage.mvcc.states import LatestState
 from storage.state import auth, cleaning, hashes, journal, membership, methods, requests
@@ -64,7 +64,7 @@ class Scan:
     `reads` is true for a client's read, and false if the scan builds the response to a write.
     """
 
-    def __init__(self, keyspace: Keyspace, view: ReadView, steps: Steps[bytes], *, reads: bool = True) -> None:
+    def __init__(self, keyspace: Keyspace, view: ReadView, steps: Steps[bytes | Pieces], *, reads: bool = True) -> None:
         self.reads = reads
         self._keyspace = keyspace
         self._view = view
@@ -72,7 +72,7 @@ class Scan:
 
     @property
     def kept_bytes(self) -> int:
-        """The size of the response so far, if the read is a range or a transaction."""
+        """The memory of the response so far, if it is that of a range, a transaction or a deletion."""
         return self._view.meter.kept
 
     def step(self) -> Result | None:
@@ -86,7 +86,9 @@ class Scan:
         try:
             next(self._steps)
         except StopIteration as end:
-            return Result(0, revision, end.value, None, self._view.parts or None)
+            meter = self._view.meter
+            body = end.value if isinstance(end.value, bytes) else joined(end.value, meter)
+            return Result(0, revision, body, None, meter.parts or None)
         except errors.KvorumError as error:
             return error_result(error, revision)
         return None
@@ -272,8 +274,8 @@ class Keyspace:
         """Serve a method that has a `read` handler (storage.state.methods) from the last commit.
 
         A small read returns its result. A large one runs its first slice and returns a Scan for the rest. Client errors
-        are returned as results; only engine errors are raised. With `in_parts`, the body of a long range response can
-        be in Result.parts.
+        are returned as results; only engine errors are raised. With `in_parts`, the long response of a range or a
+        transaction is in Result.parts.
         """
         if method == _RANGE:
             key = requests.single_key(payload)
@@ -284,7 +286,7 @@ class Keyspace:
         if row is None or row.read is None:
             return error_result(errors.Unimplemented(), view.revision)
         if in_parts:
-            view.parts = []
+            view.meter.parts = []
         try:
             body = row.read(self, view, methods.parse(method, payload))
         except errors.KvorumError as error:
@@ -327,15 +329,18 @@ class Keyspace:
         return 0 if kv is None else protobuf.lease_of(kv)
 
     def finish(self, result: Result) -> Scan:
-        """Return a Scan that builds the response of a write whose result has `steps` instead of a body."""
+        """Return a Scan that builds the response of a write whose result has `steps` instead of a body. A long
+        response is in Result.parts."""
         assert result.steps is not None
         view = ReadView(self.engine, replace(self.state, revision=result.revision), self.tombstones)
+        view.meter = next(result.steps)  # see storage.mvcc.reads.deferred
+        view.meter.parts = []
         return Scan(self, view, result.steps, reads=False)
 
     def _view(self) -> ReadView:
         return ReadView(self.engine, self.state, self.tombstones, self.key_counts, self._recent)
 
-    def _start_scan(self, view: ReadView, steps: Steps[bytes]) -> Result | Scan:
+    def _start_scan(self, view: ReadView, steps: Steps[bytes | Pieces]) -> Result | Scan:
         scan = Scan(self, view, steps)
         return scan.step() or scan
 

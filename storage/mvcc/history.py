@@ -18,7 +18,7 @@ from storage import protobuf, row_keys
 from storage.engine.base import Engine, Rows, is_step_full
 from storage.mvcc import deleted_keys
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered, tombstone_of
-from storage.mvcc.states import Entries
+from storage.mvcc.states import Batches, Entries, EntryBatches
 from storage.mvcc.survivors import Survivors
 
 SKIPS_MAX: Final = 2
@@ -90,11 +90,11 @@ class HistoricalState:
             return None
         return found
 
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> None:
-        return None
+    def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
+        return EntryBatches(self.entries(start, end, brief=True), self, brief)
 
-    def keys(self, start: bytes, end: bytes | None) -> None:
-        return None
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
+        return self.entries(start, end, brief=True)
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
@@ -150,7 +150,9 @@ class HistoricalState:
 
     def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
         rows = [handle for handle in handles if handle[0] == _REVISIONS]
-        events = iter(self._engine.get_many(rows) if rows else [])
+        if not rows:
+            return [self._load_latest(handle, brief) for handle in handles]
+        events = iter(self._engine.get_many(rows))
         return [_kv(next(events)) if one[0] == _REVISIONS else self._load_latest(one, brief) for one in handles]
 
     def load_one(self, handle: bytes, brief: bool) -> bytes:

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from storage import key_values, row_keys
+from storage import key_values
 from storage.engine.base import Engine
 from storage.mvcc.ended_rows import EndedRows
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import is_ended
 from storage.mvcc.recent import RecentKeys
-from storage.mvcc.states import Entries, LatestState
+from storage.mvcc.states import Batches, Entries, EntryBatches, LatestState, latest_rows
 
 CACHE_BYTES = 16 << 20
 FETCH_KEYS: Final = 16
@@ -65,7 +65,7 @@ class Overlay:
     def _looked_up(self, key: bytes, brief: bool) -> bytes | None:
         kv = None
         if not (self._cleared and self._is_cleared(key)):
-            kv = self._below.find(key) if brief else self._below.get(key)
+            kv = self._below.get_many([key], brief=True)[0] if brief else self._below.get(key)
         if self._bytes_left > 0:
             self._keep(key, kv)
         return kv
@@ -90,7 +90,7 @@ class Overlay:
         """Delete all keys in [start, end)."""
         for key, _ in self.changed(start, end):
             self.kvs[key] = None
-        self._cleared.append(_rows(start, end))
+        self._cleared.append(latest_rows(start, end))
 
     def end_lease(self, id: int, revision: int) -> None:
         """Delete all keys of a lease. They must be older than `revision`."""
@@ -111,11 +111,11 @@ class Overlay:
         high = len(self._order) if end is None else bisect_left(self._order, end)
         return [(key, self.kvs[key]) for key in self._order[bisect_left(self._order, start) : high]]
 
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> None:
-        return None
+    def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
+        return EntryBatches(self.entries(start, end, brief=True), self, brief)
 
-    def keys(self, start: bytes, end: bytes | None) -> None:
-        return None
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
+        return self.entries(start, end, brief=True)
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
         """See State. The iterator is valid only until the commit. Each pair's first item is one byte plus the user
@@ -154,7 +154,7 @@ class Overlay:
 
     def _uncleared(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes]]:
         """The parts of the row range that are not cleared. A cleared range can hold a million deleted rows."""
-        parts = [_rows(start, end)]
+        parts = [latest_rows(start, end)]
         begin, stop = parts[0]
         for low, high in self._cleared:
             if high <= begin or stop <= low:
@@ -170,11 +170,6 @@ class Overlay:
 
     def load_one(self, handle: bytes, brief: bool) -> bytes:
         return self._below.load_one(handle, brief)
-
-
-def _rows(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
-    """The range of `k` rows."""
-    return b"k" + start, row_keys.LATEST_END if end is None else b"k" + end
 
 
 def _merged(below: Entries, over: list[tuple[bytes, bytes | None]]) -> Entries:

@@ -4,7 +4,10 @@ A read runs against a *state*: the latest one, the latest one with a WriteTxn's 
 has two phases:
 
     range_steps(view, request) ── opens the iterators, so later writes do not affect the read
-         └──▶ Steps: a generator that yields after about 1 MiB or 2000 keys of work, and returns the response
+         └──▶ Steps: a generator that yields after about 1 MiB or 2000 keys of work, and returns the response in pieces
+
+    the state's batches ──────────────────────────────────────┬──▶ `_encoded` ──▶ pieces, more, count
+                      └──▶ `_selected` filters and sorts them ─┘
 
 Clients' reads run one slice at a time, so that other requests are served in between. A transaction that is being
 applied runs all slices at once. All parts of one request share a Meter, so that many small reads are sliced like one
@@ -22,50 +25,65 @@ The bodies built here are RangeResponse without its header. Pure.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage import key_values, protobuf, tags
-from storage.engine.base import Values
+from storage import key_values, tags
 from storage.mvcc.selection import Bounds, Order, bounds_of, order_of
 from storage.mvcc.sorted_runs import SortedRuns
-from storage.mvcc.states import Entries, LatestState, State, View
-from storage.protobuf import varint
+from storage.mvcc.states import SKIPS_PER_KEY, Batches, Entries, EntryBatches, LatestState, State, View, total_size
+from storage.protobuf import single_kv_response, varint
 from storage.row_keys import exclusive_end
 
 T = TypeVar("T")
-Steps = Generator[None, None, T]
+Steps = Generator[Any, None, T]
+"""Work that yields after each slice. What it yields has no meaning, except in `deferred`."""
+Pieces = list[bytes]
+"""A response without its header, in pieces that are cheap to copy."""
 ResponseBody = bytes | Steps[bytes]
 """A response without its header, or the steps that build it."""
 
 SLICE_BYTES = 1 << 20
 KEY_COST: Final = SLICE_BYTES // 2000
-_SKIP_COST = KEY_COST // 4
+_SKIP_COST = KEY_COST // SKIPS_PER_KEY
 COUNTS_MAX = 1000
 LONG_BYTES = 1 << 20
 """Copying more bytes than this at once would delay other requests."""
 PIECE_BYTES: Final = 256 << 10
 """The approximate size of the pieces in which a response is built."""
 _BATCH_KEYS: Final = 64
-"""How many values are fetched at once if their sizes are known."""
-_LOAD_KEYS: Final = 16
-"""How many handles are loaded at once. A handle can stand for a large value."""
-_PAGE_LOAD_KEYS = 8
-"""The same for `page_steps`, which can exceed its size limit by this many values."""
+"""The most keys in a piece."""
 NO_LIMIT: Final = 1 << 60
 _BY_KEY: Final[int] = pb.RangeRequest.KEY
 _MORE: Final = tags.RANGE_RESPONSE_MORE + tags.TRUE
 
 
 class Meter:
-    """Counts the work of a slice, and the bytes that the read has `kept` for its response. The first slice is short, so
-    that a read shows cheaply whether it is a long one."""
+    """Counts the work of a request's slices, and the memory of its response."""
 
-    __slots__ = ("_slice", "_spent", "kept")
+    __slots__ = ("_slice", "_spent", "kept", "parts")
 
     def __init__(self) -> None:
-        self._slice, self._spent, self.kept = SLICE_BYTES, SLICE_BYTES - SLICE_BYTES // 16, 0
+        self._slice = SLICE_BYTES
+        self._spent = self._slice - self._slice // 16
+        self.kept = 0
+        """The bytes of all pieces so far, and of the keys that wait to be sorted or encoded."""
+        self.parts: Pieces | None = None
+        """If this is a list, `joined` appends a long response to it."""
+
+    def restart(self) -> None:
+        """Begin a slice like the first one. That is short, so that a read shows cheaply whether it is a long one."""
+        self._spent = self._slice - self._slice // 16
+
+    def keep(self, piece: bytes) -> bytes:
+        """Count a piece of the response, and return it."""
+        self.kept += len(piece)
+        return piece
+
+    def spend(self, cost: int) -> None:
+        """Like `charge`, but the decision to yield is left to its next call."""
+        self._spent += cost
 
     def charge(self, cost: int) -> bool:
         """Add the cost of completed work. Returns True if the slice is used up: the caller must then yield."""
@@ -104,8 +122,30 @@ def run_steps(steps: Steps[T]) -> T:
             return value
 
 
+def completed(pieces: Pieces) -> Steps[Pieces]:
+    """Steps with nothing left to do."""
+    return pieces
+    yield
+
+
+def joined(pieces: Pieces, meter: Meter) -> bytes:
+    """The response in one piece. If it exceeds LONG_BYTES and `meter.parts` can take it, the result is b""."""
+    if meter.parts is None or total_size(pieces) <= LONG_BYTES:
+        return b"".join(pieces)
+    meter.parts += pieces
+    return b""
+
+
+def deferred(steps: Steps[Pieces], meter: Meter) -> Steps[bytes]:
+    """Result.steps, for a response that is built after its write is committed. The first step only yields the meter,
+    for Keyspace.finish."""
+    yield meter
+    pieces = yield from steps
+    return joined(pieces, meter)
+
+
 class Page:
-    """The outcome of `page_steps`: the number of keys, the last key, and whether more keys follow."""
+    """What a response has: the number of keys, the last key, and whether more keys follow."""
 
     __slots__ = ("count", "last", "more")
 
@@ -121,26 +161,16 @@ def check_revision(view: View, revision: int) -> None:
         raise errors.Compacted
 
 
-def range_steps(
-    view: View,
-    request: pb.RangeRequest,
-    meter: Meter,
-    counts: PageCounts | None = None,
-    parts: list[bytes] | None = None,
-) -> Steps[bytes]:
+def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: PageCounts | None = None) -> Steps[Pieces]:
     """Execute a validated RangeRequest. This call raises FutureRevision or Compacted; the steps raise only engine
-    errors. If `parts` is given, a response that exceeds LONG_BYTES is appended to it, and the result is
-    b""."""
+    errors."""
     state = _state(view, request)
     if not request.range_end:
-        return _completed(_one(state, request))
+        return _single(state, state.find(request.key), request, meter)
     start, end = request.key, exclusive_end(request.key, request.range_end)
     if request.count_only:
         known = state.count(start, end)
-        if known is not None:
-            return _completed(_count(known))
-        keys = state.keys(start, end)
-        return _counted(state.entries(start, end, brief=True) if keys is None else keys, meter)
+        return _counted(state.keys(start, end), meter) if known is None else completed([meter.keep(_count(known))])
     bounds, order, limited = bounds_of(request), order_of(request), request.limit > 0
     counts, revision = counts or PageCounts(), request.revision if request.revision > 0 else view.head
     known = None
@@ -151,93 +181,25 @@ def range_steps(
         known = state.count(start, end)
         start = start if known is None else state.tail_start(start, end, request.limit)  # only the last keys matter
     if bounds is not None or order is not None:
-        return _filtered(state.entries(start, end, brief=True), state, request, meter, bounds, order, known, parts)
-    values = None if request.keys_only else state.values(start, end, limited=limited)
-    keys = state.keys(start, end) if limited and known is None and values is not None else None
-    entries = state.entries(start, end, brief=True) if values is None else iter(())
-    return _page(values, keys, entries, state, request, meter, counts, revision, known, parts)
+        return _selected(state.entries(start, end, brief=True), state, request, meter, bounds, order, known)
+    rows = state.batches(start, end, brief=request.keys_only, limited=limited, counted=limited and known is None)
+    return _listed(rows, request, meter, known, counts, revision)
+
+
+def range_response(view: View, request: pb.RangeRequest) -> Pieces:
+    """Like `range_steps`, all steps at once."""
+    return run_steps(range_steps(view, request, Meter()))
 
 
 def page_steps(
     view: View, request: pb.RangeRequest, meter: Meter, page: Page, keys_max: int, bytes_max: int
-) -> Steps[bytes]:
+) -> Steps[Pieces]:
     """The first keys of the range in key order, up to `keys_max` and about `bytes_max`, encoded as a RangeResponse's
-    kvs. Fills in `page`. Ignores sorting, filters, limit and count, because it reads nothing beyond the page. Raises
-    like `range_steps`."""
-    state = _state(view, request)
+    kvs. Fills in `page`. Ignores sorting, filters, limit and count, because it reads only one key beyond the page.
+    Raises like `range_steps`."""
     end = exclusive_end(request.key, request.range_end) if request.range_end else request.key + b"\0"
-    values = None if request.keys_only else state.values(request.key, end, limited=False)
-    if values is not None:
-        return _page_of_values(values, meter, page, keys_max, bytes_max)
-    entries = state.entries(request.key, end, brief=True)
-    return _page_of_entries(entries, state, request.keys_only, meter, page, keys_max, bytes_max)
-
-
-def _page_of_values(values: Values, meter: Meter, page: Page, keys_max: int, bytes_max: int) -> Steps[bytes]:
-    page.count, page.last, page.more = 0, b"", False
-    parts: list[bytes] = []
-    size, last = 0, b""
-    while page.count < keys_max and size < bytes_max:
-        kvs = values.next_batch(min(_BATCH_KEYS, keys_max - page.count), min(PIECE_BYTES, bytes_max - size))
-        if not kvs:
-            break
-        page.count += len(kvs)
-        last = kvs[-1]
-        parts.append(_fields(kvs, False))
-        size += len(parts[-1])
-        meter.kept += len(parts[-1])
-        if meter.charge(KEY_COST * len(kvs) + sum(map(len, kvs))):
-            yield
-    else:
-        page.more = bool(values.next_batch(1, 1))
-    if last:
-        page.last = key_values.key_of(last)
-    return b"".join(parts)
-
-
-def _page_of_entries(
-    entries: Entries, state: State, keys_only: bool, meter: Meter, page: Page, keys_max: int, bytes_max: int
-) -> Steps[bytes]:
-    page.count, page.last, page.more = 0, b"", False
-    parts: list[bytes] = []
-    handles: list[bytes] = []
-    size, last = 0, b""
-
-    def load() -> None:
-        nonlocal size, last
-        for kv in state.load(handles, keys_only):
-            last = kv
-            returned = key_values.without_value(kv) if keys_only else kv
-            parts.append(protobuf.field(tags.RANGE_RESPONSE_KVS, returned))
-            size += len(returned)
-            meter.kept += len(returned)
-        handles.clear()
-
-    for entry in entries:
-        if entry is None:
-            cost = _SKIP_COST
-        elif page.count == keys_max or size >= bytes_max:
-            page.more = True
-            break
-        else:
-            page.count += 1
-            handles.append(entry[1])
-            cost = KEY_COST + len(entry[1])
-            if len(handles) == _PAGE_LOAD_KEYS or page.count == keys_max:
-                load()
-        if meter.charge(cost):
-            yield
-    load()
-    if last:
-        page.last = key_values.key_of(last)
-    return b"".join(parts)
-
-
-def range_response(view: View, request: pb.RangeRequest) -> bytes:
-    """Like `range_steps`, all steps at once."""
-    if not request.range_end:
-        return _one(_state(view, request), request)
-    return run_steps(range_steps(view, request, Meter()))
+    rows = _state(view, request).batches(request.key, end, brief=request.keys_only, limited=False, counted=False)
+    return _paged(rows, request.keys_only, meter, page, keys_max, bytes_max)
 
 
 def _state(view: View, request: pb.RangeRequest) -> State:
@@ -248,117 +210,115 @@ def _state(view: View, request: pb.RangeRequest) -> State:
     return view.latest if revision == view.head else view.past(revision)
 
 
-def _completed(body: bytes) -> Steps[bytes]:
-    return body
+# ---- the kinds of response
+
+
+def _single(state: State, handle: bytes | None, request: pb.RangeRequest, meter: Meter) -> Steps[Pieces]:
+    """The response for a single key, in one step. Sorting and limit don't matter."""
+    body = b"" if handle is None else _count(1)
+    if handle is not None and not request.count_only:
+        kv, bounds = state.load_one(handle, True), bounds_of(request)
+        if bounds is None or bounds.admit(kv):
+            body = single_kv_response(key_values.without_value(kv) if request.keys_only else state.load_one(kv, False))
+        meter.spend(max(len(kv), len(body)))
+    return [meter.keep(body)]
     yield
 
 
-def _one(state: State, request: pb.RangeRequest) -> bytes:
-    """The RangeResponse for a single key. Sorting and limit don't matter."""
-    handle = state.find(request.key)
-    if handle is None:
-        return b""
-    if request.count_only:
-        return _count(1)
-    bounds = bounds_of(request)
-    kv = state.load_one(handle, True)
-    if bounds is not None and not bounds.admit(kv):
-        return _count(1)
-    return protobuf.single_kv_response(key_values.without_value(kv) if request.keys_only else state.load_one(kv, False))
+def _counted(keys: Iterator[object], meter: Meter) -> Steps[Pieces]:
+    count = yield from _number(keys, meter, NO_LIMIT)
+    return [meter.keep(_count(count))]
 
 
-def _counted(entries: Iterator[object], meter: Meter) -> Steps[bytes]:
-    count = yield from _number(entries, meter)
-    return _count(count)
+def _paged(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max: int, bytes_max: int) -> Steps[Pieces]:
+    pieces = yield from _encoded(rows, keys_only, meter, page, keys_max, bytes_max)
+    page.more = not rows.done and (yield from _number(rows.rest(), meter, 1)) > 0
+    return pieces
 
 
-def _number(entries: Iterator[object], meter: Meter) -> Steps[int]:
-    """How many of the entries are not None."""
-    count = 0
-    for entry in entries:
-        count += entry is not None
-        if meter.charge(KEY_COST):
-            yield
-    return count
+def _listed(
+    rows: Batches, request: pb.RangeRequest, meter: Meter, known: int | None, counts: PageCounts, revision: int
+) -> Steps[Pieces]:
+    """The first keys in key order. `known` is the number of keys in the range, if known."""
+    page = Page()
+    pieces = yield from _encoded(rows, request.keys_only, meter, page, _limit(request), NO_LIMIT)
+    count = page.count if known is None else known
+    if known is None and not rows.done:
+        count += yield from _number(rows.rest(), meter, NO_LIMIT)
+    if count > page.count:
+        counts.remember(page.last + b"\0", request.range_end, revision, count - page.count)
+    pieces.append(meter.keep(_count(count, more=count > page.count)))
+    return pieces
 
 
-def _count(count: int) -> bytes:
-    return tags.RANGE_RESPONSE_COUNT + varint(count) if count else b""
-
-
-def _page(
-    values: Values | None,
-    keys: Iterator[bytes] | None,
+def _selected(
     entries: Entries,
     state: State,
     request: pb.RangeRequest,
     meter: Meter,
-    counts: PageCounts,
-    revision: int,
+    bounds: Bounds | None,
+    order: Order | None,
     known: int | None,
-    parts: list[bytes] | None,
-) -> Steps[bytes]:
-    """The first keys in key order, from `values` if given and otherwise from `entries`. `known` is the number of keys
-    in the range, if known; otherwise `keys` are counted, if given. For `parts`, see `range_steps`."""
-    limit = request.limit if request.limit > 0 else NO_LIMIT
-    count, last, keys_only = 0, b"", request.keys_only
-    body: list[bytes] = []
-    handles: list[bytes] = []
-    size = 0
-    while values is not None and count < limit:
-        kvs = values.next_batch(min(_BATCH_KEYS, limit - count), PIECE_BYTES)
-        if not kvs:
-            break
+) -> Steps[Pieces]:
+    """A range that is filtered, sorted or both. Only the keys that it returns are loaded in full, unless it is sorted
+    by value. `known` is the number of keys in the range, if known."""
+    rows = EntryBatches(entries, state, order is None or not order.needs_values)
+    limit, strips = _limit(request), request.keys_only
+    passed_max = limit + 1 if order is None and known is not None else NO_LIMIT  # enough to know `more`
+    count, passed, kept_before = 0, 0, meter.kept
+    best = SortedRuns(limit, order is not None and order.backwards)
+    found: list[bytes] = []  # in key order, if there is no other
+    while not rows.done and passed < passed_max:
+        kvs = rows.take(min(_BATCH_KEYS, passed_max - passed + count // 16), PIECE_BYTES)  # few beyond the last
         count += len(kvs)
-        last = kvs[-1]
-        body.append(_fields(kvs, keys_only))
-        meter.kept += len(body[-1])
-        if meter.charge(KEY_COST * len(kvs) + sum(map(len, kvs))):
+        for kv in kvs:
+            if bounds is None or bounds.admit(kv):
+                passed += 1
+                item = key_values.without_value(kv) if strips else kv
+                if order is not None:
+                    meter.kept += best.add(order.rank(kv), item)
+                elif passed <= limit:
+                    found.append(meter.keep(item))
+        if meter.charge(_cost(rows, len(kvs))):
             yield
-    for entry in entries:
-        if entry is None:
-            cost = _SKIP_COST
-        else:
-            cost = KEY_COST + len(entry[1])
-            count += 1
-            if count <= limit:
-                handles.append(entry[1])
-                size += len(entry[1])
-                if len(handles) == _LOAD_KEYS or size > PIECE_BYTES:
-                    kvs = state.load(handles, keys_only)
-                    body.append(_fields(kvs, keys_only))
-                    meter.kept += len(body[-1])
-                    cost += sum(map(len, kvs)) - size  # the bytes that the handles did not account for
-                    last, handles, size = kvs[-1], [], 0
-            elif known is not None:
-                break
-        if meter.charge(cost):
-            yield
-    if handles:
-        kvs = state.load(handles, keys_only)
-        body.append(_fields(kvs, keys_only))
-        last = kvs[-1]
-    if known is not None:
-        count = known
-    elif keys is not None and count == limit:
-        count = yield from _number(keys, meter)
-    if count > limit:
-        counts.remember(key_values.key_of(last) + b"\0", request.range_end, revision, count - limit)
-        body.append(_MORE)
-    body.append(_count(count))
-    return _joined(body, parts)
+        if best.is_worth_pruning and not rows.done:
+            for freed in best.prune():
+                meter.kept -= freed
+                if meter.charge(_SKIP_COST):
+                    yield
+    waiting = meter.kept - kept_before
+    chosen = EntryBatches(_entries(iter(found) if order is None else best.items()), state, strips)
+    pieces = yield from _encoded(chosen, False, meter, Page(), NO_LIMIT, NO_LIMIT)
+    meter.kept -= waiting
+    pieces.append(meter.keep(_count(count if known is None else known, more=passed > limit)))
+    return pieces
 
 
-def _joined(body: list[bytes], parts: list[bytes] | None) -> bytes:
-    if parts is None or sum(map(len, body)) <= LONG_BYTES:
-        return b"".join(body)
-    parts += body
-    return b""
+# ---- their parts
+
+
+def _encoded(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max: int, bytes_max: int) -> Steps[Pieces]:
+    """The next rows as a RangeResponse's kvs, up to `keys_max` and about `bytes_max`. Sets `page.count` and
+    `page.last`. Each batch is a piece, because one large buffer would need fresh memory from the OS."""
+    pieces: Pieces = []
+    count, size, last = 0, 0, b""
+    while not rows.done and count < keys_max and size < bytes_max:
+        kvs = rows.take(min(_BATCH_KEYS, keys_max - count), min(PIECE_BYTES, bytes_max - size))
+        if kvs:
+            pieces.append(meter.keep(_fields(kvs, keys_only)))
+            count, size, last = count + len(kvs), size + len(pieces[-1]), kvs[-1]
+        if meter.charge(_cost(rows, len(kvs))):
+            yield
+    page.count, page.last = count, key_values.key_of(last) if last else b""
+    return pieces
+
+
+def _entries(handles: Iterator[bytes]) -> Entries:
+    for handle in handles:
+        yield b"", handle
 
 
 def _fields(kvs: list[bytes], keys_only: bool) -> bytes:
-    """Encode `kvs` as fields of a RangeResponse. Callers pass a few at a time, because one large buffer would need
-    fresh memory from the OS."""
     parts: list[bytes] = []
     for kv in kvs:
         returned = key_values.without_value(kv) if keys_only else kv
@@ -367,60 +327,29 @@ def _fields(kvs: list[bytes], keys_only: bool) -> bytes:
     return b"".join(parts)
 
 
-def _filtered(
-    entries: Entries,
-    state: State,
-    request: pb.RangeRequest,
-    meter: Meter,
-    bounds: Bounds | None,
-    order: Order | None,
-    known: int | None,
-    parts: list[bytes] | None,
-) -> Steps[bytes]:
-    """Build the response to a range that is filtered, sorted or both. Only the keys that it returns are loaded in full,
-    unless it is sorted by value. `known` is the number of keys in the range, if known."""
-    limit = request.limit if request.limit > 0 else NO_LIMIT
-    count, passed, strips = 0, 0, request.keys_only
-    brief = order is None or not order.needs_values
-    best = SortedRuns(limit, order is not None and order.backwards)
-    found: list[bytes] = []  # in key order, if there is no other
-    for entry in entries:
-        if entry is None:
-            if meter.charge(_SKIP_COST):
-                yield
-            continue
-        count += 1
-        kv = state.load_one(entry[1], brief)
-        if meter.charge(KEY_COST + len(kv)):
-            yield
-        if bounds is not None and not bounds.admit(kv):
-            continue
-        passed += 1
-        item = key_values.without_value(kv) if strips else kv
-        if order is not None:
-            meter.kept += best.add(order.rank(kv), item)
-            if best.is_worth_pruning:
-                for freed in best.prune():
-                    meter.kept -= freed
-                    if meter.charge(_SKIP_COST):
-                        yield
-        elif passed <= limit:
-            found.append(item)
-            meter.kept += len(item)
-        elif known is not None:
+def _number(items: Iterator[object], meter: Meter, count_max: int) -> Steps[int]:
+    """How many of the items are not None, up to `count_max`."""
+    count = 0
+    for item in items:
+        count += item is not None
+        if count == count_max:
             break
-    body: list[bytes] = []
-    piece: list[bytes] = []
-    size = 0
-    for item in iter(found) if order is None else best.items():
-        kv = item if strips else state.load_one(item, False)
-        piece.append(kv)
-        size += len(kv)
-        if len(piece) == _BATCH_KEYS or size > PIECE_BYTES:
-            body.append(_fields(piece, False))
-            meter.kept += len(body[-1])
-            piece, size = [], 0
-        if meter.charge(KEY_COST + len(kv)):
+        if meter.charge(KEY_COST):
             yield
-    body += [_fields(piece, False), _MORE if passed > limit else b"", _count(count if known is None else known)]
-    return _joined(body, parts)
+    return count
+
+
+def _count(count: int, more: bool = False) -> bytes:
+    """The last fields of a RangeResponse."""
+    field = tags.RANGE_RESPONSE_COUNT + varint(count) if count else b""
+    return _MORE + field if more else field
+
+
+def _cost(rows: Batches, count: int) -> int:
+    """The work of the last batch, which had `count` keys."""
+    return KEY_COST * count + _SKIP_COST * rows.skipped + rows.size
+
+
+def _limit(request: pb.RangeRequest) -> int:
+    limit: int = request.limit
+    return limit if limit > 0 else NO_LIMIT

@@ -1,9 +1,11 @@
-"""What a read runs against: the protocols of a keyspace at one moment, and the latest committed state. Pure."""
+"""What a read runs against: the protocols of a keyspace at one moment, the cursors through which a state supplies its
+keys in batches, and the latest committed state. Pure.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from storage import key_values, row_keys
 from storage.engine import references
@@ -15,6 +17,11 @@ Entries = Iterator[tuple[bytes, bytes] | None]
 """Yields for each key, in order, an opaque engine key and a handle for `State.load`. It yields None for a skipped row,
 so that the caller can account for the work."""
 
+SKIPS_PER_KEY: Final = 4
+"""Skipping this many rows is as much work as returning a key."""
+_LOAD_KEYS: Final = 16
+"""How many handles are loaded at once, unless the last values were large. A batch can exceed its size by so many."""
+
 
 class State(Protocol):
     """A keyspace at one moment. Whatever `load` returns is also a handle."""
@@ -24,7 +31,7 @@ class State(Protocol):
         ...
 
     def find(self, key: bytes) -> bytes | None:
-        """The handle of a key. It is valid until the next write."""
+        """The handle of a key, as of this call."""
         ...
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
@@ -32,13 +39,13 @@ class State(Protocol):
         values are not read."""
         ...
 
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> Values | None:
-        """A cursor over the range's encoded KeyValues, or None if the engine cannot supply them directly. `limited`
-        means that the caller might need only the first few."""
+    def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
+        """Like `entries`, with their KeyValues. `limited` means that the caller might take only the first few, and
+        `counted` that it then counts the rest."""
         ...
 
-    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
-        """The range's engine keys, which are the fastest to count. None exactly if `values` is."""
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
+        """Like `entries`, for callers that only count the items that are not None."""
         ...
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
@@ -74,6 +81,87 @@ class View(Protocol):
     def past(self, revision: int) -> State: ...
 
 
+class Batches:
+    """A cursor over the encoded KeyValues of a range, in order."""
+
+    def __init__(self) -> None:
+        self.done = False
+        """The cursor has met the end of the range."""
+        self.size = self.skipped = 0
+        """The bytes of the last batch, and the rows that were skipped for it."""
+
+    def take(self, count_max: int, bytes_max: int) -> list[bytes]:
+        """The next batch: at most `count_max` keys, and about `bytes_max`. Skipped rows also end a batch, so it can be
+        empty before the cursor is `done`."""
+        raise NotImplementedError
+
+    def rest(self) -> Iterator[object]:
+        """An item for each key that was not taken, and None for each other row that is visited."""
+        raise NotImplementedError
+
+
+class ValueBatches(Batches):
+    """The engine's rows as they are. `keys` covers the same rows; it lets `rest` avoid reading their values."""
+
+    def __init__(self, values: Values, keys: Iterator[bytes] | None) -> None:
+        super().__init__()
+        self._values, self._keys, self._taken = values, keys, 0
+
+    def take(self, count_max: int, bytes_max: int) -> list[bytes]:
+        kvs = self._values.next_batch(count_max, bytes_max)
+        self._taken += len(kvs)
+        self.done, self.size = not kvs, total_size(kvs)
+        return kvs
+
+    def rest(self) -> Iterator[object]:
+        if self._keys is None:
+            while kvs := self._values.next_batch(1, 1):
+                yield kvs[0]
+        else:
+            for at, key in enumerate(self._keys):
+                yield None if at < self._taken else key
+
+
+class EntryBatches(Batches):
+    """The KeyValues that a state's `load` returns for its entries. With `brief`, briefs can stand for large ones."""
+
+    def __init__(self, entries: Entries, state: State, brief: bool) -> None:
+        super().__init__()
+        self._entries, self._state, self._brief = entries, state, brief
+        self._load_keys = _LOAD_KEYS // 2  # the size of the values is not known yet
+
+    def take(self, count_max: int, bytes_max: int) -> list[bytes]:
+        kvs: list[bytes] = []
+        self.size = self.skipped = 0
+        skips_max = SKIPS_PER_KEY * count_max
+        while len(kvs) < count_max and self.size < bytes_max and self.skipped < skips_max and not self.done:
+            handles = self._handles(min(self._load_keys, count_max - len(kvs)), bytes_max - self.size, skips_max)
+            if handles:
+                loaded = self._state.load(handles, self._brief)
+                size = total_size(loaded)
+                self._load_keys = _LOAD_KEYS if size * _LOAD_KEYS <= bytes_max * len(loaded) else 1
+                self.size += size
+                kvs += loaded
+        return kvs
+
+    def _handles(self, count_max: int, bytes_max: int, skips_max: int) -> list[bytes]:
+        handles: list[bytes] = []
+        size = 0
+        for entry in self._entries:
+            if entry is None:
+                self.skipped += 1
+            else:
+                handles.append(entry[1])
+                size += len(entry[1])
+            if len(handles) == count_max or size >= bytes_max or self.skipped == skips_max:
+                return handles
+        self.done = True
+        return handles
+
+    def rest(self) -> Iterator[object]:
+        return self._entries
+
+
 class LatestState:
     """The latest committed state. A handle is the KeyValue itself or, only if that was asked for, its brief. All calls
     but `load` must come before the next write.
@@ -85,14 +173,17 @@ class LatestState:
 
     def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
         self._engine, self._ending, self._key_counts = engine, ending, key_counts
-        self._targets: references.Lookup | None = None  # as of the first scan for briefs
+        self._targets: references.Lookup | None = None  # as of the first call that can return a brief
 
     def get(self, key: bytes) -> bytes | None:
         kv = self._engine.get(b"k" + key)
         return None if kv is None or (self._ending and is_ended(self._ending, kv)) else kv
 
     def find(self, key: bytes) -> bytes | None:
-        return self.get_many([key], brief=True)[0]
+        kv = self.get_many([key], brief=True)[0]
+        if kv is not None and self._targets is None and key_values.place_of(kv):
+            self._targets = self._engine.targets()
+        return kv
 
     def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         kvs = self._engine.get_many([b"k" + key for key in keys], brief=brief)
@@ -101,18 +192,20 @@ class LatestState:
         return kvs
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
-        return self.rows(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end, brief)
+        first, last = latest_rows(start, end)
+        return self.rows(first, last, brief)
 
-    def values(self, start: bytes, end: bytes | None, *, limited: bool) -> Values | None:
-        if self._ending:
-            return None
+    def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
+        if brief or self._ending:
+            return EntryBatches(self.entries(start, end, brief=True), self, brief)
         once = not limited and self._key_counts is not None and self._key_counts.is_large(start, end)
-        return self._engine.values(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end, once=once)
+        first, last = latest_rows(start, end)
+        keys = self._engine.scan_keys(first, last) if counted else None
+        return ValueBatches(self._engine.values(first, last, once=once), keys)
 
-    def keys(self, start: bytes, end: bytes | None) -> Iterator[bytes] | None:
-        if self._ending:
-            return None
-        return self._engine.scan_keys(b"k" + start, row_keys.LATEST_END if end is None else b"k" + end)
+    def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
+        first, last = latest_rows(start, end)
+        return self.rows(first, last, True) if self._ending else self._engine.scan_keys(first, last)
 
     def rows(self, start: bytes, end: bytes, brief: bool) -> Entries:
         """Like `entries`, for a range of engine keys."""
@@ -138,6 +231,18 @@ class LatestState:
         targets = self._targets or self._engine.targets()
         assert targets is not None
         return references.required(place, targets)
+
+
+def total_size(pieces: list[bytes]) -> int:
+    size = 0
+    for piece in pieces:
+        size += len(piece)
+    return size
+
+
+def latest_rows(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
+    """The range of `k` rows."""
+    return b"k" + start, row_keys.LATEST_END if end is None else b"k" + end
 
 
 def _without(ending: dict[int, int], entries: Iterator[tuple[bytes, bytes]]) -> Entries:

@@ -32,7 +32,7 @@ from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.limits import Cost
 from storage.mvcc.overlay import Overlay
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
-from storage.mvcc.reads import KEY_COST, Meter, ResponseBody, Steps
+from storage.mvcc.reads import KEY_COST, Meter, Pieces, ResponseBody, Steps, completed, deferred
 from storage.mvcc.states import Entries, State
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
@@ -141,6 +141,7 @@ class Changes:
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
         self._first: dict[bytes, bytes] = {}  # each changed key's KeyValue before the record, b"" if it was absent
         self._before: State | None = None  # the keys before this record, once a put after a range tombstone needs them
+        self._meter: Meter | None = None
 
     # ---- users
 
@@ -187,6 +188,20 @@ class Changes:
     def responds(self) -> bool:
         """Whether the response to the current request is built."""
         return self.needs_results and not self.cost.response_lost
+
+    @property
+    def meter(self) -> Meter:
+        """The meter of the steps that build the response to the current request."""
+        if self._meter is None:
+            self._meter = Meter()
+        return self._meter
+
+    def response(self, body: Pieces | Steps[Pieces]) -> ResponseBody:
+        """What the handler of the current request returns for this response."""
+        if isinstance(body, list):
+            return b"".join(body)
+        meter, self._meter = self.meter, None
+        return deferred(body, meter)
 
     def meta(self, key: bytes) -> KeyMeta:
         """The metadata of a key in the latest state. A request usually asks for the same key several times in a row."""
@@ -286,9 +301,13 @@ class Changes:
     def recount(self, request: pb.DeleteRangeRequest, revision: int) -> Steps[bytes]:
         """The response of a deletion without prev_kv that was applied at `revision`, after the compaction revision."""
         end = row_keys.exclusive_end(request.key, request.range_end)
+        items: Iterator[object]
         if revision - 1 <= self._base:
-            return _counted(self.past(revision - 1).entries(request.key, end))
-        return _counted(self._replayed(revision - 1).items(request.key, end))  # the steps run after the commit
+            items = self.past(revision - 1).entries(request.key, end)
+        else:
+            items = self._replayed(revision - 1).items(request.key, end)  # the steps run after the commit
+        meter = Meter()
+        return deferred(_counted(items, meter), meter)
 
     # ---- writing
 
@@ -340,14 +359,14 @@ class Changes:
         self._sub += 1
         self.changes.append(Change(main, rows[history_end:], prev))
 
-    def delete(self, request: Delete) -> ResponseBody:
+    def delete(self, request: Delete) -> Pieces | Steps[Pieces]:
         """Returns the DeleteRangeResponse without its header."""
         listed = request.prev_kv and self.responds
         self.operations.delete()
         if request.prev_kv:
             self.operations.range()
         if not request.range_end:
-            return self._delete_key(request.key, listed)
+            return [self._delete_key(request.key, listed)]
         key, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
         found, keys_left = _Deleted(), max(range_tombstones.KEYS_MAX - self._sub, 0)
         for row, kv in _existing(self.overlay.entries(key, end, brief=True)):
@@ -358,14 +377,14 @@ class Changes:
                 return self._delete_range(key, end, listed)
             self._collect(found, row[1:], kv, listed)
         if not found.keys:
-            return b""
+            return []
         for lease, gone in found.leased:
             self.leases.detach(lease, gone)
         prevs = None
         if self.with_prev:
             prevs = [self._first.setdefault(gone, kv) for gone, kv in zip(found.keys, found.prevs, strict=True)]
         self._remove_all(found.keys, prevs, found.mods)
-        return b"".join([tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(len(found.keys)), *found.listed])
+        return [_deleted(len(found.keys)), *found.listed]
 
     def _delete_key(self, key: bytes, listed: bool) -> bytes:
         was = self.meta_to_delete(key)
@@ -417,16 +436,16 @@ class Changes:
         self._recent_key = b""
         self._sub += at
 
-    def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> ResponseBody:
+    def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> Pieces | Steps[Pieces]:
         """Delete a range with one range tombstone."""
-        response: ResponseBody = b""
+        response: Pieces | Steps[Pieces] = []
         if self.responds:
-            overlay = self.overlay
-            response = (
-                _listed(overlay.lasting_entries(key, end, False)) if prev_kv else _counted(overlay.items(key, end))
-            )
-            if self._has_tombstone:
-                response = _start_steps(response)
+            overlay, meter = self.overlay, self.meter
+            if prev_kv:
+                steps = _listed(overlay.lasting_entries(key, end, False), meter)
+            else:
+                steps = _counted(overlay.items(key, end), meter)
+            response = _started(steps, meter) if self._has_tombstone else steps
         self.overlay.clear(key, end)
         self.batch.delete_range(b"k" + key, row_keys.LATEST_END if end is None else b"k" + end)
         self._add(RangeTombstone(self.revision + 1, self._sub, key, end))
@@ -543,37 +562,41 @@ def _existing(entries: Entries) -> Iterator[tuple[bytes, bytes]]:
             yield entry
 
 
-def _start_steps(steps: Steps[bytes]) -> ResponseBody:
-    """Run the first step, so that a short range closes its cursor. An open cursor pins values of any size in memory."""
+def _started(steps: Steps[Pieces], meter: Meter) -> Steps[Pieces]:
+    """Run a short first step, so that a short range closes its cursor. An open cursor pins values of any size."""
+    meter.restart()
     try:
         next(steps)
     except StopIteration as end:
-        body: bytes = end.value
-        return body
+        return completed(end.value)
     return steps
 
 
-def _counted(items: Iterator[object]) -> Steps[bytes]:
+def _deleted(count: int) -> bytes:
+    return tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(count)
+
+
+def _counted(items: Iterator[object], meter: Meter) -> Steps[Pieces]:
     """A DeleteRangeResponse without its header, for the deletion of all these keys."""
-    meter, count = Meter(), 0
+    count = 0
     for item in items:
         count += item is not None
         if meter.charge(KEY_COST // 4):
             yield
-    return tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(count)
+    return [meter.keep(_deleted(count))]
 
 
-def _listed(entries: Entries) -> Steps[bytes]:
+def _listed(entries: Entries, meter: Meter) -> Steps[Pieces]:
     """Like `_counted`, with prev_kvs."""
-    meter, count = Meter(), 0
-    whole: list[bytes] = []
-    part: list[bytes] = []
+    count = 0
+    pieces: Pieces = []
+    fields: list[bytes] = []
     for entry in entries:
         if entry is not None:
             count += 1
-            part.append(protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, entry[1]))
+            fields.append(meter.keep(protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, entry[1])))
         if meter.charge(KEY_COST if entry is None else KEY_COST + len(entry[1])):
-            whole.append(b"".join(part))
-            part.clear()
+            pieces.append(b"".join(fields))
+            fields.clear()
             yield
-    return b"".join([tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(count), *whole, *part])
+    return [meter.keep(_deleted(count)), *pieces, b"".join(fields)]

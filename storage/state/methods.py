@@ -25,7 +25,7 @@ from typing import Any, Final
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.mvcc.reads import ResponseBody
+from storage.mvcc.reads import Pieces, ResponseBody, Steps
 from storage.state import auth, decoder, queries, requests, validation, writes
 from storage.state.changes import Changes
 from storage.state.normalizer import normalize
@@ -73,7 +73,7 @@ class StoreMethod:
         *,
         parsed: type | None = None,
         write: Callable[[Changes, Any], ResponseBody] | None = None,
-        read: Callable[[Store, ReadView, Any], ResponseBody] | None = None,
+        read: Callable[[Store, ReadView, Any], bytes | Steps[bytes | Pieces]] | None = None,
         validate: Callable[[Any], None] | None = None,
         route: Callable[[Any], Path] | None = None,
         growth: Callable[[Any, StoredSize], int] | None = None,

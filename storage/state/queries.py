@@ -16,7 +16,7 @@ from storage.engine.base import Engine
 from storage.mvcc.history import HistoricalState
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
-from storage.mvcc.reads import Meter, PageCounts, Steps, range_steps
+from storage.mvcc.reads import Meter, PageCounts, Pieces, Steps, range_steps
 from storage.mvcc.recent import RecentKeys, RecentState
 from storage.mvcc.states import LatestState, State
 from storage.state import hashes, requests, txn
@@ -60,8 +60,6 @@ class ReadView:
         self.oldest = _NO_REVISION
         """The oldest past revision that the read uses."""
         self.meter = Meter()
-        self.parts: list[bytes] | None = None
-        """If this is a list, a long range response is appended to it instead of being joined."""
 
     def past(self, revision: int) -> State:
         self.oldest = min(self.oldest, revision)
@@ -70,11 +68,11 @@ class ReadView:
         return HistoricalState(self._engine, self._tombstones, revision)
 
 
-def read_range(store: Store, view: ReadView, request: pb.RangeRequest) -> Steps[bytes]:
-    return range_steps(view, request, view.meter, store.page_counts, view.parts)
+def read_range(store: Store, view: ReadView, request: pb.RangeRequest) -> Steps[Pieces]:
+    return range_steps(view, request, view.meter, store.page_counts)
 
 
-def read_txn(store: Store, view: ReadView, request: Txn) -> Steps[bytes]:
+def read_txn(store: Store, view: ReadView, request: Txn) -> Steps[Pieces]:
     if not requests.read_only(request):
         raise errors.Unimplemented
     return txn.read(view, request, view.meter, store.read_operations)

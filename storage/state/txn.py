@@ -7,13 +7,12 @@
 Every error is raised in the first two steps, so a transaction is never partly applied. Only the member whose client is
 waiting executes the reads and builds the response.
 
-The bodies built here are TxnResponses without their header. The headers of nested responses hold only the revision.
-Pure.
+The bodies built here are TxnResponses without their header, in pieces: a response is never copied into the one that
+contains it. The headers of nested responses hold only the revision. Pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from typing import Final
 
 from kvorum import errors
@@ -21,14 +20,17 @@ from kvorum import etcd_pb2 as pb
 from native.key_cache import KeyMeta
 from storage import key_values, protobuf, row_keys, tags
 from storage.mvcc import limits
-from storage.mvcc.reads import KEY_COST, Meter, ResponseBody, Steps, check_revision, range_response, range_steps
-from storage.mvcc.states import Entries, View
+from storage.mvcc.reads import KEY_COST, Meter, Pieces, Steps, check_revision, range_response, range_steps
+from storage.mvcc.states import Entries, State, View, total_size
 from storage.state.changes import Changes, meta_of
 from storage.state.costs import Estimate
 from storage.state.operations import Operations
 from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
+
+_Response = tuple[bytes, bytes, Pieces | Steps[Pieces]]
+"""The response to one operation: its tag in ResponseOp, its header and its body."""
 
 _VERSION: Final[int] = pb.Compare.VERSION
 _CREATE: Final[int] = pb.Compare.CREATE
@@ -55,21 +57,22 @@ def check_put(writer: Changes, request: Put) -> None:
 
 def compared(view: View, compare: Compare, meter: Meter) -> Steps[bool]:
     """Evaluate a comparison; for a range, it must hold for every key. Later writes do not affect the result."""
-    latest, end, brief = view.latest, compare.range_end, compare.target != VALUE
+    latest, end = view.latest, compare.range_end
     if not end:
-        kv = latest.find(compare.key) if brief else latest.get(compare.key)
-        return _compared(compare, iter(() if kv is None else ((b"", kv),)), meter)
-    return _compared(compare, latest.entries(compare.key, None if end == b"\0" else end, brief=brief), meter)
+        handle = latest.find(compare.key)
+        return _compared(compare, latest, iter(() if handle is None else ((b"", handle),)), meter)
+    return _compared(compare, latest, latest.entries(compare.key, None if end == b"\0" else end, brief=True), meter)
 
 
-def _compared(compare: Compare, entries: Entries, meter: Meter) -> Steps[bool]:
+def _compared(compare: Compare, state: State, entries: Entries, meter: Meter) -> Steps[bool]:
     empty = True
     for entry in entries:
-        if entry is not None:
+        kv = b"" if entry is None else state.load_one(entry[1], compare.target != VALUE)
+        if kv:
             empty = False
-            if not _holds(compare, entry[1]):
+            if not _holds(compare, kv):
                 return False
-        if meter.charge(KEY_COST + len(entry[1]) if entry is not None else KEY_COST):
+        if meter.charge(KEY_COST + len(kv)):
             yield
     return not empty or _holds(compare, None)
 
@@ -143,15 +146,15 @@ def _operator_holds(result: int, have: int, want: int) -> bool:
 # ---- reading only
 
 
-def read(view: View, txn: Txn, meter: Meter, operations: Operations) -> Steps[bytes]:
+def read(view: View, txn: Txn, meter: Meter, operations: Operations) -> Steps[Pieces]:
     """Execute a read-only transaction (requests.read_only). The iterators of both branches are opened now, because the
     comparisons can take many slices and later writes must not affect either branch."""
     compares = [compared(view, compare, meter) for compare in txn.compare]
     branches = [[_prepare_range(view, op, meter) for op in ops] for ops in (txn.failure, txn.success)]
-    return _read(compares, branches, view.revision, operations)
+    return _read(compares, branches, view.revision, meter, operations)
 
 
-def _prepare_range(view: View, request: Op, meter: Meter) -> Steps[bytes] | errors.KvorumError:
+def _prepare_range(view: View, request: Op, meter: Meter) -> Steps[Pieces] | errors.KvorumError:
     assert isinstance(request, Get)
     try:
         return range_steps(view, request.message(), meter)
@@ -161,10 +164,11 @@ def _prepare_range(view: View, request: Op, meter: Meter) -> Steps[bytes] | erro
 
 def _read(
     compares: list[Steps[bool]],
-    branches: list[list[Steps[bytes] | errors.KvorumError]],
+    branches: list[list[Steps[Pieces] | errors.KvorumError]],
     revision: int,
+    meter: Meter,
     operations: Operations,
-) -> Steps[bytes]:
+) -> Steps[Pieces]:
     succeeded, evaluated = True, 0
     for compare in compares:
         evaluated += 1
@@ -174,25 +178,19 @@ def _read(
     taken = branches[succeeded]
     operations.range(evaluated + len(taken))
     operations.end_txn()
+    header = _header(revision)
+    responses: list[_Response] = []
     for steps in taken:
         if isinstance(steps, errors.KvorumError):
             raise steps
-    header, size = _header(revision), 0
-    parts = [SUCCEEDED] if succeeded else []
-    for steps in taken:
-        assert isinstance(steps, Generator)
-        if size > limits.RETURNED_BYTES_MAX:  # like a Range call, the last range has no size limit
-            raise errors.ReturnsTooMuch
-        body = yield from steps
-        size += len(body)
-        _append(parts, tags.RESPONSE_OP_RESPONSE_RANGE, header, body)
-    return b"".join(parts)
+        responses.append((tags.RESPONSE_OP_RESPONSE_RANGE, header, steps))
+    return (yield from _finished([meter.keep(SUCCEEDED)] if succeeded else [], responses, meter))
 
 
 # ---- writing
 
 
-def write(writer: Changes, txn: Txn) -> ResponseBody:
+def write(writer: Changes, txn: Txn) -> Pieces | Steps[Pieces]:
     """Execute a transaction. Raises LeaseNotFound, KeyNotFound, FutureRevision, Compacted or an error of
     storage.mvcc.limits before it changes anything."""
     path: list[bool] = []
@@ -228,17 +226,17 @@ def _check(writer: Changes, txn: Txn, path: list[bool], estimate: Estimate) -> N
             _check(writer, op, path, estimate)
 
 
-def _execute(writer: Changes, txn: Txn, path: list[bool]) -> ResponseBody:
+def _execute(writer: Changes, txn: Txn, path: list[bool]) -> Pieces | Steps[Pieces]:
     succeeded, responds = path.pop(), writer.responds
-    parts = [SUCCEEDED] if succeeded else []
-    late: list[tuple[bytes, bytes, ResponseBody]] = []  # the responses from the first one on that takes steps
+    pieces = [SUCCEEDED] if succeeded and responds else []
+    late: list[_Response] = []  # the responses from the first one on that takes steps
     for op in txn.success if succeeded else txn.failure:
-        body: ResponseBody
+        body: Pieces | Steps[Pieces]
         if isinstance(op, Put):
-            tag, body = tags.RESPONSE_OP_RESPONSE_PUT, writer.put(op)
+            tag, body = tags.RESPONSE_OP_RESPONSE_PUT, [writer.put(op)]
         elif isinstance(op, Get):
             writer.operations.range()
-            tag, body = tags.RESPONSE_OP_RESPONSE_RANGE, _get(writer, op) if responds else b""
+            tag, body = tags.RESPONSE_OP_RESPONSE_RANGE, _get(writer, op) if responds else []
         elif isinstance(op, Delete):
             tag, body = tags.RESPONSE_OP_RESPONSE_DELETE_RANGE, writer.delete(op)
         else:
@@ -246,35 +244,44 @@ def _execute(writer: Changes, txn: Txn, path: list[bool]) -> ResponseBody:
             tag, body = tags.RESPONSE_OP_RESPONSE_TXN, _execute(writer, op, path)
         if not responds:
             continue
-        if isinstance(body, bytes) and not late:
-            _append(parts, tag, _header(writer.head), body)
+        if isinstance(body, list) and not late:
+            pieces.append(_head(tag, _header(writer.head), body))
+            pieces += body
         else:
+            writer.meter.kept += total_size(body) if isinstance(body, list) else 0
             late.append((tag, _header(writer.head), body))
-    if not responds:
-        return b""
-    return _finished(parts, late) if late else b"".join(parts)
+    if not late:
+        return pieces
+    writer.meter.kept += total_size(pieces)
+    return _finished(pieces, late, writer.meter)
 
 
-def _get(writer: Changes, request: Get) -> bytes:
+def _get(writer: Changes, request: Get) -> Pieces:
     if not request.is_plain:
         return range_response(writer, request.message())
     kv = writer.overlay.get(request.key)
-    return b"" if kv is None else protobuf.single_kv_response(kv)
+    return [] if kv is None else [protobuf.single_kv_response(kv)]
 
 
-def _finished(parts: list[bytes], responses: list[tuple[bytes, bytes, ResponseBody]]) -> Steps[bytes]:
+# ---- the response
+
+
+def _finished(pieces: Pieces, responses: list[_Response], meter: Meter) -> Steps[Pieces]:
+    """Append the responses to `pieces`. `meter` has counted those, and the bodies that are complete."""
     for tag, header, response in responses:
-        body = response if isinstance(response, bytes) else (yield from response)
-        _append(parts, tag, header, body)
-    return b"".join(parts)
+        if meter.charge(0):
+            yield
+        body = response if isinstance(response, list) else (yield from response)
+        pieces.append(meter.keep(_head(tag, header, body)))
+        pieces += body
+    return pieces
 
 
-def _append(parts: list[bytes], tag: bytes, header: bytes, body: bytes) -> None:
-    """Add one of the responses in a TxnResponse, without a copy of its body."""
-    size = len(header) + len(body)
+def _head(tag: bytes, header: bytes, body: Pieces) -> bytes:
+    """What precedes the body of one of the responses in a TxnResponse."""
+    size = len(header) + total_size(body)
     inner = tag + protobuf.varint(size)
-    parts.append(b"".join([tags.TXN_RESPONSE_RESPONSES, protobuf.varint(len(inner) + size), inner, header]))
-    parts.append(body)
+    return b"".join([tags.TXN_RESPONSE_RESPONSES, protobuf.varint(len(inner) + size), inner, header])
 
 
 def _header(revision: int) -> bytes:

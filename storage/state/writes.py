@@ -33,11 +33,11 @@ def put(txn: Changes, request: Put) -> bytes:
 
 def delete_range(txn: Changes, request: Delete) -> ResponseBody:
     Estimate(txn).delete(request)
-    return txn.delete(request)
+    return txn.response(txn.delete(request))
 
 
 def execute_txn(txn: Changes, request: Txn) -> ResponseBody:
-    return transactions.write(txn, request)
+    return txn.response(transactions.write(txn, request))
 
 
 def compact(txn: Changes, request: pb.CompactionRequest) -> bytes:

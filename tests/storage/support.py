@@ -146,7 +146,7 @@ def singles(keyspace: Keyspace, changes: Sequence[Change]) -> list[Change]:
 def finished(read: Result | Scan) -> Result:
     while isinstance(read, Scan):
         read = read.step() or read
-    return read
+    return read if read.parts is None else Result(read.status, read.revision, b"".join(read.parts))
 
 
 def contents(engine: Engine) -> dict[bytes, bytes]:

@@ -127,10 +127,10 @@ def test_only_the_proposer_executes_the_reads_of_a_write(filled, monkeypatch):
     assert (result.status, result.body) == (0, b"")
 
 
-def test_read_only_transaction_is_limited_before_its_last_range(filled):
-    assert len(filled.read(pb.TxnRequest(success=[range_op(**ALL)])).responses[0].response_range.kvs) == len(KEYS)
-    with pytest.raises(errors.ReturnsTooMuch):
-        filled.read(pb.TxnRequest(success=[range_op(**SOME)] * 4))
+def test_read_only_transaction_has_no_limit(filled):
+    responses = filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 4)).responses
+    assert [len(one.response_range.kvs) for one in responses] == [len(KEYS)] * 4
+    assert responses[0].ByteSize() > limits.RETURNED_BYTES_MAX
 
 
 def test_deleting_many_bytes_becomes_a_span(filled):

@@ -28,6 +28,7 @@ import storage.mvcc.range_tombstones
 import storage.mvcc.reads
 import storage.mvcc.recent
 import storage.mvcc.sorted_runs
+import storage.mvcc.states
 import storage.mvcc.survivors
 import storage.state.cleaning
 from kvorum import errors
@@ -122,7 +123,7 @@ def history(keyspace: Keyspace, first: int) -> list[pb.Event]:
 
 
 def read_agrees(keyspace: Keyspace, model: Model, request: Any) -> None:
-    result = finished(keyspace.read(METHOD_OF[type(request)], request.SerializeToString()))
+    result = finished(keyspace.read(METHOD_OF[type(request)], request.SerializeToString(), in_parts=True))
     assert attempt(answer, request, result) == modelled(model, request), request
 
 
@@ -168,6 +169,9 @@ def scale_down(draw: random.Random, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.key_counts, "LEAF_MAX", draw.choice([8, 8, 32]))
     monkeypatch.setattr(storage.mvcc.key_counts, "STEP_KEYS", draw.choice([2, 4]))
     monkeypatch.setattr(storage.mvcc.reads, "SLICE_BYTES", draw.choice([2, 5]) * storage.mvcc.reads.KEY_COST)
+    monkeypatch.setattr(storage.mvcc.reads, "_BATCH_KEYS", 3)
+    monkeypatch.setattr(storage.mvcc.reads, "LONG_BYTES", 50)
+    monkeypatch.setattr(storage.mvcc.states, "_LOAD_KEYS", 2)
     monkeypatch.setattr(storage.mvcc.recent, "LOG_BYTES", 700)  # seven keys
     monkeypatch.setattr(storage.mvcc.recent, "DELETIONS_MAX", 4)
     monkeypatch.setattr(storage.mvcc.sorted_runs, "RUN_ITEMS", 2)
