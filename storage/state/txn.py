@@ -29,6 +29,9 @@ from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
 
+READ_BYTES_MAX = 256 << 20
+"""The response of a read-only transaction before its last range. It could otherwise be 128 times the whole store."""
+
 _Response = tuple[bytes, bytes, Pieces | Steps[Pieces]]
 """The response to one operation: its tag in ResponseOp, its header and its body."""
 
@@ -183,8 +186,14 @@ def _read(
     for steps in taken:
         if isinstance(steps, errors.KvorumError):
             raise steps
-        responses.append((tags.RESPONSE_OP_RESPONSE_RANGE, header, steps))
+        responses.append((tags.RESPONSE_OP_RESPONSE_RANGE, header, _limited(steps, meter)))
     return (yield from _finished([meter.keep(SUCCEEDED)] if succeeded else [], responses, meter))
+
+
+def _limited(steps: Steps[Pieces], meter: Meter) -> Steps[Pieces]:
+    if meter.kept > READ_BYTES_MAX:
+        raise errors.ReturnsTooMuch
+    return (yield from steps)
 
 
 # ---- writing

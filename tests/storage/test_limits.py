@@ -127,10 +127,14 @@ def test_only_the_proposer_executes_the_reads_of_a_write(filled, monkeypatch):
     assert (result.status, result.body) == (0, b"")
 
 
-def test_read_only_transaction_has_no_limit(filled):
+def test_read_only_transaction_has_a_higher_limit_before_its_last_range(filled, monkeypatch):
     responses = filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 4)).responses
     assert [len(one.response_range.kvs) for one in responses] == [len(KEYS)] * 4
     assert responses[0].ByteSize() > limits.RETURNED_BYTES_MAX
+    monkeypatch.setattr("storage.state.txn.READ_BYTES_MAX", 3 * responses[0].ByteSize() // 2)
+    assert len(filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 2)).responses) == 2
+    with pytest.raises(errors.ReturnsTooMuch):
+        filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 3))
 
 
 def test_deleting_many_bytes_becomes_a_span(filled):

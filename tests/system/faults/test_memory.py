@@ -1,7 +1,7 @@
 """Clients that send requests and never read: their cost is bounded, and other clients are not disturbed.
 
-The limit is RSS_BYTES_MAX for every process. The requested keys have 10 MB. A node keeps a few such answers for each
-client (cluster/apply/calls/outbox.py), while all requested answers would take tens of gigabytes.
+The limit is RSS_BYTES_MAX for every process. The requested keys have 10 MB. A node keeps a share of its budget for each
+client (cluster/serving/budget.py), while all requested answers would take tens of gigabytes.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import zmq
 
 import kvorum
 from cluster.cli import local
+from cluster.serving import budget
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -53,7 +54,7 @@ def non_reading_connection(port: int) -> Iterator[socket.socket]:
 
 
 @pytest.mark.parametrize("serializable", [True, False], ids=["serializable", "linearizable"])
-def test_a_client_that_asks_for_everything_and_never_reads_costs_a_few_answers(
+def test_a_client_that_asks_for_everything_and_never_reads_costs_its_share(
     cluster: Cluster, serializable: bool
 ) -> None:
     """It requests 10 MB ten thousand times, in a few batches of 300 KB."""
@@ -74,17 +75,20 @@ def test_ten_such_clients_cost_ten_times_as_much_of_what_is_smaller(cluster: Clu
         time.sleep(2.0)
 
 
-def test_a_client_that_writes_and_never_reads_costs_what_is_kept_for_it(cluster: Cluster) -> None:
-    """Each answer has 100 KB. The writes are small, so that others need not wait for the disk."""
+def test_a_client_that_writes_and_never_reads_costs_its_share(cluster: Cluster) -> None:
+    """Each answer has 100 KB, and all would have 600 MB. The writes are small, so that others need not wait for the
+    disk."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"thin"))
     get = pb.RequestOp(request_range=pb.RangeRequest(key=b"big/000"))
     txn = pb.TxnRequest(success=[put, get]).SerializeToString()
     batch = b"".join(wire.encode(Method.TXN, Kind.CALL, 0, id, txn) for id in range(1, 11))
-    dropped = cluster.metric(0, "kvorum_client_replies_dropped_total")
     with undisturbed(cluster), non_reading_connection(cluster.places[0].port + local.STEP_NATIVE) as client:
-        for _ in range(100):
+        for _ in range(600):
             client.sendall(zmtp.frame(batch))
-        eventually(lambda: cluster.metric(0, "kvorum_client_replies_dropped_total") > dropped, 20.0, "answers dropped")
+            time.sleep(0.002)
+        eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") > budget.BYTES // 8, 20.0, "a full share")
+        time.sleep(1.0)
+    eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") < 1 << 20, 20.0, "memory released")
 
 
 def test_a_client_that_reads_late_gets_every_answer(cluster: Cluster) -> None:
