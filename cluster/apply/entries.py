@@ -26,7 +26,7 @@ WINDOW = 4096
 RANGED_ENTRIES = 4
 """The entries in flight whose cost is unknown until they are applied."""
 ENTRY_COST = 512
-ENTRY_BYTES: Final = 1 << 20
+ENTRY_BYTES = 1 << 20
 _CALL: Final = int(Kind.CALL)
 
 

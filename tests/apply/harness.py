@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any
 
 from cluster.apply.snapshots.sender import ExportOptions
@@ -52,6 +51,7 @@ class ApplydHarness:
         self.inbox: dict[bytes, list[wire.Record]] = {}
         self.keyspace = Keyspace(engine or MemoryEngine(), MEMBERS)
         self.shown = 0
+        self._address = options.pop("address", lambda identity: "")
         self.exports: list[Export] = []
         metrics = ApplyMetrics()
         metrics.open(None)
@@ -78,9 +78,12 @@ class ApplydHarness:
     def set_visible_revision(self, revision: int) -> None:
         self.shown = max(self.shown, revision)
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
-        self.inbox.setdefault(identity, []).extend(wire.decode(b"".join(records)))
-        return []
+    def send(self, identity: bytes, frame: bytes) -> bool | None:
+        self.inbox.setdefault(identity, []).extend(wire.decode(frame))
+        return True
+
+    def address(self, identity: bytes) -> str | None:
+        return self._address(identity)
 
     def queued_bytes(self, identity: bytes) -> int:
         return 0
@@ -88,7 +91,7 @@ class ApplydHarness:
     def disconnect(self, identity: bytes) -> None:
         raise AssertionError("every client reads")
 
-    def pause(self, identity: bytes, paused: bool) -> None:
+    def pause_input(self, identity: bytes, paused: bool) -> None:
         """Frames that arrive all the same are queued behind the others."""
 
     def export(self, order: ExportOptions) -> Export:

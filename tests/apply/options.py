@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import time
 from functools import partial
 from itertools import count
 from typing import Any
@@ -67,14 +66,14 @@ def _no_export(order: ExportOptions) -> Export:
 
 
 def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Options:
-    """`given` sets fields of any group of options by name. It must have epoch, election_ticks and timeout_ticks."""
-    clock = given.get("clock", time.monotonic)
+    """`given` sets fields of any group of options by name. It must have epoch, election_ticks and timeout_ticks.
+    Without a `clock`, time stands still."""
+    clock = given.get("clock", lambda: 1000.0)
     values: dict[str, Any] = {
         "high_water": HighWater(),
         "clock": clock,
         "wall_clock": lambda: 1.7e9 + clock(),
         "rng": random.Random(),
-        "address": lambda identity: "",
         "audit": None,
         "work_clock": partial(next, count(0, STEP_SECONDS)),
         "secret": b"",

@@ -20,7 +20,7 @@ from cluster.ipc.message_types import (
     Upcoming,
 )
 from cluster.ipc.peer_protocol import HEAD
-from cluster.ipc.transport import ClientFrame, frames_of
+from cluster.ipc.transport import ClientFrame
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_codec as codec
@@ -175,10 +175,12 @@ class ApplyLink:
     def set_visible_revision(self, revision: int) -> None:
         self.node.shown = max(self.node.shown, revision)
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
-        for frame, _ in frames_of(records):
-            self.node.reply(identity, frame)
-        return []
+    def send(self, identity: bytes, frame: bytes) -> bool | None:
+        self.node.reply(identity, frame)
+        return True
+
+    def address(self, identity: bytes) -> str | None:
+        return ""
 
     def queued_bytes(self, identity: bytes) -> int:
         return 0
@@ -186,7 +188,7 @@ class ApplyLink:
     def disconnect(self, identity: bytes) -> None:
         raise AssertionError("every client reads")
 
-    def pause(self, identity: bytes, paused: bool) -> None:
+    def pause_input(self, identity: bytes, paused: bool) -> None:
         """Frames that arrive all the same are queued behind the others."""
 
 
@@ -218,6 +220,9 @@ class WatchLink:
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
         return self.node.publish(identity, frame)
+
+    def address(self, identity: bytes) -> str | None:
+        return ""
 
     def queued_bytes(self, identity: bytes) -> int:
         return 0

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
 
-import cluster.apply.admission
 import cluster.apply.client_sessions
+import cluster.apply.entries
 import cluster.apply.leases.lease_timer
 import cluster.apply.leases.lessor
 import cluster.apply.session.raft_client
@@ -132,6 +132,11 @@ class Knobs:
     """So many applied changes end a pause of the sweep."""
     entry_cost: int = storage.mvcc.limits.ENTRY_BYTES
     """An entry ends at this cost, and its rest is proposed again. lease_model.py cannot follow that."""
+    proposal_cost: int = cluster.apply.entries.ENTRY_COST
+    write_window: int = cluster.apply.entries.WINDOW
+    ranged_entries: int = cluster.apply.entries.RANGED_ENTRIES
+    apply_seconds: float = cluster.applyd.APPLY_SECONDS
+    """No time passes during a turn, so only 0 ends it before the entries of other members."""
     marks_steps_back: bool = False
     """Whether the stores record that time goes back, as it often does between the members' clocks. These rows change
     the course of a run, so the fixed seeds go without them."""
@@ -172,7 +177,11 @@ class Knobs:
             (storage.state.times, "BACK_LEVEL", back_level),
             (cluster.apply.space.flushes, "FLUSH_TICKS", self.flush_ticks),
             (cluster.apply.space.flushes, "FLUSH_ENTRIES", self.flush_entries),
-            (cluster.apply.admission, "ENTRY_BYTES", self.entry_bytes),
+            (cluster.apply.entries, "ENTRY_BYTES", self.entry_bytes),
+            (cluster.apply.entries, "ENTRY_COST", self.proposal_cost),
+            (cluster.apply.entries, "WINDOW", self.write_window),
+            (cluster.apply.entries, "RANGED_ENTRIES", self.ranged_entries),
+            (cluster.applyd, "APPLY_SECONDS", self.apply_seconds),
             (cluster.apply.session.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
             (cluster.applyd, "REPORT_BYTES", self.window_bytes // 8),
             (cluster.applyd, "hit", hit),
@@ -329,6 +338,14 @@ class Plan:
             self.focus_on_sessions(rng, rng.choice(list(SessionEnds)))
         elif focus is Focus.DAMAGE:
             self.focus_on_damage(rng)
+        self._vary_write_queue(rng)
+
+    def _vary_write_queue(self, rng: random.Random) -> None:
+        knobs = self.knobs
+        knobs.proposal_cost = rng.choice((1, 4, knobs.proposal_cost))
+        knobs.write_window = rng.choice((4, 16, knobs.write_window))
+        knobs.ranged_entries = rng.choice((1, knobs.ranged_entries))
+        knobs.apply_seconds = rng.choice((0.0, knobs.apply_seconds))
 
     def _vary_operations(self, rng: random.Random) -> None:
         habits, leases = self.habits, self.lease_habits
