@@ -42,6 +42,16 @@ class Node:
         return b"\x0a" + varint(len(body)) + body
 
 
+class _Link:
+    """The harness as a cluster.applyd.Link. Its `send` is called `deliver` there, because in tests the clients send."""
+
+    def __init__(self, harness: ApplydHarness) -> None:
+        self._harness = harness
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._harness, "deliver" if name == "send" else name)
+
+
 class ApplydHarness:
     """Applyd with a fake link. `raft` has its messages to raft, `inbox` its answers to the clients."""
 
@@ -57,7 +67,7 @@ class ApplydHarness:
         metrics.open(None)
         options |= {"epoch": 7, "election_ticks": ELECTION, "timeout_ticks": TIMEOUT}
         built = apply_options(self.keyspace, metrics, quota_bytes=quota_bytes, export=self.export, **options)
-        self.apply = Applyd(self.keyspace, self, Node(), metrics, built)  # type: ignore[arg-type]
+        self.apply = Applyd(self.keyspace, _Link(self), Node(), metrics, built)  # type: ignore[arg-type]
         self.apply._maintenance._published_at = 1 << 60  # no entries about members
         self.apply._lessor._lead_proposed = (1, 1 << 60)  # and none about leases
         self.session = 0
@@ -78,7 +88,7 @@ class ApplydHarness:
     def set_visible_revision(self, revision: int) -> None:
         self.shown = max(self.shown, revision)
 
-    def send(self, identity: bytes, frame: bytes) -> bool | None:
+    def deliver(self, identity: bytes, frame: bytes) -> bool | None:
         self.inbox.setdefault(identity, []).extend(wire.decode(frame))
         return True
 
