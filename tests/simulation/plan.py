@@ -195,7 +195,6 @@ class Knobs:
             (cluster.apply.leases.lessor, "PATIENCE_SECONDS", self.lessor_patience),
             (cluster.watch.broadcast, "GRACE_TICKS", self.grace_ticks),
             (kvorum.core.watch, "BACKLOG_BYTES_MAX", self.backlog_bytes),
-            (cluster.watch.session, "HISTORY_BYTES", self.history_bytes),
             (cluster.watch.catch_up, "SLICE_BYTES", self.history_bytes),
             (cluster.watch.delivery, "DIRECT_WORK", self.delivery_bytes // 1024),
             (cluster.watch.delivery, "BUNDLE_BYTES", self.delivery_bytes),
