@@ -112,7 +112,7 @@ class Admission:
         self._batch_bytes_max = limits.batch_bytes_max
         self._scanner = Scanner(limits.max_request_bytes, wire.BATCH_RECORDS_MAX)
         self.queue = WriteQueue(session, calls)
-        self.transactions = Transactions(calls, reads.reader, session.clock)
+        self.transactions = Transactions(calls, session.clock)
         self.now = session.clock()
         """When the frames of this turn arrived."""
 
@@ -306,9 +306,13 @@ class Admission:
         call(caller, payload)
 
     def _dispatch_later(self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None) -> None:
-        self.transactions.add(caller, payload, lambda: self._dispatch_to_store(caller, route, payload, session))
+        self.transactions.add(
+            caller, payload, lambda cancelled: self._dispatch_to_store(caller, route, payload, session, cancelled)
+        )
 
-    def _dispatch_to_store(self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None) -> None:
+    def _dispatch_to_store(
+        self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None, cancelled: bool = False
+    ) -> None:
         """Validate a request of STORE_METHODS, and pass it to the write queue or to the reader."""
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
         path, payload, request = admit(caller.method, payload, self._limits, strict)
@@ -321,6 +325,9 @@ class Admission:
             if self._may_propose(caller, payload, name):
                 payload = payload if route.prepare is None else route.prepare(payload)
                 self.queue.add(_write(caller, payload, session if name else None, request))
+            return
+        if cancelled:
+            self._metrics.reads_abandoned.add()
             return
         if len(payload) > self._limits.max_request_bytes:
             raise errors.RequestTooLarge
