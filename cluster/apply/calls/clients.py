@@ -66,7 +66,10 @@ class Clients:
 
     def of(self, caller: Caller) -> Client:
         identity, principal = caller.identity, caller.principal
-        return self.get(identity, self._origins.connection(identity, caller.id), principal.user if principal else "")
+        connection = caller.id >> 32
+        if connection and connection not in self._peers.get(identity, ()):  # Origins forgets a gateway that has gone
+            connection = self._origins.connection(identity, caller.id)
+        return self.get(identity, connection, principal.user if principal else "")
 
     def get(self, identity: bytes, connection: int, user: str) -> Client:
         client = self._last
