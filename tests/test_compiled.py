@@ -27,7 +27,7 @@ SAME = [
     *("tests/storage/test_codec.py", "tests/storage/test_semantics.py", "tests/storage/test_model.py"),
     *("tests/storage/test_leases.py", "tests/storage/test_key_cache.py", "tests/storage/test_reads.py"),
     *("tests/storage/test_turns.py", "tests/storage/test_requests.py", "tests/storage/test_compaction.py"),
-    *("tests/apply/test_proposals.py", "tests/apply/test_outbox.py", "tests/ipc/test_messages.py"),
+    *("tests/apply/test_proposals.py", "tests/serving/test_outbox.py", "tests/ipc/test_messages.py"),
     *("tests/apply/test_lease_timer.py", "tests/apply/test_keepalives.py", "tests/watch/test_range_index.py"),
     *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
     *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/native/test_disk_failures.py"),

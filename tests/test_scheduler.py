@@ -14,7 +14,7 @@ MS = 0.001
 class Process:
     def __init__(self):
         self.now = 0.0
-        self.scheduler = Scheduler(lambda: self.now, 1200)
+        self.scheduler = Scheduler(lambda: self.now)
         self.steps = []
 
     def job(self, parent, cost, steps=1 << 30):
@@ -118,14 +118,3 @@ def test_job_that_is_woken_during_its_step_runs_again_and_an_ended_one_does_not(
     process.scheduler.wake(job)
     process.scheduler.turn()
     assert (len(steps), process.scheduler.busy) == (3, False)
-
-
-@pytest.mark.parametrize("count", [1, 2, 5])
-def test_greedy_clients_leave_room_for_a_light_one(count):
-    scheduler = Process().scheduler
-    greedy = [scheduler.connect(str(number)) for number in range(count)]
-    while growing := [share for share in greedy if scheduler.has_room(share)]:
-        min(growing, key=lambda share: share.held).hold(1)
-    assert [share.held for share in greedy] == [1200 // (count + 1)] * count
-    assert scheduler.has_room(scheduler.connect("light"))
-    assert scheduler.has_room(scheduler.connect("0"))
