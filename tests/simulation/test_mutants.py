@@ -8,7 +8,15 @@ import re
 import pytest
 
 from tests.raft import wrong_memberships
-from tests.simulation import wrong_broadcasts, wrong_cores, wrong_leases, wrong_sessions, wrong_shells, wrong_stores
+from tests.simulation import (
+    wrong_broadcasts,
+    wrong_cores,
+    wrong_leases,
+    wrong_sessions,
+    wrong_shells,
+    wrong_stores,
+    wrong_watches,
+)
 from tests.simulation.__main__ import attempt
 from tests.simulation.mutants import MUTANTS, Mutant
 
@@ -69,7 +77,16 @@ def test_the_list_names_only_mutants_that_exist() -> None:
 
 @pytest.mark.parametrize(
     "module",
-    [wrong_broadcasts, wrong_cores, wrong_leases, wrong_memberships, wrong_sessions, wrong_shells, wrong_stores],
+    [
+        wrong_broadcasts,
+        wrong_cores,
+        wrong_leases,
+        wrong_memberships,
+        wrong_sessions,
+        wrong_shells,
+        wrong_stores,
+        wrong_watches,
+    ],
 )
 def test_every_method_of_a_mutant_overrides_one_or_is_called(module) -> None:
     """A rename in the product would otherwise turn a mutant of `make soak` into correct code unnoticed."""

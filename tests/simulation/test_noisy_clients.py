@@ -7,11 +7,11 @@ from itertools import count
 import pytest
 
 from cluster import scheduler
-from cluster.apply import write_queue
+from cluster.apply import entries
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.mvcc import reads
+from storage.mvcc import limits, reads
 from tests.simulation.calm import calm
 from tests.simulation.clients import METHOD_OF
 from tests.simulation.node import Store
@@ -35,6 +35,12 @@ NOISE = {
 }
 
 
+def roomy(plan):
+    """The leader accepts an entry with all of the noise."""
+    calm(plan)
+    plan.sizes.uncommitted_bytes = 1 << 20
+
+
 class Cluster:
     """Three members without other clients. Requests go to a follower, whose turns and rows are counted."""
 
@@ -43,8 +49,8 @@ class Cluster:
         self.responses: dict[int, wire.Record] = {}
         self._ids = count(1)
         monkeypatch.setattr(reads, "SLICE_BYTES", SLICE_ROWS * reads.KEY_COST)
-        monkeypatch.setattr(write_queue, "WINDOW", KEYS)
-        self.run = run = Run(0, plan=calm)
+        monkeypatch.setattr(entries, "WINDOW", KEYS)
+        self.run = run = Run(0, plan=roomy)
         for node in run.nodes.values():
             node.reply = self._receive
             for actor in node.actors:
@@ -55,10 +61,12 @@ class Cluster:
         for first in range(0, KEYS, 128):
             self.call(pb.TxnRequest(success=[put_op(b"data/%04d" % at) for at in range(first, first + 128)]))
         self.call(pb.PutRequest(key=b"own/key"))
+        monkeypatch.setattr(limits, "ENTRY_BYTES", KEYS * limits.KEY_BYTES)  # one sorting write ends an entry
         self._count_work(monkeypatch)
 
     def _count_work(self, monkeypatch):
         engine, applyd, turn = self.node.engine, self.node.applyd, self.node.applyd.turn
+        clock = applyd._clock
 
         def counted(rows):
             for row in rows:
@@ -74,6 +82,7 @@ class Cluster:
         engine.scan = lambda *range, **options: counted(Store.scan(engine, *range, **options))
         engine.values = lambda *range, once: MemoryValues(counted([kv for _, kv in Store.scan(engine, *range)]))
         applyd._calls.scheduler.clock = lambda: self.rows * ROW_SECONDS
+        applyd._clock = lambda: clock() + self.rows * ROW_SECONDS
         applyd.turn = counted_turn
 
     def _receive(self, name, frame):
@@ -107,7 +116,7 @@ def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connection
     names = {"the polite client's": [b"polite"], "one": [b"noisy"], "many": [b"%d" % n for n in range(WORKERS)]}
     noisy = [cluster.send(name, NOISE[noise]) for name in (names[connections] * WORKERS)[:WORKERS]]
     cluster.run.let(10 * MILLISECOND)
-    step_rows = 2 * KEYS if noise == "sorting writes" else SLICE_ROWS  # a write is estimated and applied at once
+    step_rows = 2 * KEYS if noise == "sorting writes" else SLICE_ROWS  # a write is applied at once
     for request in (pb.RangeRequest(key=b"own/key"), pb.RangeRequest(key=b"own/", range_end=b"own0")):
         request.serializable = True
         turns, _ = cluster.call(request)
@@ -126,9 +135,9 @@ def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connection
     [
         ("lists", scheduler, "TURN_SECONDS", 1e9),
         ("lists", scheduler.Scheduler, "charge", lambda self, job, cost, more: CHARGE(self, job, -cost, more)),
-        ("sorting writes", write_queue.WriteQueue, "_range_cost", lambda self, ranges: -write_queue.WINDOW),
+        ("sorting writes", entries.Entries, "has_room", lambda self, ranged: True),
     ],
-    ids=["a turn has no budget", "the heaviest job goes first", "ranges cost nothing"],
+    ids=["a turn has no budget", "the heaviest job goes first", "a lane has no window"],
 )
 def test_unfair_mutants_are_caught(noise, owner, name, mutant, monkeypatch):
     monkeypatch.setattr(owner, name, mutant)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-from cluster.apply.admission import Admission
+from cluster.apply.entries import Entries
 from cluster.apply.session.callers import Caller
 from cluster.apply.session.proposals import Proposals
 from cluster.applyd import Applyd
@@ -174,17 +174,17 @@ class LosesResultsInASnapshot(Keyspace):
                 self.sessions._remove(session, 0, len(session.blocks))
 
 
-class _Leaking(Admission):
-    def drain_entries(self) -> Iterator[tuple[list[bytes], list[Caller]]]:
-        for batches, callers in super().drain_entries():
-            yield [batch for batch in batches if batch != NO_SESSION], callers
+class _Leaking(Entries):
+    def propose(self) -> None:
+        self._records = [record for record in self._records if record != NO_SESSION]
+        super().propose()
 
 
 class LeaksASessionToTheNextClient(Applyd):
     """A session record also covers the writes of other clients in the same entry."""
 
     def turn(self) -> None:
-        self._admission.__class__ = _Leaking
+        self._admission.queue._entries.__class__ = _Leaking
         super().turn()
 
 

@@ -12,6 +12,7 @@ from cluster.apply.session.callers import Caller
 from cluster.apply.session.high_water import HighWater
 from cluster.apply.session.proposals import Pending, Proposals
 from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.write_queue import WriteQueue
 from cluster.applyd import Applyd, Link, Options
 from cluster.config.identity import Node
 from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
@@ -44,15 +45,20 @@ class TakesEveryAnswerToItsAttach(Applyd):
         super()._attached(session)
 
 
+class _AnswersAtOnce(WriteQueue):
+    def propose(self) -> None:
+        for caller in self._entries._callers:
+            if caller.method == wire.Method.PUT:
+                self._replies.reply(caller, Result(0, self._keyspace.revision + 1, b""))
+        super().propose()
+
+
 class AnswersBeforeTheCommit(Applyd):
     """A put is answered as soon as it is proposed."""
 
-    def _propose(self) -> None:
-        for _, callers in self._admission.writes:
-            for caller in callers:
-                if caller.method == wire.Method.PUT:
-                    self._calls.replies.reply(caller, Result(0, self.keyspace.revision + 1, b""))
-        super()._propose()
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._admission.queue.__class__ = _AnswersAtOnce
 
 
 class _NeverAsks(PendingReads):
