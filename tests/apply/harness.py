@@ -136,6 +136,11 @@ class ApplydHarness:
             entries.append(Entry(1, self.index, 0, proposal.data))
         self.turn(Committed(self.session, entries))
 
+    def commit_all(self) -> None:
+        """Commit until no write waits, and no job has work."""
+        while (pending := proposals(self)) or not self.apply.idle:
+            self.commit(*pending)
+
     def answers(self, identity: bytes = b"c") -> dict[int, tuple[int, bytes]]:
         return {record.id: (record.status, record.payload) for record in self.inbox.pop(identity, [])}
 

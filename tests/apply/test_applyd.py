@@ -405,7 +405,7 @@ def test_a_read_index_that_is_never_applied_here_times_out(harness: ApplydHarnes
     assert harness.answers() == {1: (Code.UNAVAILABLE, b"etcdserver: request timed out")}
     harness.catch_up()
     assert harness.answers()[2][0] == Code.OK, "the others go on"
-    assert harness.apply._reads.pending.waiting == harness.apply._calls.scheduler.root.held == 0
+    assert harness.apply._reads.pending.waiting == harness.apply._calls.budget.total.held == 0
 
 
 @pytest.mark.parametrize("method", [Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE])
@@ -462,7 +462,7 @@ def test_a_revision_is_shown_to_the_watch_process_before_it_is_answered(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shown_at_answer: list[int] = []
-    monkeypatch.setattr(harness, "reply", lambda *_: shown_at_answer.append(harness.shown) or [])  # type: ignore[func-returns-value]
+    monkeypatch.setattr(harness, "deliver", lambda *_: shown_at_answer.append(harness.shown) or True)  # type: ignore[func-returns-value]
     harness.turn(ClientFrame(b"c", put(1, b"a", b"v")))
     assert harness.shown == 1
     harness.commit(*proposals(harness))

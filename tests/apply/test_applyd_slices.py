@@ -48,7 +48,7 @@ def test_long_answers_about_leases_are_made_in_slices_while_others_are_answered(
     puts = [pb.PutRequest(key=b"%05d" % n, lease=7).SerializeToString() for n in range(18_000)]
     for method, payloads in ((Method.LEASE_GRANT, grants), (Method.PUT, puts[:9000]), (Method.PUT, puts[9000:])):
         harness.turn(ClientFrame(b"w", b"".join(wire.encode(method, Kind.CALL, 0, 1, one) for one in payloads)))
-        harness.commit(*harness.sent_to_raft(Propose))
+        harness.commit_all()
     ask = pb.LeaseTimeToLiveRequest(ID=7, keys=True).SerializeToString()
     harness.turn(
         ClientFrame(b"keys", b"".join(wire.encode(Method.LEASE_TIME_TO_LIVE, Kind.CALL, 0, id, ask) for id in (1, 2))),

@@ -36,8 +36,9 @@ WAYS = ["padded tag", "padded length", "padded number", "unknown field", "unknow
     ids=lambda message: type(message).__name__,
 )
 def test_a_write_is_proposed_in_its_canonical_form(message) -> None:
-    member, encoder, method = attached(), Encoder(random.Random(1)), METHOD_OF[type(message)]
+    encoder, method = Encoder(random.Random(1)), METHOD_OF[type(message)]
     for ways in [["padded length"], WAYS] * 10:
+        member = attached()
         member.turn(ClientFrame(b"c", record(method, encoder.encode(message, ways), 1)))
         assert member.answers() == {}
         (proposal,) = member.sent_to_raft(Propose)

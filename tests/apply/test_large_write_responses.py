@@ -1,54 +1,61 @@
-"""Every write gets a response, also when many large ones are ready at once. All etcd clients share one connection."""
+"""Every write gets its whole response, also when many large ones are ready at once and the client does not read."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import pytest
 
-from cluster.apply.calls import outbox
 from cluster.ipc.transport import ClientFrame
-from kvorum import errors, wire
+from cluster.serving import budget
 from kvorum.wire import Method
-from tests.apply.harness import ApplydHarness, proposals, put
+from tests.apply.harness import ApplydHarness, put
 
 VALUE = bytes(10_000)
 KEYS = 30
 
 
 class SlowConnection(ApplydHarness):
-    blocked = False
+    blocked = disconnected = False
 
-    def reply(self, identity: bytes, records: Sequence[bytes]) -> list[bytes]:
-        return list(records) if self.blocked else super().reply(identity, records)
+    def deliver(self, identity: bytes, frame: bytes) -> bool | None:
+        return not self.blocked and super().deliver(identity, frame)
+
+    def disconnect(self, identity: bytes) -> None:
+        self.disconnected = True
 
 
-def overwrite_all(address: str) -> list[wire.Record]:
-    """The responses to KEYS puts that each return VALUE, and to one that returns nothing."""
+def overwrite_all(monkeypatch: pytest.MonkeyPatch, address: str, values_max: int) -> SlowConnection:
+    """Send KEYS puts that each return VALUE, and one that returns nothing. The process may hold so many values."""
     harness = SlowConnection(address=lambda identity: address)
     harness.attach()
     harness.catch_up()
-    for value, count in ((VALUE, KEYS), (b"", KEYS + 1)):
-        harness.inbox.clear()
-        harness.blocked = not value
-        harness.turn(ClientFrame(b"c", b"".join(put(id, b"%02d" % id, value) for id in range(1, count + 1))))
-        harness.commit(*proposals(harness))
+    harness.turn(ClientFrame(b"c", b"".join(put(id, b"%02d" % id, VALUE) for id in range(1, KEYS + 1))))
+    harness.commit_all()
+    harness.inbox.clear()
+    monkeypatch.setattr(budget, "BYTES", values_max * len(VALUE) // 2)
+    monkeypatch.setattr(budget, "SMALL_BYTES", len(VALUE) // 2)
+    harness.blocked = True
+    harness.turn(ClientFrame(b"c", b"".join(put(id, b"%02d" % id, b"") for id in range(1, KEYS + 2))))
+    harness.commit_all()
+    return harness
+
+
+@pytest.mark.parametrize(("address", "values_max"), [("192.0.2.1", KEYS + 1), ("", KEYS + 1), ("", 5)])
+def test_responses_wait_for_the_client(monkeypatch: pytest.MonkeyPatch, address: str, values_max: int) -> None:
+    harness = overwrite_all(monkeypatch, address, values_max)
+    total = harness.apply._calls.budget.total
+    assert total.unread > KEYS * len(VALUE)
     harness.blocked = False
     harness.turn()
-    return harness.inbox[b"c"]
+    harness.commit_all()
+    *large, _ = responses = sorted(harness.inbox[b"c"], key=lambda each: each.id)
+    assert [(each.id, each.method, each.status) for each in responses] == [
+        (n + 1, Method.PUT, 0) for n in range(KEYS + 1)
+    ]
+    assert all(VALUE in each.payload for each in large)
+    assert (total.held, harness.disconnected) == (0, False)
 
 
-@pytest.mark.parametrize(
-    ("address", "local_values", "complete"), [("192.0.2.1", 20, 5), ("", 20, 20), ("", KEYS + 1, KEYS)]
-)
-def test_response_without_room_is_replaced_by_an_error(
-    monkeypatch: pytest.MonkeyPatch, address: str, local_values: int, complete: int
-) -> None:
-    monkeypatch.setattr(outbox, "UNSENT_BYTES_MAX", 5 * len(VALUE))
-    monkeypatch.setattr(outbox, "LOCAL_UNSENT_BYTES_MAX", local_values * len(VALUE))
-    *large, small = overwrite_all(address)
-    assert [(each.id, each.method) for each in [*large, small]] == [(id, Method.PUT) for id in range(1, KEYS + 2)]
-    assert small.status == 0
-    assert all(each.status == 0 and VALUE in each.payload for each in large[:complete])
-    lost = (errors.ResponseLost.code, errors.ResponseLost.text.encode())
-    assert [(each.status, each.payload) for each in large[complete:]] == [lost] * (KEYS - complete)
+def test_client_is_disconnected_beyond_the_limit_of_the_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    harness = overwrite_all(monkeypatch, "192.0.2.1", KEYS - 1)
+    assert (harness.apply._calls.budget.total.held, harness.disconnected) == (0, True)
+    assert harness.apply.metrics.clients_dropped.value == 1

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.calls import outbox
 from cluster.apply.reads import long_reads
 from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
+from cluster.serving import outbox
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -25,7 +25,8 @@ def harness(monkeypatch: pytest.MonkeyPatch) -> ApplydHarness:
     monkeypatch.setattr(reads, "LONG_BYTES", 1000)
     monkeypatch.setattr(reads, "_BATCH_KEYS", 2)
     monkeypatch.setattr(long_reads, "PART_BYTES", 300)
-    monkeypatch.setattr(outbox, "SPACE_BYTES", 300)
+    monkeypatch.setattr("cluster.scheduler.TURN_SECONDS", 1e-9)  # a turn has one step
+    monkeypatch.setattr(outbox, "FRAME_BYTES", 300)
     made = attached()
     for number in range(40):
         made.turn(ClientFrame(b"gateway", put(number, b"key-%02d" % number, b"x" * 40)))
@@ -53,6 +54,7 @@ def whole(parts: list[wire.Record]) -> pb.RangeResponse:
 @pytest.mark.parametrize("call", [1, JSON])
 def test_a_gateway_gets_parts_and_the_others_the_same_in_one_piece(harness: ApplydHarness, call: int) -> None:
     harness.turn(ClientFrame(b"c", everything(1)))
+    harness.commit_all()
     ((_, native),) = harness.answers(b"c").values()
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | call)))
     turns = 0
@@ -72,6 +74,8 @@ def test_others_are_served_between_two_parts(harness: ApplydHarness) -> None:
     one = get(CLIENT | 2, b"key-01", serializable=True)
     harness.turn(ClientFrame(b"gateway", one + wire.encode(Method.RANGE, Kind.CALL, 0, CLIENT | 3, few)))
     harness.turn()
+    harness.turn()
+    assert harness.apply._reads.reader.long.count == 1
     replies = [record.id & 7 for record in harness.inbox[b"gateway"] if record.kind == Kind.REPLY]
     assert replies == [2, 3]
     for id in (4, 5):
@@ -86,14 +90,15 @@ def test_others_are_served_between_two_parts(harness: ApplydHarness) -> None:
 def test_a_client_without_room_gets_the_next_part_later(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    took, reply = [], harness.reply
-    monkeypatch.setattr(harness, "reply", lambda identity, records: took.append(len(records)) or records)
+    deliver = harness.deliver
+    monkeypatch.setattr(harness, "deliver", lambda identity, frame: False)
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
     for _ in range(20):
         harness.turn()
-    assert max(took) == 1, "nothing is produced for a client that doesn't read"
-    assert harness.apply.retry
-    monkeypatch.setattr(harness, "reply", reply)
+    (unsent,) = harness.apply._calls.connections.get(b"gateway").frames
+    assert len(wire.decode(unsent)) == 1, "nothing is produced for a client that doesn't read"
+    assert harness.apply.idle, "the socket wakes the process"
+    monkeypatch.setattr(harness, "deliver", deliver)
     for _ in range(40):
         harness.turn()
     assert len(whole(harness.inbox[b"gateway"]).kvs) == 40
@@ -102,8 +107,10 @@ def test_a_client_without_room_gets_the_next_part_later(
 def test_the_answer_of_a_client_that_is_gone_is_forgotten(
     harness: ApplydHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(harness, "reply", lambda identity, records: None)
+    monkeypatch.setattr(harness, "deliver", lambda identity, frame: None)
     harness.turn(ClientFrame(b"gateway", everything(CLIENT | 1)))
+    assert harness.apply._reads.reader.long.count
     harness.turn()
     assert not harness.apply._reads.reader.long.count
+    harness.turn()
     assert harness.apply.idle

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.apply.calls.clients import Client
 from cluster.apply.reads import range_streams
-from cluster.apply.reads.range_streams import PROBE_TICKS, RangeStreams
+from cluster.apply.reads.range_streams import RangeStreams
 from cluster.apply.session.callers import Caller
+from cluster.ipc.transport import ClientFrame
+from cluster.scheduler import Scheduler
+from cluster.serving import budget
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace, Scan
 from storage.mvcc import reads
 from storage.protobuf import field, varint
+from tests.apply.harness import ApplydHarness
 from tests.storage.memory_engine import MemoryEngine
 from tests.storage.support import Store
 
@@ -20,7 +25,7 @@ ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 class Host:
-    """The reader, the replies and the outbox of the apply process. A turn runs one slice."""
+    """The reader, the replies, the outbox and the clients of the apply process. A turn runs one slice."""
 
     def __init__(self) -> None:
         self.store = Store(MemoryEngine())
@@ -28,8 +33,10 @@ class Host:
         self.asked: list[Caller] = []
         self.reads: list[tuple[Caller, Scan | None]] = []
         self.said: dict[int, list[wire.Record]] = {}
-        self.away: set[bytes] = set()
-        self.replies = self.outbox = self
+        self.on_gone, self.on_forget = [], []
+        scheduler = Scheduler(float)
+        self.client = Client(b"c", 0, "", "", budget.Budget(scheduler, int).open("", None), scheduler)
+        self.replies = self.outbox = self.clients = self
         self.streams = RangeStreams(self.keyspace, self, self)  # type: ignore[arg-type]
 
     def header(self, revision: int) -> bytes:
@@ -55,23 +62,23 @@ class Host:
         elif work is not None:
             self.streams.send_part(caller, work)
 
-    def put(self, identity: bytes, record: bytes) -> None:
+    def put_to(self, identity: bytes, record: bytes) -> None:
         (one,) = wire.decode(record)
         self.said.setdefault(one.id, []).append(one)
 
     def end_stream(self, caller: Caller, status: int, text: bytes) -> None:
-        self.put(caller.identity, wire.encode(caller.method, Kind.STREAM_CLOSE, status, caller.id, text))
+        self.put_to(caller.identity, wire.encode(caller.method, Kind.STREAM_CLOSE, status, caller.id, text))
 
-    def is_gone(self, identity: bytes) -> bool:
-        return identity in self.away
+    def of(self, caller: Caller) -> Client:
+        return self.client
 
     # What the test says.
 
-    def say(self, kind: Kind, id: int = 1, payload: bytes = b"", identity: bytes = b"c") -> None:
-        self.streams.handle_record(Caller(identity, id, Method.RANGE_STREAM), kind, payload)
+    def say(self, kind: Kind, id: int = 1, payload: bytes = b"") -> None:
+        self.streams.handle_record(Caller(b"c", id, Method.RANGE_STREAM), kind, payload)
 
-    def open(self, id: int = 1, *, identity: bytes = b"c", **request: object) -> None:
-        self.say(Kind.STREAM_OPEN, id, pb.RangeRequest(**request).SerializeToString(), identity)  # type: ignore[arg-type]
+    def open(self, id: int = 1, **request: object) -> None:
+        self.say(Kind.STREAM_OPEN, id, pb.RangeRequest(**request).SerializeToString())  # type: ignore[arg-type]
 
     def confirm(self) -> None:
         for caller in self.asked:
@@ -218,7 +225,7 @@ def test_what_cannot_be_streamed_is_refused(
 ) -> None:
     with pytest.raises(error, match=text):
         host.open(**request_)
-    assert (len(host.streams), host.streams._bytes) == (0, 0)
+    assert (len(host.streams), host.client.holder.held) == (0, 0)
 
 
 def test_a_revision_that_is_not_there_ends_it(host: Host) -> None:
@@ -277,18 +284,6 @@ def test_whoever_says_how_many_parts_he_takes_gets_no_more(host: Host, monkeypat
     assert len(joined(host.parts()).kvs) == 100
 
 
-def test_a_client_that_is_away_and_takes_no_more_is_found_out(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(range_streams, "PART_BYTES", 20)
-    fill(host, 100)
-    host.open(1, serializable=True, **ALL)
-    host.say(Kind.STREAM_RESUME, 1, parts(1))
-    host.run()
-    host.away.add(b"c")
-    for _ in range(PROBE_TICKS):
-        host.streams.tick()
-    assert len(host.streams) == 0
-
-
 @pytest.mark.parametrize(("kind", "payload"), [(Kind.STREAM_RESUME, b"\1"), (Kind.STREAM_PAUSE, parts(1))])
 def test_what_says_no_number_of_parts_is_refused(host: Host, kind: Kind, payload: bytes) -> None:
     host.open(1, **ALL)
@@ -324,19 +319,41 @@ def test_a_stream_that_was_closed_is_forgotten_whatever_it_was_doing(
     host.say(Kind.STREAM_CLOSE, 3)
     host.say(Kind.STREAM_CLOSE, 4)
     assert not host.reads
-    assert (host.said, len(host.streams), host.streams._bytes) == ({}, 0, 0)
+    assert (host.said, len(host.streams), host.client.holder.held) == ({}, 0, 0)
 
 
-def test_who_is_gone_has_no_streams(host: Host) -> None:
-    """Nobody tells of a client that went away while its streams were paused."""
-    host.open(1, serializable=True, identity=b"gone", **ALL)
-    host.open(2, serializable=True, **ALL)
-    host.say(Kind.STREAM_PAUSE, 1, identity=b"gone")
-    host.say(Kind.STREAM_PAUSE, 2)
-    host.away.add(b"gone")
-    for _ in range(PROBE_TICKS):
-        host.streams.tick()
-    assert len(host.streams) == 1
+class Member(ApplydHarness):
+    """A whole apply process with 30 keys, whose clients can disconnect."""
+
+    def __init__(self) -> None:
+        self.away: set[bytes] = set()
+        store = Store(MemoryEngine())
+        for number in range(30):
+            store.put(b"k%03d" % number, b"v")
+        super().__init__(engine=store.engine, address=lambda name: None if name in self.away else name.decode())
+        self.index = self.keyspace.applied[0]
+        self.attach()
+        self.catch_up()
+
+    def open(self, identity: bytes, id: int, kind: Kind, payload: bytes = b"", key: bytes = b"k") -> None:
+        """Open a stream, and follow it with a record of this kind."""
+        request = pb.RangeRequest(key=key, range_end=b"l", serializable=True).SerializeToString()
+        records = [wire.encode(Method.RANGE_STREAM, Kind.STREAM_OPEN, 0, id, request)]
+        self.turn(ClientFrame(identity, b"".join([*records, wire.encode(Method.RANGE_STREAM, kind, 0, id, payload)])))
+
+
+@pytest.mark.parametrize(("kind", "payload"), [(Kind.STREAM_PAUSE, b""), (Kind.STREAM_RESUME, parts(1))])
+def test_who_is_gone_has_no_streams(kind: Kind, payload: bytes) -> None:
+    """Nothing is sent for such a stream, so the socket does not report the end."""
+    member = Member()
+    for identity in (b"gone", b"stays"):
+        member.open(identity, 1, kind, payload)
+    streams, total = member.apply._reads.ranges, member.apply._calls.budget.total
+    held = total.held
+    assert len(streams) == 2
+    member.away.add(b"gone")
+    member.tick(1)
+    assert (len(streams), total.held) == (1, held // 2)
 
 
 def test_records_that_have_no_place_here_are_refused(host: Host) -> None:
@@ -349,16 +366,17 @@ def test_records_that_have_no_place_here_are_refused(host: Host) -> None:
             host.say(kind, 9)
 
 
-def test_there_are_bounds(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(range_streams, "STREAMS_MAX", 2)
-    for id in (1, 2):
-        host.open(id, **ALL)
-    with pytest.raises(errors.TooManyRequests):
-        host.open(3, **ALL)
-    monkeypatch.setattr(range_streams, "STREAMS_MAX", 9)
-    monkeypatch.setattr(range_streams, "REQUESTS_BYTES_MAX", 1000)
-    with pytest.raises(errors.TooManyRequests):
-        host.open(3, key=bytes(1000))
+@pytest.mark.parametrize(("key", "streams"), [(b"k", 5), (bytes(1000), 3)])
+def test_open_streams_are_bounded_by_their_connections_share(monkeypatch, key: bytes, streams: int) -> None:
+    monkeypatch.setattr(budget, "BYTES", 0)
+    monkeypatch.setattr(budget, "SMALL_BYTES", 5000)
+    member = Member()
+    for id in range(1, 9):
+        member.open(b"c", id, Kind.STREAM_PAUSE, key=key)
+    refusal = (errors.TooManyRequests.code, errors.TooManyRequests.text.encode())
+    assert member.answers() == dict.fromkeys(range(streams + 1, 9), refusal)
+    member.open(b"other", 1, Kind.STREAM_PAUSE)
+    assert len(member.apply._reads.ranges) == streams + 1
 
 
 @pytest.mark.parametrize("options", [{}, {"limit": 12}, {"keys_only": True}, {"count_only": True}])

@@ -24,8 +24,8 @@ class Member(ApplydHarness):
         monkeypatch.setattr(self.apply.metrics, "read_delay_seconds", Samples(self.delays))
         monkeypatch.setattr(self.apply.metrics, "read_queue_seconds", Samples(self.waits))
 
-    def reply(self, identity: bytes, records: list[bytes]) -> list[bytes] | None:
-        return list(records) if self.full else super().reply(identity, records)
+    def deliver(self, identity: bytes, frame: bytes) -> bool | None:
+        return not self.full and super().deliver(identity, frame)
 
     def run(self, turns: int, *frames: ClientFrame) -> None:
         for turn in range(turns):
