@@ -29,6 +29,8 @@ class Member(ApplydHarness):
         super().__init__(clock=self.clock, address=bytes.decode)
         self.attach()
         self.catch_up()
+        self.apply.raft.propose(Method.MEMBER_PUBLISH, pb.MemberPublish(member=pb.Member(ID=1), feature_level=1))
+        self.commit_all()  # only then are transactions deferred, and entries ended early
         begin = self.keyspace.begin
 
         def timed_begin(**options):
@@ -113,8 +115,6 @@ def test_heavy_transactions_go_one_at_a_time_and_others_go_between_them():
 def test_first_burst_of_heavy_transactions_returns_to_the_queue(monkeypatch):
     monkeypatch.setattr(limits, "ENTRY_BYTES", limits.SCAN_BYTES)
     member = Member()
-    member.apply.raft.propose(Method.MEMBER_PUBLISH, pb.MemberPublish(member=pb.Member(ID=1), feature_level=1))
-    member.commit_all()
     member.call(b"noisy", *[ranged(b"heavy")] * 5)
     assert member.commit_next().count(b"heavy") == 5
     for _ in range(4):
