@@ -73,7 +73,7 @@ class WatchClients:
         self.scheduler, self.budget, self._origins, self._on_gone = scheduler, budget, origins, on_gone
         self.connections = Connections(sockets, budget, self._new_connection, self._close_connection)
         self.outbox = Outbox(self.connections, scheduler, budget)
-        self._sender = Sender(self.outbox)
+        self._sender = Sender(self.outbox, budget)
         self.serve_request: Callable[[Stream], bool] = _unset
         """Serves the stream's first request. Returns False if the stream must wait."""
         self.resume: Callable[[Watcher], None] = self.remove
@@ -229,7 +229,7 @@ class WatchClients:
             elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
                 return False
             elif not self._sender.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
-                self.outbox.wait(stream.connection, job)
+                self._sender.wait(stream.connection, job)
                 return False
             elif stream.unsent:
                 self.unsent_events -= count_events(stream.unsent[0])
@@ -430,7 +430,7 @@ class WatchClients:
                 client.waiting_since = self.ticks
             if self.ticks - client.waiting_since < WAIT_TICKS:
                 if not is_held:
-                    self.outbox.wait(stream.connection, client.job)
+                    self._sender.wait(stream.connection, client.job)
                 return False
         self.set_state(watcher, WatcherState.STALLED)
         if not stream.stalled:

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.scheduler import Share
 from cluster.serving import outbox
+from cluster.serving.budget import Budget
 from cluster.serving.connection import OpenRecord
 from cluster.serving.outbox import Outbox
 from cluster.watch.encoding import encode_response, shared_record
@@ -46,18 +48,23 @@ class _SharedRecord(OpenRecord):
 
 
 class Sender:
-    def __init__(self, records: Outbox) -> None:
-        self._outbox = records
+    def __init__(self, records: Outbox, budget: Budget) -> None:
+        self._outbox, self._budget = records, budget
         self._shared: dict[tuple[WatchConnection, Parcel], _SharedRecord] = {}
         self._number = 0
 
     def accepts(self, client: Client, size: int) -> bool:
-        """Whether a response of this size may be put now. If not, the client's connection is full."""
+        """Whether a response of this size may be put now. If not, call `wait`."""
         connection = client.connection
         if not connection.full:
-            return True
+            return self._budget.keeps_up(connection.holder)
         is_light = client.number > 0 and client.holder.held + size <= outbox.BUFFERED_BYTES
         return is_light and not connection.gone and connection.overdraft < outbox.FRAME_BYTES
+
+    def wait(self, connection: WatchConnection, job: Share) -> None:
+        """Wake the job when the connection accepts responses again."""
+        if self._outbox.has_space(connection, job):
+            self._budget.may_respond(connection.holder, job)
 
     def put(self, stream: Stream, response: Response) -> None:
         self._number = stream.last_record = self._number + 1
