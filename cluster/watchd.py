@@ -348,7 +348,6 @@ class Watchd:
         elif not session.id and self._clients.streams:
             session.attach()
         session.tick()
-        self._catch_up.tick()
         if session.id:
             self._publish(self._groups.tick(self._delivery.head, self._ticks))
         clients, metrics = self._clients, self.metrics

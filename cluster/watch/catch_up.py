@@ -12,9 +12,10 @@ together with all others that were late. So late watchers neither delay the earl
 There is a *lane* of passes for each order of magnitude of the distance from `head`, so a watcher that is slightly
 behind does not wait for a long pass. The passes are jobs of one account of the scheduler, and take turns at apply.
 
-A pass must be faster than the writes, however long its slices wait for apply or for a turn. So a slice grows by a
-multiple of what was written since the last one of its lane. Reading it takes apply's time, which slows the writers
-down.
+A watcher must be faster than the writes, however long it waits for apply, for a pass or for its client. So a slice
+grows by a multiple of what was written since the last one: that of the pass, or that of the watcher with which the pass
+begins or continues. Reading it takes apply's time, which slows the writers down. Watchers that have left a pass come
+back in lanes of their own: they tend to leave again, and would get only one slice for each long pass of new watchers.
 
 A pass with few watchers asks apply only for the changes that they watch (storage/mvcc/selected_history.py). A watcher
 of other changes that arrives while such a slice is being fetched is late for that slice.
@@ -33,7 +34,7 @@ from cluster.scheduler import Share
 from cluster.watch.broadcast import ParsedChange, WatchSpec
 from cluster.watch.delivery import Delivery
 from cluster.watch.encoding import parse_changes
-from cluster.watch.streams import Scan, Watcher, WatcherState
+from cluster.watch.streams import NEVER, Scan, Watcher, WatcherState
 from storage.mvcc.range_tombstones import RangeTombstone
 from storage.mvcc.selected_history import Selected, pack
 from storage.protobuf import DELETE, PUT
@@ -52,6 +53,11 @@ Waiting = list[tuple[int, int, Watcher]]
 """A heap by `next`, then by arrival."""
 
 
+def slice_bytes(written: int) -> int:
+    """The size of a slice, if Ring.added has grown by `written` since the last one."""
+    return min(SLICE_BYTES + SPEED * written, SLICE_BYTES_MAX)
+
+
 class Slice(NamedTuple):
     """All changes after a scan's position up to `covered`. With `compacted`, the first of them no longer exists."""
 
@@ -62,8 +68,9 @@ class Slice(NamedTuple):
 
 
 class Pass:
-    def __init__(self, lane: int, scan: Scan, waiting: Waiting, job: Share) -> None:
+    def __init__(self, lane: int, scan: Scan, waiting: Waiting, job: Share, written: int) -> None:
         self.lane, self.scan, self.job = lane, scan, job
+        self.written = written  # Ring.added at the last slice
         self.waiting = waiting  # to join the scan
         self.late: Waiting = []  # for the next pass
         self.reached = scan.position  # a watcher can join if its `next` is greater
@@ -82,11 +89,11 @@ class CatchUp:
         self._passes: dict[Pass, None] = {}  # also those that have left their lane
         self._fetching: deque[Pass] = deque()  # those that need history; it is requested for the first
         self._sequence = 0
-        self._added: dict[int, int] = {}  # by lane: Ring.added at its last slice
         delivery.fall_behind = self._add
 
     def _add(self, watcher: Watcher) -> None:
         lane = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
+        lane = 2 * lane + (watcher.written != NEVER)
         running = self._lanes.get(lane) or self._begin_in(lane, [])
         self._sequence += 1
         heap = running.waiting if watcher.next > running.reached else running.late
@@ -101,7 +108,7 @@ class CatchUp:
         return begun
 
     def _begin(self, lane: int, scan: Scan, waiting: Waiting) -> Pass:
-        begun = Pass(lane, scan, waiting, Share(self._share))
+        begun = Pass(lane, scan, waiting, Share(self._share), self._delivery.ring.added)
         begun.job.step = lambda: self._step(begun)
         self._passes[begun] = None
         self._clients.scheduler.wake(begun.job)
@@ -118,12 +125,8 @@ class CatchUp:
 
     def _slice_bytes(self, current: Pass) -> int:
         added = self._delivery.ring.added
-        written, self._added[current.lane] = added - self._added.get(current.lane, added), added
-        return min(SLICE_BYTES + SPEED * written, SLICE_BYTES_MAX)
-
-    def tick(self) -> None:
-        if self._added:
-            self._added = {one.lane: self._added[one.lane] for one in self._passes if one.lane in self._added}
+        written, current.written = added - current.written, added
+        return slice_bytes(written)
 
     # ---- history
 
@@ -179,6 +182,8 @@ class CatchUp:
                     return True
                 scan.position = watcher.next - 1
                 current.reached = max(current.reached, scan.position)
+                if watcher.written != NEVER:
+                    current.written = watcher.written
             first = scan.position + 1
             if first > delivery.head:
                 self._take(current, Slice([], [], scan.position, 0))
@@ -223,6 +228,7 @@ class CatchUp:
             watcher = heappop(waiting)[2]
             self._clients.work += 1
             if watcher.state is not WatcherState.CLOSED:
+                watcher.written = current.written
                 bundle = current.scan.bundle(watcher.stream.client, watcher.spec)
                 self._clients.set_state(watcher, WatcherState.CATCHING_UP, bundle)
         return False

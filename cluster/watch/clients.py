@@ -6,6 +6,7 @@
 A step handles about STEP_WORK watchers or requests. A job that cannot send waits until it can, and costs nothing
 meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
 only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
+If it stalls again while it catches up, it keeps its current parcel, so that it advances by a slice each time.
 
 A client that is still connected is always notified that a stream was closed. Otherwise it would wait for events
 forever.
@@ -171,8 +172,8 @@ class WatchClients:
         if login is not None and login.user and not stream.watchers and client.account != f"user {login.user}":
             stream.client = self._acquire(stream.connection, stream.id, login)
             stream.job, job.step = Share(stream.client.share, job.step), None
-            client.holder.add_requests(-_queued_bytes(stream.requests))
-            stream.client.holder.add_requests(_queued_bytes(stream.requests))
+            _charge_stream(client.holder, stream, -1)
+            _charge_stream(stream.client.holder, stream, 1)
             self._release(client)
             self.scheduler.wake(stream.job)
 
@@ -203,7 +204,7 @@ class WatchClients:
             self.requiring_leader.pop(stream, None)
             self.waiting.pop(stream, None)
             self.unsent_events -= sum([count_events(response) for response in stream.unsent])
-            stream.client.holder.add_requests(-_queued_bytes(stream.requests))
+            _charge_stream(stream.client.holder, stream, -1)
             stream.unsent, stream.requests = [], []
             self.scheduler.wake(stream.job)
             self._unblock(stream.client)
@@ -233,11 +234,13 @@ class WatchClients:
                 return False
             elif stream.unsent:
                 self.unsent_events -= count_events(stream.unsent[0])
+                stream.client.holder.add_building(-_size(stream.unsent[0]))
                 self._put(stream, stream.unsent.pop(0))
                 self._unblock(stream.client)
             elif stream.stalled:
                 watcher = stream.stalled.popitem()[0]
                 self._count_stall(stream)
+                stream.has_resumed = True
                 self.resume(watcher)
             elif stream.awaits_progress or not self.serve_request(stream):
                 return False
@@ -389,7 +392,7 @@ class WatchClients:
         stream.client.waiting_since = NEVER
         self._put(stream, responses[0])
         for response in responses[1:]:
-            self._defer(stream, response)
+            self.defer(stream, response)
         return True
 
     def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
@@ -408,7 +411,7 @@ class WatchClients:
         if stream.closed:
             return
         if stream.paused or stream.unsent:
-            self._defer(stream, [response.SerializeToString()])
+            self.defer(stream, [response.SerializeToString()])
         else:
             self._put(stream, [response.SerializeToString()])
 
@@ -416,8 +419,10 @@ class WatchClients:
         self.work += _size(response) // WORK_BYTES
         self._sender.put(stream, response)
 
-    def _defer(self, stream: Stream, response: Response) -> None:
+    def defer(self, stream: Stream, response: Response) -> None:
+        """The response counts as sent. The stream's job sends it from `unsent`."""
         stream.unsent.append(response)
+        stream.client.holder.add_building(_size(response))
         self.unsent_events += count_events(response)
         self.scheduler.wake(stream.job)
 
@@ -451,8 +456,9 @@ class WatchClients:
                     self.scheduler.wake(client.job)
 
 
-def _queued_bytes(requests: list[Request]) -> int:
-    return sum([len(request.payload) + ITEM_BYTES for request in requests])
+def _charge_stream(holder: Holder, stream: Stream, sign: int) -> None:
+    holder.add_requests(sign * sum([len(request.payload) + ITEM_BYTES for request in stream.requests]))
+    holder.add_building(sign * sum([_size(response) for response in stream.unsent]))
 
 
 def _size(response: Response) -> int:

@@ -265,7 +265,7 @@ class Delivery:
         watcher.next = max(watcher.next, parcel.first)
         if not self._is_whole(watcher, parcel):
             return self._send_in_parts(watcher, parcel)
-        return self._send_whole(watcher, parcel) or self._on_refused(watcher)
+        return self._send_whole(watcher, parcel) or self._on_parcel_refused(watcher, parcel)
 
     def _is_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
         """Whether the watcher gets the whole parcel in one response."""
@@ -280,17 +280,22 @@ class Delivery:
         watcher.next = parcel.covered + 1
         return True
 
-    def _send_in_parts(self, watcher: Watcher, parcel: Parcel) -> bool:
+    def _lacking(self, watcher: Watcher, parcel: Parcel) -> tuple[list[ParsedChange], int, int]:
+        """The parcel's changes that the watcher gets next, the revision that they cover, and the large revision that
+        follows them, or 0."""
         large = min([revision for revision in parcel.large if revision >= watcher.next], default=0)
         covered = large - 1 if large else parcel.covered
         self.clients.work += len(parcel.changes) // 16
-        matching = [one for one in parcel.changes if watcher.next <= one.revision <= covered]
+        return [one for one in parcel.changes if watcher.next <= one.revision <= covered], covered, large
+
+    def _send_in_parts(self, watcher: Watcher, parcel: Parcel) -> bool:
+        matching, covered, large = self._lacking(watcher, parcel)
         if matching and not self.clients.is_ready(watcher.stream):
-            return self._on_refused(watcher)
+            return self._on_parcel_refused(watcher, parcel)
         for messages, last in self.encode(watcher, matching, covered, parcel.header):
             if messages:
                 if not self.clients.send(watcher.stream, messages):
-                    return self._on_refused(watcher)
+                    return self._on_parcel_refused(watcher, parcel)
                 self._count(watcher, sum([watcher.next <= one.revision <= last for one in matching]))
             watcher.next = max(watcher.next, last + 1)
         if large:
@@ -302,6 +307,21 @@ class Delivery:
         self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes
     ) -> Iterable[tuple[list[Response], int]]:
         return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
+
+    def _on_parcel_refused(self, watcher: Watcher, parcel: Parcel) -> bool:
+        """Like `_on_refused`. If a watcher that catches up lost the rest of its slice at each stall, it would advance
+        by one response for each pass, however fast its client reads."""
+        clients, stream, is_behind = self.clients, watcher.stream, watcher.state is WatcherState.CATCHING_UP
+        if not self._on_refused(watcher):
+            return False
+        if is_behind and stream.has_resumed and clients.budget.has_room(stream.client.holder):
+            matching, covered, _ = self._lacking(watcher, parcel)
+            for messages, _ in self.encode(watcher, matching, covered, parcel.header):
+                for message in messages:
+                    clients.defer(stream, message)
+            self._count(watcher, len(matching))
+            watcher.next = covered + 1
+        return True
 
     def _on_refused(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
         stalled = self.clients.wait_or_stall(watcher, may_wait=may_wait)

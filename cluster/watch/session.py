@@ -29,7 +29,7 @@ from cluster.ipc.message_types import (
     WatchAttached,
     WatchDetach,
 )
-from cluster.watch.catch_up import CatchUp
+from cluster.watch.catch_up import CatchUp, slice_bytes
 from cluster.watch.delivery import Delivery
 from storage.keyspace import Change
 
@@ -39,7 +39,7 @@ ACKNOWLEDGE_BYTES: Final = 1 << 18
 """Changes are acknowledged after this many bytes, and at every tick. More frequent acknowledgements would only wake
 apply: its flow-control window is far larger (cluster/apply/feed.py)."""
 PARTS_AHEAD = 2
-"""The number of parts of a large revision that are requested ahead."""
+"""The number of parts of a large revision that are requested ahead, for each plain slice that a pass would read."""
 
 
 class ApplySession:
@@ -64,7 +64,8 @@ class ApplySession:
         self._undelivered_bytes = self._undelivered_revision = 0
         self._history_id = 0
         self._history_requested = False
-        self._revision_id = 0
+        self._revision_id = self._parts_requested = 0
+        self._written = 0  # Ring.added when parts were last requested
 
     # ---- opening and closing
 
@@ -182,22 +183,27 @@ class ApplySession:
             self._to_apply(HistoryRequest(self.id, self._history_id, oldest, size, selection))
         if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
-            revision = delivery.large.begin()
-            for _ in range(PARTS_AHEAD if revision else 0):
-                self._request_part(revision)
+            self._parts_requested, self._written = 0, delivery.ring.added
+            delivery.large.begin()
+        if delivery.large.fetching and self._parts_requested < PARTS_AHEAD:
+            self._request_parts()
 
     def on_history(self, item: History) -> None:
         if item.id == self._history_id and self._history_requested:
             self._history_requested = False
             self._catch_up.on_history(item)
 
-    def _request_part(self, revision: int) -> None:
-        """Request the next changes of a large revision (cluster/watch/large_revisions.py)."""
-        self._to_apply(RevisionRequest(self.id, self._revision_id, revision))
+    def _request_parts(self) -> None:
+        """Request the next changes of a large revision (cluster/watch/large_revisions.py). Like a slice of history,
+        they must outpace the writes."""
+        added = self._delivery.ring.added
+        ahead, self._written = PARTS_AHEAD * slice_bytes(added - self._written) // slice_bytes(0), added
+        while self._parts_requested < ahead:
+            self._parts_requested += 1
+            self._to_apply(RevisionRequest(self.id, self._revision_id, self._delivery.large.fetching))
 
     def on_revision_part(self, item: RevisionPart) -> None:
         if item.id != self._revision_id or not self._delivery.large.fetching:
             return
-        if item.more:
-            self._request_part(item.revision)
+        self._parts_requested -= 1
         self._delivery.on_revision_part(item)

@@ -59,7 +59,7 @@ class WatcherState(Enum):
 class Watcher:
     """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watchd.py)."""
 
-    __slots__ = ("bundle", "fragment", "id", "next", "prev_kv", "progress", "spec", "state", "stream")
+    __slots__ = ("bundle", "fragment", "id", "next", "prev_kv", "progress", "spec", "state", "stream", "written")
 
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
         self.stream, self.id, self.next = stream, id, next
@@ -70,6 +70,7 @@ class Watcher:
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
         self.state = WatcherState.NEW
         self.bundle: Bundle | None = None
+        self.written = NEVER  # Ring.added when it last joined a pass (cluster/watch/catch_up.py)
 
 
 class Bundle:
@@ -196,6 +197,7 @@ class Stream:
         "client",
         "closed",
         "connection",
+        "has_resumed",
         "id",
         "job",
         "last_record",
@@ -222,6 +224,7 @@ class Stream:
         self.awaits_progress = False  # a task responds to its last request
         self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
         self.stalled: dict[Watcher, None] = {}
+        self.has_resumed = False  # a stalled watcher, so its client does read
         self.stalled_at = 0  # the tick since which it has stalled watchers
         self.waited = 0  # the ticks for which it had some before
         self.last_record = 0  # the number of its last record in the outbox
