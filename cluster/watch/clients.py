@@ -319,6 +319,7 @@ class WatchClients:
         elif task.bundle is not None:
             client.extensible[task.bundle] = task
         client.tasks.append(task)
+        client.parcels += task.parcel is not None
         if len(client.tasks) == 1:
             self.with_tasks[client] = None
             client.job.step = lambda: self._run_tasks(client)
@@ -359,7 +360,7 @@ class WatchClients:
             self.charge(client, task, -task.size, -task.held)
             if task.done is not None:
                 task.done()
-            tasks.popleft()
+            client.parcels -= tasks.popleft().parcel is not None
             self.work += 1
             if tasks and self.work >= limit:
                 return True

@@ -227,7 +227,7 @@ class Delivery:
     ) -> None:
         """`joined`: for earlier parcels, what they have become by joining this one."""
         client, held = bundle.client, parcel.size // sharers
-        if client.tasks and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.budget.has_room(client.holder)):
+        if client.parcels and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.budget.has_room(client.holder)):
             self.metrics.dropped_batches.add()
             self._leave(bundle, self.place, None)
             return

@@ -171,6 +171,7 @@ class Client:
         self.share, self.holder = share, holder
         self.job = Share(share)
         self.tasks: deque[Task] = deque()
+        self.parcels = 0  # the number of tasks that have one
         self.watchers: dict[Watcher, None] = {}
         self.extensible: dict[Bundle, Task] = {}
         """The last task of each bundle, if it has not begun and only parcels follow it. Later changes can join it."""
