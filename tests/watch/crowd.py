@@ -130,7 +130,7 @@ class Crowd(World):
         self.seen["frames"] += 1
         for record in wire.decode(frame):
             if record.kind == Kind.STREAM_CLOSE:
-                self.closed[identity, record.id] = record.status
+                self.closed.setdefault((identity, record.id), record.status)
             elif record.kind == Kind.STREAM_SHARE:
                 self.seen["shared records"] += 1
                 end = SHARED_HEAD.size + 16 * SHARED_HEAD.unpack_from(record.payload)[0]
@@ -146,7 +146,8 @@ class Crowd(World):
         assert place not in self.closed
         if response.HasField("all_streams"):
             for id, created in self.probes[place].pop(0).items():
-                is_covered = id not in response.all_streams.except_streams and (place[0], id) in self.opened
+                is_open = (place[0], id) in self.opened and (place[0], id) not in self.closed
+                is_covered = is_open and id not in response.all_streams.except_streams
                 self.seen["covered streams" if is_covered else "streams left out"] += bool(created)
                 for one in created if is_covered else ():
                     assert one.is_canceled or not self.missing(one, revision)

@@ -55,6 +55,9 @@ class Link:
     def queued_bytes(self, identity: bytes) -> int:
         return self._world.queued.get(identity, 0)
 
+    def address(self, identity: bytes) -> str | None:
+        return None if identity in self._world.gone else self._world.addresses.get(identity, "")
+
     def disconnect(self, identity: bytes) -> None:
         self._world.gone.add(identity)
 
@@ -108,7 +111,6 @@ class World:
             progress_ticks=10,
             election_ticks=self.election_ticks,
             work_clock=self.work_clock,
-            address=lambda identity: self.addresses.get(identity, ""),
         )
         self.to_watch.append(Tick())
 

@@ -8,28 +8,38 @@ from collections import Counter
 import pytest
 
 from cluster.ipc.message_types import Changes
+from cluster.ipc.transport import ClientFrame
+from cluster.serving import budget
+from cluster.serving.budget import Budget
+from cluster.serving.intake import Intake
+from cluster.serving.outbox import Outbox
+from cluster.watch import catch_up
 from cluster.watch.catch_up import CatchUp
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
-from cluster.watch.streams import Parcel
+from cluster.watch.streams import Parcel, Task
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
 from tests.watch.crowd import GATEWAY, Crowd, Place
 
 LIMITS = {
-    "cluster.apply.feed.HISTORY_CHANGES": (1, 5, 400),
     "cluster.apply.feed.READ_BYTES": (1, 100),
+    "cluster.serving.budget.BYTES": (6000, 60_000, 1 << 30),
+    "cluster.serving.budget.SMALL_BYTES": (100, 1000),
+    "cluster.serving.intake.SLICE_RECORDS": (1, 3, 256),
+    "cluster.serving.outbox.BUFFERED_BYTES": (0, 16 << 10),
+    "cluster.serving.outbox.FRAME_BYTES": (50, 1 << 20),
+    "cluster.serving.outbox.RETRIES": (1, 32),
     "cluster.watch.catch_up.NEAR_REVISIONS": (1, 64),
-    "cluster.watch.catch_up.SLICE_BYTES": (1, 1000),
+    "cluster.watch.catch_up.SLICE_BYTES": (1, 3000, 256 << 10),
+    "cluster.watch.catch_up.SLICE_BYTES_MAX": (4000, 16 << 20),
     "cluster.watch.catch_up.STEP_WATCHERS": (1, 64),
     "cluster.watch.clients.STEP_WORK": (1, 32),
     "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
     "cluster.watch.delivery.RING_BYTES": (0, 500, 1 << 20),
-    "cluster.watch.intake.STEP_RECORDS": (3, 128),
-    "cluster.watch.outbox.FRAME_BYTES": (50, 1 << 20),
-    "cluster.watch.outbox.RETRIES": (1, 32),
     "cluster.watchd.BUNDLES_PER_TURN": (1, 200),
     "storage.mvcc.range_tombstones.KEYS_MAX": (1, 5000),
 }
@@ -39,11 +49,35 @@ COUNTED = (
     (Delivery, "leave_swept"),
     (Delivery, "_send_large"),
     (Delivery, "_send_directly"),
+    (WatchClients, "defer"),
     (CatchUp, "adopt"),
     (CatchUp, "on_history"),
     (WatchClients, "_count_stall"),
 )
+THRESHOLDS = {  # a method, and whether its result and arguments show that the threshold was reached
+    "no room": (Budget, "has_room", lambda result, *_: not result),
+    "unread": (Budget, "keeps_up", lambda result, *_: not result),
+    "refused": (Budget, "admits_request", lambda result, *_: not result),
+    "sliced input": (Intake, "add", lambda _, intake, connection, share, frames, handle: len(frames) > 1),
+    "paused input": (Intake, "add", lambda _, intake, connection, *rest: intake.inputs[connection.identity].paused),
+    "full frame": (Outbox, "count", lambda _, box, connection, size: not connection.records),
+    "grown slice": (CatchUp, "_slice_bytes", lambda size, *_: catch_up.SLICE_BYTES < size < catch_up.SLICE_BYTES_MAX),
+    "largest slice": (
+        CatchUp,
+        "_slice_bytes",
+        lambda size, *_: catch_up.SLICE_BYTES < size == catch_up.SLICE_BYTES_MAX,
+    ),
+}
 KEYS = [b"a", b"b", b"c", b"d"]
+
+
+def join_frames(world: Crowd) -> None:
+    """A connection's waiting frames become one."""
+    frames: dict[bytes, bytes] = {}
+    for item in [item for item in world.to_watch if isinstance(item, ClientFrame)]:
+        world.to_watch.remove(item)
+        frames[item.identity] = frames.get(item.identity, b"") + item.frame
+    world.to_watch += [ClientFrame(*one) for one in frames.items()]
 
 
 def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
@@ -70,6 +104,7 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         world.tell(place, rng.choice([Kind.STREAM_PAUSE, Kind.STREAM_RESUME, Kind.STREAM_RESUME]))
     elif what < 0.60:
         world.room[place[0]] = rng.choice([0, 1, 3, 1000, 1000])
+        world.queued[place[0]] = rng.choice([0, 0, 0, 2000, 13_000])
     elif what < 0.61:
         for lost in [item for item in world.to_watch if isinstance(item, Changes)][:1]:
             world.to_watch.remove(lost)
@@ -81,6 +116,7 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         while not world.keyspace.sweep_held and world.keyspace.sweep():
             pass
     else:
+        join_frames(world)
         for _ in range(rng.choice([1, 1, 10])):
             world.turn()
         world.check_state()
@@ -98,13 +134,17 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     for _ in range(400):
         act(world, rng, places)
     world.room.clear()
+    world.queued.clear()
     for place in places:
         world.tell(place, Kind.STREAM_RESUME)
     for _ in range(3):
         world.tick()
         world.run()
-    assert not world.closed
-    for watch in [one for place in places for one in world.watches[place].values()]:
+    assert set(world.closed.values()) <= {errors.TooManyRequests.code}
+    assert not world.closed or budget.BYTES < 1 << 30
+    served = [place for place in places if place not in world.closed and place[0] not in world.gone]
+    world.seen["served streams"], world.seen["streams"] = len(served), len(places)
+    for watch in [one for place in served for one in world.watches[place].values()]:
         assert watch.is_canceled or (watch.next and not world.missing(watch)), (seed, watch)
     watchd = world.watchd
     assert not watchd._clients.behind_count
@@ -112,9 +152,10 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         world.tell(place, Kind.STREAM_CLOSE)
     world.run()
     clients = watchd._clients
-    assert not any([watchd.scheduler.root.held, watchd._delivery.synced.bundles, watchd._catch_up._passes])
+    assert not any([watchd.budget.total.held, watchd._delivery.synced.bundles, watchd._catch_up._passes])
     assert not any([clients.with_tasks, clients.current, clients.unsent_events])
     world.seen["dropped batches"] = int(watchd.metrics.dropped_batches.value)
+    world.seen["disconnected"] = len(world.gone)
     return world.seen
 
 
@@ -125,10 +166,43 @@ def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.Mon
     def counting(name: str, method):
         return lambda *arguments: (seen.update([name]), method(*arguments))[1]
 
+    def checking(name: str, method, is_reached):
+        def call(*arguments):
+            result = method(*arguments)
+            seen[name] += is_reached(result, *arguments)
+            return result
+
+        return call
+
+    for name, (owner, method, is_reached) in THRESHOLDS.items():
+        monkeypatch.setattr(owner, method, checking(name, getattr(owner, method), is_reached))
     for owner, name in COUNTED:
         monkeypatch.setattr(owner, name, counting(name, getattr(owner, name)))
-    for seed in range(first, first + (100 if first else 10)):
+    for seed in range(first, first + (100 if first else 20)):
         seen += run(seed, monkeypatch)
     rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
-    rare += ["covered streams", "streams left out"]
+    rare += ["covered streams", "streams left out", "disconnected", *THRESHOLDS]
+    assert seen["served streams"] > seen["streams"] / 2
     assert [name for name in [*rare, *[name for _, name in COUNTED]] if seen[name] < 3] == []
+
+
+def test_client_without_room_gets_events_while_its_bundles_keep_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = Crowd()
+    world.put_all(KEYS * 20)
+    place = world.open(1)
+    watches = [world.create(place, key=key, start_revision=2) for key in KEYS]
+    monkeypatch.setattr(Budget, "has_room", lambda *_: False)
+    monkeypatch.setattr(catch_up, "SLICE_BYTES", 1)
+    while not watches[-1].next:
+        world.turn()
+    (client,) = world.watchd._clients.all
+
+    def add_task() -> None:
+        """As the task of a leaving bundle leads to the next one."""
+        if any(world.missing(watch) for watch in watches):
+            world.watchd._clients.add_task(client, Task({}, lambda watcher: True, None, add_task))
+
+    world.put_all(KEYS)
+    add_task()
+    world.run()
+    assert not any(world.missing(watch) for watch in watches)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.apply import feed
-from cluster.ipc.message_types import History, HistoryRequest, WatchAttach, WatchAttached
+from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest, WatchAttach, WatchAttached
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import protobuf
@@ -180,7 +180,6 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
     for name, value in ("FIRST_ROWS", 4), ("STEP_ROWS", 6), ("SKIPPED_MAX", 2), ("POSITIONS_MAX", 3):
         monkeypatch.setattr(selected_history, name, value)
     monkeypatch.setattr(feed, "READ_BYTES", 300)
-    monkeypatch.setattr(feed, "HISTORY_CHANGES", 8)
     rng, world, reached = random.Random(seed), World(), Counter[str]()
     store, names, step = world.keyspace, [b"a", b"a\0", b"a\0\0", b"b", b"c", b"cc", b"d", b"e"], SelectedHistory.step
 
@@ -211,7 +210,7 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
             selection.append(Selected(start, end, rng.random() < 0.7, rng.random() < 0.7, rng.random() < 0.5))
         first = rng.randint(max(store.compacted, 1), store.revision)
         while store.compacted <= first <= store.revision:
-            world.feed.handle(HistoryRequest(session, 1, first, 1000, pack(selection)), 1)
+            world.feed.handle(HistoryRequest(session, 1, first, 8 * ROW_BYTES, pack(selection)), 1)
             history = world.to_watch.pop()
             assert isinstance(history, History)
             assert history.covered >= first

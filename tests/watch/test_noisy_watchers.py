@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply import feed
-from cluster.ipc.message_types import History, HistoryRequest
-from cluster.watch import clients, intake, outbox
+from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest
+from cluster.serving import budget, intake, outbox
+from cluster.watch import catch_up, clients
 from cluster.watch.range_index import RangeIndex
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -15,7 +16,7 @@ from tests.watch.crowd import GATEWAY, TURN_STEPS, Crowd, Watch
 from tests.watch.guarded import DENIED, Guarded
 
 MANY = 1500
-TURN_WORK_MAX = TURN_STEPS * (intake.STEP_RECORDS + 1)
+TURN_WORK_MAX = TURN_STEPS * (intake.SLICE_RECORDS + 1)
 POLITE = 9999
 
 
@@ -147,9 +148,8 @@ def test_catching_up_costs_changes_plus_matches(
     from_ring: bool, client_count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 1 << 20 if from_ring else 500)
-    monkeypatch.setattr("cluster.watch.catch_up.SLICE_BYTES", 1)
+    monkeypatch.setattr(catch_up, "SLICE_BYTES", 20 * ROW_BYTES)
     monkeypatch.setattr(feed, "READ_BYTES", 1000)
-    monkeypatch.setattr(feed, "HISTORY_CHANGES", 20)
     crowd = Crowd()
     crowd.create(crowd.open(POLITE), key=b"polite")
     crowd.run()
@@ -178,7 +178,7 @@ def test_catching_up_costs_changes_plus_matches(
 def test_late_joiners_starve_no_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every turn another watcher starts at the first revision. A pass has 40 slices, and takes up to 55 turns."""
     monkeypatch.setattr(feed, "READ_BYTES", 1)
-    monkeypatch.setattr(feed, "HISTORY_CHANGES", 10)
+    monkeypatch.setattr(catch_up, "SLICE_BYTES", 10 * ROW_BYTES)
     crowd = Crowd()
     crowd.put_all(keys(400))
     noisy, other = crowd.open(1), crowd.open(2)
@@ -195,10 +195,9 @@ def test_late_joiners_starve_no_one(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_slice_of_history_is_bounded_in_changes(crowd: Crowd, polite: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(feed, "READ_BYTES", 200)
-    monkeypatch.setattr(feed, "HISTORY_CHANGES", 20)
     crowd.put_all(keys(100))
     crowd.put_all(keys(100))
-    crowd.feed.handle(HistoryRequest(crowd.watchd._session.id, 1, 102, 1 << 20), 1)
+    crowd.feed.handle(HistoryRequest(crowd.watchd._session.id, 1, 102, 21 * ROW_BYTES), 1)
     history = crowd.to_watch[-1]
     assert isinstance(history, History)
     assert [(one.revision, one.prev) for one in history.changes] == [(n, b"") for n in range(102, history.covered + 1)]
@@ -222,7 +221,7 @@ def test_paused_streams_hold_up_only_themselves(crowd: Crowd, polite: Watch, sam
         work = sum(crowd.run())
         assert not crowd.missing(polite)
         if tick > clients.WAIT_TICKS + 1:
-            assert (work, crowd.watchd.scheduler.root.held) == (0, 0)
+            assert (work, crowd.watchd.budget.total.held) == (0, 0)
         crowd.tick()
     for place in places:
         crowd.tell(place, Kind.STREAM_RESUME)
@@ -230,11 +229,16 @@ def test_paused_streams_hold_up_only_themselves(crowd: Crowd, polite: Watch, sam
     assert not any(crowd.missing(watch) for watch in watches)
 
 
-def test_native_clients_that_do_not_read_stay_within_the_budget(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Their queues accept every frame, as the sockets' do up to 16 MiB."""
+@pytest.mark.parametrize("bytes_max", [20_000, 400_000])
+def test_native_clients_that_do_not_read_stay_within_the_budget(
+    crowd: Crowd, bytes_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their queues accept every frame, as the sockets' do up to 16 MiB. In the small budget not even one event for
+    each fits, so some are disconnected."""
     monkeypatch.setattr(outbox, "FRAME_BYTES", 1000)
-    monkeypatch.setattr(outbox, "SMALL_BYTES", 500)
-    budget = crowd.watchd.scheduler.bytes_max = 40_000
+    monkeypatch.setattr(budget, "SMALL_BYTES", 500)
+    monkeypatch.setattr(outbox, "BUFFERED_BYTES", 100)
+    monkeypatch.setattr(budget, "BYTES", bytes_max)
     deaf = [crowd.open(client, native=True) for client in range(40)]
     for place in deaf:
         crowd.create(place, key=b"hot")
@@ -249,28 +253,30 @@ def test_native_clients_that_do_not_read_stay_within_the_budget(crowd: Crowd, mo
         return send(identity, frame)
 
     monkeypatch.setattr(crowd, "send", queue)
-    for tick in range(3 * outbox.STALLED_TICKS):
-        if tick < 2:
-            crowd.put(b"hot", bytes(2000))
-            crowd.put(b"polite", b"v")
+    for _ in range(15):
+        crowd.put(b"hot", bytes(2000))
+        crowd.put(b"polite", b"v")
         crowd.tick()
         crowd.run()
         assert not crowd.missing(light)
-        assert sum(size for identity, size in crowd.queued.items() if identity not in crowd.gone) < budget
+        held = sum(size for identity, size in crowd.queued.items() if identity not in crowd.gone)
+        assert held <= (bytes_max * 0.6 if bytes_max > 40 * 2000 else 2 * bytes_max)
     assert not crowd.missing(heavy)
-    assert crowd.watchd.metrics.clients_dropped.value == len(crowd.gone) > 20
+    assert crowd.watchd.metrics.clients_dropped.value == len(crowd.gone)
+    assert len(crowd.gone) > 20 if bytes_max < 40 * 2000 else not crowd.gone
     assert all((identity, 1) in deaf for identity in crowd.gone)
 
 
-def test_only_the_heaviest_client_gets_too_many_requests(crowd: Crowd) -> None:
-    crowd.watchd.scheduler.bytes_max = 100_000
+def test_only_the_heaviest_client_gets_too_many_requests(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "BYTES", 1_000_000)
+    monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     heavy, light = crowd.open(1), crowd.open(2)
     for place, count in ((heavy, 400), (light, 20)):
         crowd.tell(place, Kind.STREAM_PAUSE)
         for _ in range(count):
             crowd.create(place, key=b"k")
             crowd.run()
-            assert crowd.watchd.scheduler.root.held < 60_000
+            assert crowd.watchd.budget.total.held < 60_000
             if crowd.closed and place == heavy:
                 break
     crowd.tell(light, Kind.STREAM_RESUME)

@@ -99,7 +99,7 @@ def test_requests_of_closed_streams_do_not_pile_up_while_apply_is_down() -> None
         world.ask(b"c", opened(id), created(id))
         tick(world, None, 25)
     assert closes(world) == [NO_LEADER] * 5
-    assert (world.watchd.scheduler.root.held, world.watchd._clients.waiting) == (0, {})
+    assert (world.watchd.budget.total.held, world.watchd._clients.waiting) == (0, {})
 
 
 def test_many_streams_are_closed_in_slices_also_if_the_client_does_not_read() -> None:

@@ -11,7 +11,8 @@ from cluster.apply import feed
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Progress, Rules, Tick, WatchAttach, WatchLost
 from cluster.ipc.subscribers import Subscription
-from cluster.watch import broadcast, clients, intake, large_revisions, outbox, session
+from cluster.serving import budget, connection, intake, outbox
+from cluster.watch import broadcast, catch_up, large_revisions
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Watch
@@ -101,8 +102,8 @@ def test_rules_for_a_stuck_watch_process_stay_within_the_window(world: World, mo
 
 
 def test_waiting_requests_are_bounded_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(clients, "LIGHT_BYTES", 0)
-    monkeypatch.setattr("cluster.watchd.MEMORY_BYTES", 5000)
+    monkeypatch.setattr(budget, "SMALL_BYTES", 0)
+    monkeypatch.setattr(budget, "BYTES", 4 * 12_000)
     world = World(caught_up=False)
     for stream in (1, 2, 3):
         world.ask(b"c", record(Kind.STREAM_OPEN, stream), create(stream, key=bytes(1000)))
@@ -125,27 +126,32 @@ def test_end_of_a_stream_is_sent_when_the_queue_has_room(world: World) -> None:
     assert closes(world, b"c") == [(1, errors.Malformed.code)]
 
 
-def test_reopened_stream_does_not_get_the_end_of_its_predecessor(world: World) -> None:
+def test_end_of_a_stream_precedes_the_responses_of_a_new_one_with_its_id(world: World) -> None:
     world.stalled.add(b"c")
     world.ask(b"c", create(1, key=b"k"))
     world.watch(b"c", key=b"k")
     world.stalled.clear()
     world.settle(3)
-    assert (closes(world, b"c"), len(world.responses(b"c"))) == ([], 1)
+    assert [one.kind for one in world.inbox[b"c"]] == [Kind.STREAM_CLOSE, Kind.STREAM_MESSAGE]
 
 
-def test_too_many_requests_without_reading_end_only_their_stream(world: World) -> None:
+def test_too_many_requests_without_reading_end_only_their_stream(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """All etcd clients of a node share the gateway's connection."""
-    world.watchd.scheduler.bytes_max = 100_000
+    monkeypatch.setattr(budget, "BYTES", 1_000_000)
     world.watch(b"gateway", key=b"k")
     world.stall(b"gateway")
-    world.ask(b"gateway", record(Kind.STREAM_OPEN, 2), record(Kind.STREAM_MESSAGE, 2, PROGRESS) * 1100)
+    world.ask(b"gateway", record(Kind.STREAM_OPEN, 2))
+    sent = 0
+    while len(world.watchd._clients.streams) == 2:
+        world.ask(b"gateway", record(Kind.STREAM_MESSAGE, 2, PROGRESS))
+        sent += 1
+        assert sent < 1100
     world.put(b"k", b"v")
     world.stalled.clear()
     world.settle(3)
     assert [event.kv.value for event in events(world, b"gateway")] == [b"v"]
     assert closes(world, b"gateway") == [(99, errors.Code.NOT_FOUND), (2, errors.TooManyRequests.code)]
-    assert world.watchd.scheduler.root.held == 0
+    assert world.watchd.budget.total.held == 0
 
 
 def test_burst_of_watches_on_one_stream_survives_a_full_queue(world: World) -> None:
@@ -157,20 +163,35 @@ def test_burst_of_watches_on_one_stream_survives_a_full_queue(world: World) -> N
     assert sum(response.created for response in world.responses(b"c")) == 1501
 
 
-def test_client_that_does_not_read_its_errors_is_not_read_from(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(intake, "CLOSES_MAX", 10)
-    monkeypatch.setattr(intake, "STEP_RECORDS", 5)
-    monkeypatch.setattr(intake, "INPUT_BYTES", 1000)
+def test_client_that_reads_its_errors_late_gets_them_all(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(intake, "SLICE_RECORDS", 5)
+    monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
+    world.addresses[b"late"], world.step_seconds, world.prompt = "10.0.0.1", 1, False
+    world.stalled.add(b"late")
+    world.ask(b"late", *[create(stream, key=b"k") for stream in range(100)])
+    assert world.not_read == {b"late"}
+    world.settle(50)
+    world.stalled.clear()
+    world.settle(3)
+    assert closes(world, b"late") == [(stream, errors.Code.NOT_FOUND) for stream in range(100)]
+    assert (world.not_read, world.watchd.budget.total.held) == (set(), 0)
+
+
+def test_client_that_never_reads_its_errors_is_disconnected(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "BYTES", 4000)
     world.addresses[b"deaf"] = "10.0.0.1"
     world.stalled.add(b"deaf")
-    world.ask(b"deaf", *[create(stream, key=b"k") for stream in range(100)])
-    world.settle(2)
-    assert len(world.watchd._clients.connections[b"deaf"].closes) < 15
-    assert world.not_read == {b"deaf"}
-    world.stalled.clear()
-    world.settle(12)
-    assert closes(world, b"deaf") == [(stream, errors.Code.NOT_FOUND) for stream in range(100)]
-    assert not world.not_read
+    for stream in range(100):
+        world.ask(b"deaf", create(stream, key=b"k"))
+        assert world.watchd.budget.total.held < budget.BYTES // 4 + 100
+    assert (world.gone, world.watchd.metrics.clients_dropped.value) == ({b"deaf"}, 1)
+
+
+def test_quiet_client_that_is_gone_is_found_without_sending_to_it(world: World) -> None:
+    world.watch(b"c", key=b"k")
+    world.gone.add(b"c")
+    world.settle(connection.CHECK_TICKS + 1)
+    assert not world.watchd._clients.watcher_count
 
 
 # ---- broadcasts
@@ -277,7 +298,7 @@ def test_revision_with_large_values_reaches_a_watch_without_deletions(
 ) -> None:
     """History has such a revision as one range tombstone over all keys, although it contains puts."""
     monkeypatch.setattr("storage.mvcc.history.REVISION_BYTES_MAX", 150)
-    monkeypatch.setattr(session, "HISTORY_BYTES", 100)
+    monkeypatch.setattr(catch_up, "SLICE_BYTES", 100)
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=bytes(100))) for key in (b"a", b"b", b"c")]
     world.commit((Method.TXN, pb.TxnRequest(success=puts).SerializeToString()))
     world.watch(b"c", key=b"a", range_end=b"z", start_revision=2, filters=[pb.WatchCreateRequest.NODELETE])

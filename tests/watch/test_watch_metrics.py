@@ -24,7 +24,7 @@ def test_only_requests_and_deliveries_with_events_are_timed(world: World) -> Non
 
 
 def test_events_are_pending_while_their_fragments_wait(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.watch.outbox.FRAME_BYTES", 100)
+    monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 100)
     world.response_bytes_max = 300
     world.restart_watch()
     for number in range(3):

@@ -178,8 +178,10 @@ def test_a_paused_stream_gets_nothing_and_continues_where_it_was(world: World) -
     assert heard() == {1: [2, 3, 4, 5], 2: [2, 3, 4, 5]}
 
 
-def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(world: World) -> None:
-    world.watchd.scheduler.bytes_max = 100_000
+def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.serving.budget.BYTES", 400_000)
     world.watch(b"c", key=b"k")
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 2, b""))
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_PAUSE, 0, 2, b""))
@@ -364,12 +366,12 @@ def test_a_client_that_is_gone_is_removed_completely(world: World) -> None:
     clients = world.watchd._clients
     assert not clients.streams
     assert not clients.behind_count
-    assert not clients.connections
+    assert not clients.connections.by_identity
     assert not world.watchd._delivery.synced.ranges.containing(b"k")
 
 
-def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World) -> None:
-    world.watchd.scheduler.bytes_max = 100_000
+def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.serving.budget.BYTES", 400_000)
     world.watch(b"c", key=b"k")
     world.stalled.add(b"c")
     cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)).SerializeToString()
