@@ -55,7 +55,8 @@ enum edge_shape {
     EDGE_CALLS = 8,                   /* with EDGE_STREAM: each message is a call with the stream's id, in the batch
                                          `calls` if there is room, and each EDGE_REPLY is a message. The stream ends
                                          when its client has ended it and all calls are answered, or with the first
-                                         error. A call with metadata is an ordinary stream instead */
+                                         error. A call with metadata is an ordinary stream instead. Either gets no
+                                         further window while outbound_high of its answers are unread */
     EDGE_PROVES = 16,                 /* an answer without an error proves that the call's token was good, if auth is on */
     EDGE_MUTATES = 32,                /* a write, which must be applied at most once: see "Resends" above */
     EDGE_RETRIED = 64                 /* with EDGE_MUTATES: client libraries resend it after UNAVAILABLE */

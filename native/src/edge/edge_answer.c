@@ -119,6 +119,7 @@ static void measure(struct edge_call *c) {
     struct edge_connection *k = c->connection;
     edge_evict(k->edge);
     if (k->gone || c->shape & EDGE_PIPE) return;
+    if (c->flags & CALL_PACED && c->queue.bytes >= k->edge->config.outbound_high) c->flags |= CALL_UNGRANTED;
     if (c->flags & (CALL_BLOCKED | CALL_FINISHED) || !(c->flags & CALL_TOLD) || c->shape & EDGE_CALLS) return;
     if (is_long(c)) edge_call_list(c, &k->blocked_calls, CALL_BLOCKED);
 }
@@ -347,6 +348,7 @@ ssize_t edge_answer_read(nghttp2_session *session, int32_t stream, uint8_t *buff
     if (!c->queue.bytes && !(c->flags & CALL_FINISHED)) {
         c->flags |= CALL_DEFERRED;
         if (c->flags & CALL_BLOCKED) go_on(c);
+        if (c->flags & CALL_PACED && c->flags & CALL_UNGRANTED) edge_flow_grant(c);
         return NGHTTP2_ERR_DEFERRED;
     }
     if (c->queue.bytes) *flags |= NGHTTP2_DATA_FLAG_NO_COPY;

@@ -228,6 +228,7 @@ void edge_call_begun(struct edge_call *c) {
         if (e->trace_per_million > 0 && !c->has_parent && random() % 1000000 < e->trace_per_million)
             edge_call_trace(c, NULL);
         if (c->deadline) edge_call_set_timer(c);
+        if (c->shape & EDGE_CALLS) c->flags |= CALL_PACED;
         if (c->metadata) c->shape &= (uint8_t)~EDGE_CALLS;
         if (c->shape & EDGE_STREAM) edge_call_tell(c, EDGE_BEGUN, NULL, 0);
     }

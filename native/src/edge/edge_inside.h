@@ -163,8 +163,10 @@ enum edge_call_flag {
     CALL_DISCARD_INPUT = 1 << 8,             /* its input is dropped */
     CALL_HAS_MESSAGE = 1 << 9,      /* the one message of a unary call is complete */
     CALL_PLAIN = 1 << 10,           /* no gRPC: EDGE_REQUEST */
+    CALL_PACED = 1 << 11,           /* its method has EDGE_CALLS: it gets no window while its queue is long */
     CALL_GRPC = 1 << 12,            /* content-type says so */
-    CALL_UNGRANTED = 1 << 13,       /* EDGE_GRANTED: a message has come since the last EDGE_GRANT */
+    CALL_UNGRANTED = 1 << 13,       /* EDGE_GRANTED: a message has come since the last EDGE_GRANT. CALL_PACED: its queue
+                                       has reached outbound_high, and has not been empty since */
     CALL_PACKED = 1 << 14,          /* its message is complete, and still compressed */
     CALL_BLOCKED_TOLD = 1 << 15     /* with CALL_BLOCKED: EDGE_BLOCKED was reported */
 };
