@@ -72,7 +72,7 @@ def write_batches(corpus: Path) -> None:
 def write_connections(corpus: Path) -> None:
     """What clients send, of HTTP/2 and of HTTP/1, in each of the target's ways of answering."""
     for seed, sent in enumerate(connections()):
-        for choice in (0, 8, 16, 32):
+        for choice in (0, 8, 16, 32, 128 + 4):
             (corpus / f"seed-{seed}-{choice}").write_bytes(bytes([choice]) + sent)
     (corpus / "seed-http1").write_bytes(b"\x10GET /version HTTP/1.1\r\nhost: x\r\n\r\n")
     (corpus / "seed-frame").write_bytes(b"\x01" + bytes([0, 0, 8, 6, 0, 0, 0, 0, 0]) + bytes(8))

@@ -190,9 +190,9 @@ def test_an_answer_in_parts_is_one_message(channel: grpc.Channel, running: Servi
     running.until(lambda a: a.waiting == 0)
 
 
-def test_a_long_answer_in_parts_may_exceed_the_limit_of_its_connection(running: Service) -> None:
-    """Like one in one piece, if its client reads slowly. The limit is for many answers."""
-    limits = Limits(outbound_max=1 << 20, stall_ms=0)
+def test_a_long_answer_in_parts_may_exceed_outbound_max(running: Service) -> None:
+    """Like one in one piece, if its client reads slowly. The limit is for streams."""
+    limits = Limits(outbound_max=1 << 20)
     with service(limits) as small, grpc.insecure_channel(f"127.0.0.1:{small.port}") as channel:
         waits = channel.unary_unary("/test.Echo/Echo").future(b"later", timeout=WAIT)
         small.until(lambda a: a.later)

@@ -1,5 +1,5 @@
-"""Flow control with small thresholds, against a model: every call of a client that keeps HTTP/2's rules succeeds, a
-write is passed on once and a read at most twice, and the edge's memory stays within its bounds."""
+"""Flow control with small thresholds, against a model: every call of a client that keeps HTTP/2's rules succeeds, is
+passed on once, and the edge's memory stays within its bounds."""
 
 from __future__ import annotations
 
@@ -16,8 +16,6 @@ from tests.native.flow_world import (
     WRITE,
     world,
 )
-
-from .edges import WAIT
 
 
 @pytest.mark.parametrize("seed", [*range(4), *(pytest.param(n, marks=pytest.mark.soak) for n in range(4, 100))])
@@ -37,9 +35,7 @@ def test_any_mix_of_calls_succeeds(seed: int) -> None:
             client = draw.choice(w.clients)
             client.cancel(draw.choice(list(client.calls)))
         w.finish()
-        while w.edge.stats()["streams"]:
-            w.step(3)
-        assert w.edge.stats()["inbound"] == w.edge.stats()["outbound"] == w.edge.share(0) == 0
+        w.check_empty()
 
 
 @pytest.mark.parametrize(("connections", "calls"), [(1, 150), (8, 20), (100, 1)])
@@ -58,6 +54,37 @@ def test_large_writes_are_slowed_down(connections: int, calls: int, piece: int) 
         for _ in range(20):
             w.step(0)
         assert {client.stream_window for client in w.clients} == {LIMITS.stream_window}
+
+
+def test_a_connection_takes_half_of_the_room_for_large_requests_and_another_does_not_wait() -> None:
+    with world() as w:
+        hog = w.client()
+        for _ in range(40):
+            hog.call(WRITE, [w.request(5_000)])
+        w.settle()
+        assert len(w.pending) * 5_000 == LIMITS.passed_max // 2
+        unanswered, w.pending = w.pending, []
+        w.finish([w.client().call(WRITE, [w.request(40_000)])])
+        w.pending += unanswered
+        w.finish()
+
+
+def test_connections_take_turns_when_large_requests_have_no_room() -> None:
+    with world() as w:
+        hogs = [w.client() for _ in range(6)]
+        for hog in hogs:
+            for _ in range(10):
+                hog.call(WRITE, [w.request(5_000)])
+        w.settle()
+        assert len(w.pending) * 5_000 == LIMITS.passed_max
+        late, before = w.client(), len(w.passed)
+        late.call(WRITE, [w.request(40_000)])
+        w.settle()
+        assert len(w.passed) == before
+        while not late.id:
+            assert len(w.passed) <= before + len(hogs)
+            w.step(1)
+        w.finish()
 
 
 def test_compressed_writes_wait_compressed() -> None:
@@ -96,49 +123,20 @@ def test_waiting_for_the_edge_does_not_count_as_a_slow_request() -> None:
 
 
 @pytest.mark.parametrize("token", [False, True])
-def test_large_responses_to_reads_are_bounded_while_the_client_pauses(token: bool) -> None:
+@pytest.mark.parametrize("method", [READ, WRITE])
+def test_the_reports_let_the_backend_bound_the_responses_while_the_client_pauses(method: int, token: bool) -> None:
     with world() as w:
-        client = w.client()
-        client.reads = False
-        for _ in range(200):
-            client.call(READ, [w.request(8, 30_000)], token=token)
-        for _ in range(20):
-            w.step(200)
-        client.reads = True
-        w.finish(answers=200)
-        assert w.peak["outbound"] < LIMITS.outbound_max + 31_000
-
-
-def test_writes_wait_while_the_responses_to_earlier_ones_are_unread() -> None:
-    with world() as w:
+        w.unread_max = 90_000
         client = w.client()
         client.reads = False
         for _ in range(100):
-            client.call(WRITE, [w.request(8, 30_000)])
-            w.step(1)
+            client.call(method, [w.request(8, 30_000)], token=token)
+        for _ in range(5):
+            w.step(100)
+        assert w.pending
         client.reads = True
         w.finish(answers=100)
-        assert w.peak["outbound"] < LIMITS.outbound_max + 31_000
-
-
-def test_only_a_client_that_reads_nothing_is_closed() -> None:
-    """A quarter of stall_ms must exceed any time for which a busy machine interrupts a poll."""
-    with world(replace(LIMITS, stall_ms=400)) as w:
-        client = w.client()
-        client.call(CHAT, [w.request(8, 200_000) for _ in range(20)])
-        client.send()
-        w.poll()
-        for _ in range(4):
-            time.sleep(0.42)
-            client.receive(1 << 20)
-            w.poll()
-        assert w.edge.stats()["connections"] == 1
-        assert w.edge.stats()["outbound"] > LIMITS.outbound_max
-        end = time.monotonic() + WAIT
-        while w.edge.stats()["connections"]:
-            assert time.monotonic() < end
-            w.edge.poll(0.01)
-        assert w.edge.stats()["over_outbound_max"] == 1
+        assert w.peak["outbound"] < w.unread_max + LIMITS.outbound_high + 31_000
 
 
 def test_requests_that_never_end_keep_no_other_client_waiting() -> None:

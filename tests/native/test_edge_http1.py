@@ -181,7 +181,7 @@ def test_closing_waits_for_a_client_that_does_not_read_only_for_a_time(draining:
 
 
 def test_too_much_for_a_reader_that_stands_still_ends_it() -> None:
-    with stepped(Limits(outbound_max=1_000_000, stall_ms=0)) as (to, answering):
+    with stepped(Limits(memory_max=1_000_000)) as (to, answering):
         client = pair(to)
         client.sendall(b"x")
         answering(to.poll(0))
@@ -192,6 +192,21 @@ def test_too_much_for_a_reader_that_stands_still_ends_it() -> None:
         assert [event[7] for event, _, _ in answering.events if event[5] == edge.CLOSED] == [edge.TOO_MUCH]
         assert to.stats()["outbound"] == 0
         client.close()
+
+
+def test_a_dropped_connection_is_closed_at_once_and_its_memory_is_free() -> None:
+    with stepped() as (to, answering), pair(to) as client:
+        client.sendall(b"x")
+        answering(to.poll(0))
+        (connection,), before = answering.open, to.stats()["memory"]
+        to.deliver(record(edge.WRITE, connection, bytes(4 << 20)))
+        assert to.deliver(2 * record(edge.DROP, connection)) == 1
+        answering(to.poll(0))
+        assert closed_for(answering) == [edge.TOO_MUCH]
+        assert edge.UNREAD not in [event[5] for event, _, _ in answering.events]
+        assert [to.stats()[name] for name in ("connections", "outbound", "dropped")] == [0, 0, 1]
+        assert to.stats()["memory"] < before
+        assert 0 < len(b"".join(iter(lambda: client.recv(1 << 20), b""))) < 4 << 20
 
 
 def test_answers_for_the_other_protocol_find_nobody() -> None:

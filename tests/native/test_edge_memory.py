@@ -166,8 +166,8 @@ def test_each_message_of_a_stream_has_a_deadline_of_its_own() -> None:
 
 
 def test_who_does_not_read_is_given_up_at_last() -> None:
-    """Windows wide open, and nothing read: past outbound_max the connection goes, and its memory with it."""
-    limits = Limits(outbound_high=50_000, outbound_connection_high=100_000, outbound_max=1_000_000, stall_ms=0)
+    """Windows wide open, and nothing read: past memory_max the connection goes, and its memory with it."""
+    limits = Limits(outbound_high=50_000, outbound_connection_high=100_000, memory_max=1_000_000)
     with stepped(limits) as (to, answering):
         peer = Peer(to, answering, window=2**31 - 1)
         topic = [peer.open("/test.Echo/Topic") for _ in range(3)]
@@ -190,7 +190,7 @@ def test_who_does_not_read_is_given_up_at_last() -> None:
 
 def test_a_shared_payload_is_charged_once_to_a_connection() -> None:
     """1000 watches on one connection, all of them waiting for the same large event: no reason to give it up."""
-    with stepped(Limits(outbound_max=1_000_000, stall_ms=0)) as (to, answering):
+    with stepped(Limits(memory_max=2_000_000)) as (to, answering):
         peer = Peer(to, answering)
         for _ in range(100):
             peer.open("/test.Echo/Topic")
@@ -200,7 +200,7 @@ def test_a_shared_payload_is_charged_once_to_a_connection() -> None:
         answering(to.poll())
         assert to.stats()["outbound"] > 70_000_000
         assert closed_for(answering) == []
-        for _ in range(5):
+        for _ in range(12):
             to.fan_out(bytes(100_000), array("Q", answering.topic), b"", array("I", [0] * 100))
         answering(to.poll())
         assert closed_for(answering) == [edge.TOO_MUCH]
@@ -256,7 +256,7 @@ def test_calls_that_only_wait_are_counted_too() -> None:
 
 def test_one_answer_may_be_of_any_size() -> None:
     """A range of a large keyspace is one message; nobody is given up for asking once."""
-    limits = Limits(outbound_max=10_000, stall_ms=0)
+    limits = Limits(outbound_max=10_000)
     with stepped(limits) as (to, answering):
         peer = Peer(to, answering, window=2**24)
         stream = peer.call(b"1 100000", "/test.Echo/Pour")

@@ -1,8 +1,8 @@
 /* libFuzzer target: whatever bytes a client sends, the edge neither crashes nor leaks, and its events are consistent.
  *
  * The bits of the first byte choose: 1 the HTTP/2 preface is sent first, 2 the client never reads, 4 answers are large,
- * 8 nothing is answered, 16 the bytes come in small pieces, 32 the edge is drained in between. Run by
- * tests/native/fuzz.py. */
+ * 8 nothing is answered, 16 the bytes come in small pieces, 32 the edge is drained in between, 64 the connection
+ * is identified, 128 it is dropped when it has unread responses or a blocked stream. Run by tests/native/fuzz.py. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +17,7 @@
 enum { LARGE = 300000, STREAMS_MAX = 64 };
 
 static const struct edge_method methods[] = {
-    {"/test.Echo/Echo", 1, EDGE_PIPE | EDGE_REPEATABLE},
+    {"/test.Echo/Echo", 1, EDGE_PIPE},
     {"/test.Echo/Tell", 2, EDGE_UNARY},  {"/test.Echo/Chat", 3, EDGE_STREAM},
     {"/test.Echo/Pour", 4, EDGE_UNARY},  {"/test.Echo/Held", 5, EDGE_STREAM | EDGE_GRANTED},
     {"/test.Echo/Ask", 8, EDGE_STREAM | EDGE_CALLS},
@@ -108,6 +108,13 @@ static void answer_event(struct edge *e, const struct edge_event *event, const u
     case EDGE_UNKNOWN:
         answer(e, EDGE_REPLY, 12, call, payload, length);
         break;
+    case EDGE_UNREAD:
+        CHECK(length == 8 && !(uint32_t)call && little(payload, 8) <= 2 * config.memory_max);
+        if (choices & 128) answer(e, EDGE_DROP, 0, call, NULL, 0);
+        break;
+    case EDGE_BLOCKED:
+        if (choices & 128) answer(e, EDGE_DROP, 0, call >> 32 << 32, NULL, 0);
+        break;
     case EDGE_BYTES:
         answer(e, length % 3 ? EDGE_WRITE : EDGE_CLOSE, 0, call, payload, length);
         break;
@@ -124,7 +131,7 @@ static void turn(struct edge *e) {
     if (count) memcpy(events, b.events, count * sizeof *events);
     if (b.bytes_size) memcpy(bytes, b.bytes, b.bytes_size);
     for (size_t i = 0; i < count; i++) {
-        CHECK(events[i].kind >= EDGE_OPENED && events[i].kind <= EDGE_TRACED &&
+        CHECK(events[i].kind >= EDGE_OPENED && events[i].kind <= EDGE_UNREAD &&
               (events[i].kind != EDGE_TRACED || events[i].method) && events[i].call >> 32);
         CHECK((uint64_t)events[i].at + events[i].length + events[i].extra <= b.bytes_size);
         CHECK(events[i].length <= 1 << 20);
