@@ -64,11 +64,8 @@ class Front:
         return self.methods.get(method, [0] * (LASTED_MS + 1))
 
     def stats(self) -> dict[str, int]:
-        counts = dict.fromkeys(("bytes_out", "streams", "repeated", "over_outbound_max"), 0)
+        counts = dict.fromkeys(("bytes_out", "streams", "outbound", "dropped"), 0)
         return counts | {"bytes_in": self.bytes_in, "payload_in": 50, "payload_out": 60}
-
-    def share(self, held: int) -> int:
-        return 0
 
     def hold(self, holding: bool) -> None:
         self.is_holding = holding
@@ -84,8 +81,9 @@ class Link:
     def __init__(self) -> None:
         self.arriving: deque[Tick | ResponseFrame | WatchFrame | Disconnected] = deque()
         self.all: list[wire.Record] = []
-        self.apply: list[wire.Record] = []  # without the addresses of clients
-        self.watch: list[wire.Record] = []  # likewise
+        self.apply: list[wire.Record] = []  # without the addresses and the backlogs of clients
+        self.unread: dict[int, int] = {}  # by connection: the last backlog, unless it is 0
+        self.watch: list[wire.Record] = []  # without the addresses
         self.announced_to_watch: list[wire.Record] = []
         self.room = True
         self.refusing = ""  # a process that accepts nothing
@@ -102,9 +100,14 @@ class Link:
     def to_apply(self, frame: bytes) -> bool:
         if self.refusing == "apply":
             return False
-        if self.room:
-            self.all += wire.decode(frame)
-            self.apply += [record for record in wire.decode(frame) if record.kind != Kind.CLIENT]
+        for record in wire.decode(frame) if self.room else []:
+            self.all.append(record)
+            if record.kind == Kind.UNREAD:
+                self.unread[record.id] = int.from_bytes(record.payload, "little")
+                if not self.unread[record.id]:
+                    del self.unread[record.id]
+            elif record.kind != Kind.CLIENT:
+                self.apply.append(record)
         return self.room
 
     def to_watch(self, frame: bytes) -> bool:
@@ -121,7 +124,6 @@ class World:
         access: Access = ALL,
         counts_file: call_counts.CountsFile | None = None,
         node_token: bytes = b"",
-        bytes_max: int = edge.Limits.outbound_max,
     ) -> None:
         self.front, self.link, metrics = Front(), Link(), GatewayMetrics()
         metrics.open(None)
@@ -130,7 +132,6 @@ class World:
             self.front,
             self.link,
             metrics,
-            bytes_max=bytes_max,
             access=access,
             counts_file=counts_file,
             node_token=node_token,

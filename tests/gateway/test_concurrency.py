@@ -31,7 +31,7 @@ class Backend:
     """InternalCalls and Responses in one: the test plays apply, watch and the client."""
 
     def __init__(self) -> None:
-        self.calls = ConcurrencyCalls(self, self, lambda id, step, size: step())  # type: ignore[arg-type]
+        self.calls = ConcurrencyCalls(self, self, lambda id, step: step())  # type: ignore[arg-type]
         self.calls_to_apply: list[tuple[int, Any, Callable[[int, bytes], None]]] = []
         self.watches: dict[int, tuple[Any, Callable[[int, bytes], None]]] = {}
         self.answers: list[Any] = []
@@ -402,4 +402,4 @@ def test_the_watch_of_an_observer_is_paused_while_its_steps_wait(world: World) -
     world.link.arriving += [event_frame(world.link.watch[0].id, events)] * 4
     world.run()
     assert [record.kind for record in world.link.watch[2:]] == [Kind.STREAM_PAUSE, Kind.STREAM_RESUME]
-    assert (len(world.front.said[CALL]), world.gateway.dispatcher.jobs.held) == (5, 0)
+    assert (len(world.front.said[CALL]), world.gateway.dispatcher.jobs.busy) == (5, False)

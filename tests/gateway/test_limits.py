@@ -44,7 +44,7 @@ def lines(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 def test_every_counter_of_a_limit_is_logged_at_a_limited_rate(lines: list[str]) -> None:
     with stepped() as (to, _):
-        names = [name for name in to.stats() if name.startswith("over_")]
+        names = [name for name in to.stats() if name.startswith("over_") or name == "dropped"]
     limit_log = LimitLog(Limits())
     limit_log.check(dict.fromkeys(names, 0), 0)
     assert not lines

@@ -11,14 +11,22 @@ from cluster.gateway import watch_frames
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import Tick
-from cluster.scheduler import Share
+from cluster.scheduler import Scheduler
+from cluster.serving.budget import Budget
 from cluster.watch.encoding import shared_record
-from cluster.watch.streams import ACCEPTS_SHARED, Client, Connection, Stream, Watcher
+from cluster.watch.streams import ACCEPTS_SHARED, Client, Stream, WatchConnection, Watcher
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native import edge
 from tests.gateway.harness import CALL, Said, World, local
+
+
+def watch_client() -> Client:
+    """The gateway, as the watch process knows it."""
+    scheduler = Scheduler(lambda: 0.0)
+    share, holder = scheduler.connect(""), Budget(scheduler, lambda: None).open("", None)
+    return Client(WatchConnection(b"gateway", "", holder, share), 0, "", share, holder)
 
 
 def test_a_watch_stream_is_passed_on_to_the_watch_process(world: World) -> None:
@@ -37,8 +45,7 @@ def test_a_watch_stream_is_passed_on_to_the_watch_process(world: World) -> None:
 
 
 def test_one_message_for_many_streams_has_each_ones_watch_id(world: World) -> None:
-    watchers, share = [], Share(None)
-    client = Client(Connection(b"gateway", "", share, share), 0, "", share)
+    watchers, client = [], watch_client()
     for at, watch_id in ((0, 0), (2, 7), (4, -1)):
         world.event(edge.BEGUN, CALL + at, method=Method.WATCH)
         stream = Stream(client, CALL + at, accepts_shared=True)
@@ -57,8 +64,7 @@ def test_waiting_events_of_the_same_watchers_are_joined_in_order(
     world: World, joined_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_frames, "JOINED_BYTES", joined_bytes)
-    rng, share = random.Random(joined_bytes), Share(None)
-    client = Client(Connection(b"gateway", "", share, share), 0, "", share)
+    rng, client = random.Random(joined_bytes), watch_client()
     watchers = [Watcher(Stream(client, CALL + 2 * at), at, pb.WatchCreateRequest(key=b"k"), 1) for at in range(3)]
     frame, expected = b"", {one.stream.id: list[int]() for one in watchers}
     for revision in range(1, 300):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import random
 from collections import Counter
 from collections.abc import Callable, Iterator
 
@@ -11,8 +12,9 @@ import h11
 import pytest
 from google.protobuf.message import Message
 
+from cluster.gateway import backlogs
 from cluster.gateway.gateway_link import ResponseFrame, WatchFrame
-from cluster.http import http1, json_exchange, json_output, json_room, json_text
+from cluster.http import http1, json_exchange, json_output, json_text
 from cluster.ipc.message_types import Tick
 from cluster.scheduler import TURN_SECONDS
 from kvorum import etcd_pb2 as pb
@@ -23,13 +25,13 @@ from native.edge import Batch
 from tests.gateway.harness import CALL, World
 from tests.http.jsonclient import Client, said
 
-BUDGET = 2 << 20
+LARGE = 300_000
 STEP_SECONDS_MAX = 0.001
 
 
 class Noisy(World):
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        super().__init__(bytes_max=BUDGET)
+        super().__init__()
         self.counts = Counter[str]()
         self._connections = 100
         next_event, in_c = h11.Connection.next_event, edge.json_key_values
@@ -84,7 +86,7 @@ class Noisy(World):
 
     @property
     def held(self) -> int:
-        return self.gateway.dispatcher.jobs.held
+        return self.gateway.dispatcher.backlogs.json_bytes
 
 
 @pytest.fixture
@@ -213,82 +215,128 @@ def serve(world: Noisy, size: int) -> int:
     while calls := [call for call in world.link.apply if call.method == Method.RANGE]:
         world.link.apply.remove(calls[0])
         world.applied(calls[0], listing(size).SerializeToString())
-        assert world.held <= BUDGET
         count += 1
     return count
 
 
-@pytest.mark.parametrize(("count", "size"), [(12, 150_000), (3, BUDGET // 2)])
-def test_unread_lists_wait_within_the_budget_and_are_all_served(world: Noisy, count: int, size: int) -> None:
-    clients = lists(world, count, size, reads=False)
+def test_unread_lists_are_reported_and_are_all_served_without_another_read(world: Noisy) -> None:
+    clients = lists(world, 4, LARGE, reads=False)
     world.run()
-    assert world.held <= BUDGET
-    assert not world.link.apply
-    (light,) = lists(world, 1, 60_000)
-    (late,) = lists(world, 1, size)
-    world.run()
-    assert said(light.got())[0] == 200
+    memory = json_output.memory_of(listing(LARGE).ByteSize())
+    assert world.link.unread == {client.id: memory for client in clients}
+    (other,) = lists(world, 1, LARGE)
+    world.ticks(100)
+    text = json_codec.text_of(listing(LARGE)).encode()
+    assert said(other.got()) == (200, text)
     for client in clients:
         world.event(edge.WRITABLE, client.id)
-    repeated = serve(world, size) - 1  # the late read has waited before its only attempt
-    assert 1 < repeated == world.gateway.metrics.reads_repeated.value
-    text = json_codec.text_of(listing(size)).encode()
-    assert {said(client.got()) for client in (*clients, late)} == {(200, text)}
-    assert world.held == 0
+    assert {said(client.got()) for client in clients} == {(200, text)}
+    assert (serve(world, LARGE), world.held, world.link.unread) == (0, 0, {})
 
 
-def test_a_response_in_parts_is_joined_or_cancelled_at_its_first(world: Noisy) -> None:
-    (hog,) = lists(world, 1, BUDGET // 2, reads=False)
-    client, whole = world.client(), listing(BUDGET // 2).SerializeToString()
-    client.post("/v3/kv/range", b"{}")
+def in_parts(call: wire.Record, whole: bytes) -> list[ResponseFrame]:
+    parts = (1, len(whole).to_bytes(4, "little") + whole[:9]), (0, whole[9:-1]), (0, whole[-1:])
+    return [ResponseFrame(wire.encode(call.method, Kind.PART, first, call.id, part)) for first, part in parts]
 
-    def respond_in_parts(call: wire.Record) -> None:
-        for first, part in ((1, len(whole).to_bytes(4, "little") + whole[:9]), (0, whole[9:-1]), (0, whole[-1:])):
-            world.arrives(ResponseFrame(wire.encode(Method.RANGE, Kind.PART, first, call.id, part)))
 
+@pytest.mark.parametrize("end", ["complete", "closed", "deadline", "error"])
+def test_a_response_in_parts_is_charged_from_its_first_until_it_ends(world: Noisy, end: str) -> None:
+    client, whole = world.client(), listing(LARGE).SerializeToString()
+    client.post("/v3/kv/range", b"{}", "Grpc-Timeout: 1S\r\n")
     call = world.link.apply.pop()
-    respond_in_parts(call)
-    assert (world.link.apply, client.got()) == ([(Method.RANGE, Kind.STREAM_CLOSE, 0, call.id, b"")], b"")
-    world.event(edge.CLOSED, hog.id)
-    respond_in_parts(world.link.apply.pop())
-    assert said(client.got()) == (200, json_codec.text_of(listing(BUDGET // 2)).encode())
+    first, *rest = in_parts(call, whole)
+    world.arrives(first)
+    assert world.link.unread == {client.id: json_output.memory_of(len(whole))}
+    if end == "closed":
+        world.event(edge.CLOSED, client.id)
+    elif end == "deadline":
+        world.ticks(20)
+    elif end == "error":
+        world.applied(call, b"lost", 14)
+    for part in rest:
+        world.arrives(part)
+    if end == "complete":
+        assert said(client.got()) == (200, json_codec.text_of(listing(LARGE)).encode())
+    elif end != "closed":
+        assert said(client.got())[0] == (504 if end == "deadline" else 503)
+    assert (world.held, world.link.unread) == (0, {})
 
 
-def test_the_response_to_a_write_is_never_dropped(world: Noisy) -> None:
-    lists(world, 1, BUDGET // 2, reads=False)
+def test_the_response_to_a_write_does_not_wait_for_another_client(world: Noisy) -> None:
+    lists(world, 1, LARGE, reads=False)
     client = world.client()
     client.post("/v3/kv/txn", b'{"success":[{"request_range":{}},{"request_put":{}}]}')
-    response = pb.TxnResponse(responses=[pb.ResponseOp(response_range=listing(BUDGET // 2))])
+    response = pb.TxnResponse(responses=[pb.ResponseOp(response_range=listing(LARGE))])
     world.applied(world.link.apply.pop(), response.SerializeToString())
     assert (said(client.got())[0], world.link.apply) == (200, [])
 
 
-def test_a_client_that_reads_nothing_is_closed_only_when_another_needs_its_room(world: Noisy) -> None:
-    (hog,) = lists(world, 1, BUDGET // 2, reads=False)
-    world.ticks(2 * json_room.STALLED_TICKS)
-    assert not hog.closed
-    (other,) = lists(world, 1, BUDGET // 2)
-    world.ticks(1)
-    assert hog.closed
-    assert serve(world, BUDGET // 2) == world.gateway.metrics.clients_dropped.value == 1
-    assert said(other.got())[0] == 200
+def test_a_shared_line_is_charged_once_and_outlives_its_payer(world: Noisy) -> None:
+    payer, other = watchers(world, 2)
+    for client in (payer, other):
+        world.event(edge.BLOCKED, client.id)
+    response = publish(world, bytes(LARGE))
+    world.run()
+    assert sum(world.link.unread.values()) == world.held == json_output.memory_of(response.ByteSize())
+    world.event(edge.CLOSED, payer.id)
+    assert sum(world.link.unread.values()) == world.held == json_output.memory_of(response.ByteSize())
+    world.event(edge.WRITABLE, other.id)
+    assert json_codec.text_of(response).encode() in other.got()
+    assert (world.held, world.link.unread) == (0, {})
 
 
-def test_the_account_that_holds_least_is_the_next_to_get_room(world: Noisy) -> None:
-    hogs = lists(world, 8, 300_000, reads=False)
-    other = world.client(b"10.0.0.2")
-    other.post("/v3/kv/range", b"{}")
-    world.applied(world.link.apply.pop(), listing(BUDGET // 2).SerializeToString())
-    assert not world.link.apply
-    world.event(edge.CLOSED, hogs[1].id)  # it has the unbounded response
-    assert [call.id >> 32 << 32 for call in world.link.apply] == [other.id]
-
-
-def test_a_read_that_waits_for_room_can_be_abandoned(world: Noisy) -> None:
-    first, second = lists(world, 2, BUDGET // 2, reads=False)
-    for client in (second, first):
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 40))])
+def test_the_backlogs_follow_any_mix_of_responses_and_end_at_0(
+    world: Noisy, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    """The model: a client that does not read holds its unary response, and the lines since then are held once."""
+    step, draw, done = 4_000, random.Random(seed), Counter[str]()
+    monkeypatch.setattr(backlogs, "STEP_BYTES", step)
+    responses: dict[Client, int] = {}
+    parts: dict[Client, list[ResponseFrame]] = {}
+    lines: dict[Client, set[tuple[int, int]]] = {}  # of the watchers that do not read: number and memory
+    watching: list[Client] = []
+    for number in range(150):
+        action = draw.choice(["whole", "parts", "watch", "publish", "publish", "stall", "read", "close"])
+        size, holders = draw.choice([1_000, 3_000, 20_000]), [*responses, *lines]
+        if action in ("whole", "parts"):
+            client, whole = world.client(), listing(size).SerializeToString()
+            client.post("/v3/kv/range", b"{}")
+            world.event(edge.BLOCKED, client.id)
+            call, responses[client] = world.link.apply.pop(), json_output.memory_of(len(whole))
+            if action == "whole":
+                world.applied(call, whole)
+            else:
+                parts[client] = in_parts(call, whole)
+                world.arrives(parts[client].pop(0))
+        elif action == "watch":
+            watching += watchers(world, 1)
+        elif action == "publish":
+            memory = json_output.memory_of(publish(world, b"%03d" % number + bytes(size)).ByteSize())
+            for queued in lines.values():
+                queued.add((number, memory))
+            done["shared"] += len(lines) > 1
+        elif action == "stall" and watching:
+            client = draw.choice(watching)
+            world.event(edge.BLOCKED, client.id)
+            lines.setdefault(client, set())
+        elif action in ("read", "close") and holders:
+            client = draw.choice(holders)
+            world.event(edge.WRITABLE if action == "read" else edge.CLOSED, client.id)
+            world.link.arriving += parts.pop(client, [])
+            responses.pop(client, None)
+            lines.pop(client, None)
+            if action == "close" and client in watching:
+                watching.remove(client)
+            done[action] += 1
+        world.run()
+        shared = sum(memory for _, memory in set().union(*lines.values()))
+        assert world.held == sum(responses.values()) + shared
+        assert all(abs(world.link.unread.get(client.id, 0) - memory) < step for client, memory in responses.items())
+    assert min(done[name] for name in ("shared", "read", "close"))
+    for client in {*responses, *watching}:
         world.event(edge.CLOSED, client.id)
-    assert (world.link.apply, world.held) == ([], 0)
+    assert (world.held, world.link.unread) == (0, {})
 
 
 def test_a_half_closed_client_is_probed_if_its_response_is_late(world: Noisy) -> None:
@@ -316,12 +364,18 @@ def test_a_large_response_over_http_2_has_its_length_and_an_end(world: Noisy) ->
     assert (begun.kind, end.kind, world.gateway.json.unused) == (edge.RESPONSE_BEGUN, edge.END, True)
 
 
-def test_a_request_over_http_2_that_is_not_read_is_reset_for_another(world: Noisy) -> None:
-    head = b"POST /v3/kv/range"
-    world.front.batches.append(Batch(b"", 0, [(CALL, 0, 0, 0, len(head), edge.REQUEST, 0, 0)], head))
-    world.event(edge.BLOCKED, CALL)
+def test_unread_responses_over_http_2_add_up_with_those_in_the_edge(world: Noisy) -> None:
+    head, connection = b"POST /v3/kv/range", CALL >> 32 << 32
+    for id in (CALL, CALL + 2):
+        world.front.batches.append(Batch(b"", 0, [(id, 0, 0, 0, len(head), edge.REQUEST, 0, 0)], head))
+        world.event(edge.BLOCKED, id)
     world.run()
-    assert serve(world, BUDGET // 2) == 1
-    lists(world, 1, BUDGET // 2)
-    world.ticks(json_room.STALLED_TICKS + 1)
-    assert [one.kind for one in world.front.said[CALL]] == [edge.RESET]
+    assert serve(world, LARGE) == 2
+    world.event(edge.UNREAD, connection, payload=LARGE.to_bytes(8, "little"))
+    memory = json_output.memory_of(listing(LARGE).ByteSize())
+    assert world.link.unread == {connection: LARGE + 2 * memory}
+    world.event(edge.CANCELLED, CALL)
+    assert world.link.unread == {connection: LARGE + memory}
+    world.event(edge.CANCELLED, CALL + 2)
+    world.event(edge.CLOSED, connection)
+    assert (world.held, world.link.unread) == (0, {})
