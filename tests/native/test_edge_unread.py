@@ -144,10 +144,10 @@ def test_the_reports_follow_any_mix_of_sizes_pauses_cancellations_and_closed_con
             for _ in range(draw.choice([1, 1, 4])):
                 size, method = draw.choice([0, 100, 2_000, 9_000, 60_000]), draw.choice([READ, READ, WRITE, CHAT])
                 client.call(method, [w.request(draw.choice([8, 5_000, 30_000]), size)], token=draw.random() < 0.3)
-            client.set_window(draw.choice([0, 0, 5_000, OPEN]))
+            client.set_window(draw.choice([0, 0, 0, 5_000, 12_000, 12_000, OPEN]))
             if draw.random() < 0.3:
                 client.cancel(draw.choice(list(client.calls)[-8:]))
-            w.step(draw.randrange(4))
+            w.step(draw.randrange(5))
             if number % 3 == 0:
                 w.check_unread()
                 w.counts["requests wait"] += w.edge.stats()["inbound"] > 0
