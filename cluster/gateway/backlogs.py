@@ -41,6 +41,12 @@ class Backlogs:
         self.json_bytes += size
         self._report(id, backlog)
 
+    def report_again(self) -> None:
+        """Apply has restarted, or records for it were dropped."""
+        for connection, backlog in list(self._backlogs.items()):
+            backlog.reported = 0
+            self._report(connection << 32, backlog)
+
     def _of(self, id: int) -> _Backlog:
         backlog = self._backlogs.get(id >> 32)
         if backlog is None:

@@ -280,6 +280,7 @@ class Dispatcher:
         else:
             failed, self._ranges = self._ranges, {}
             self.certificates.forget()
+            self.backlogs.report_again()
         for id in failed:
             self.responses.end(id, CONNECTION_LOST.code, CONNECTION_LOST.text)
         self.internal.on_lost(process)

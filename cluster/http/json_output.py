@@ -43,7 +43,8 @@ class Text:
         self.rest: Iterator[bytes] | None = json_text.slices(message, kind, 0, len(message))
         self._is_small = len(message) <= json_text.SLICE_BYTES
         self.pieces: list[bytes] = []
-        self.size = self.users = 0
+        self.size = 0
+        self.users: dict[int, int] = {}  # by connection: how often a line is queued
         self._unjoined = bytearray(b'{"result":' if payer is not None else b"")
 
     def convert(self) -> None:
@@ -72,15 +73,24 @@ class Lines:
         if text is None:
             text = self._texts[message, kind] = Text(message, kind, payer)
             self._backlogs.add_json(payer, text.memory)
-        text.users += 1
+        text.users[payer] = text.users.get(payer, 0) + 1
         return text
 
-    def release(self, text: Text) -> None:
-        if text.key is not None and text.payer is not None:
-            text.users -= 1
-            if not text.users:
+    def release(self, text: Text, connection: int) -> None:
+        """When the payer is done with a line, a connection that is not pays for it."""
+        if text.key is None:
+            return
+        text.users[connection] -= 1
+        if text.users[connection]:
+            return
+        del text.users[connection]
+        if connection == text.payer:
+            self._backlogs.add_json(connection, -text.memory)
+            if text.users:
+                text.payer = payer = next(reversed(text.users))
+                self._backlogs.add_json(payer, text.memory)
+            else:
                 del self._texts[text.key]
-                self._backlogs.add_json(text.payer, -text.memory)
 
 
 class Output:
@@ -152,7 +162,7 @@ class Output:
     def drop(self) -> None:
         self._then = None
         while self._queue:
-            self._lines.release(self._queue.popleft())
+            self._lines.release(self._queue.popleft(), self._connection)
 
     def step(self) -> bool:
         if self._poll != self._jobs.polls:
@@ -185,7 +195,7 @@ class Output:
         self._at += 1
         if self._at < len(text.pieces) or not self._queue:  # a write that fails drops the queue
             return
-        self._lines.release(self._queue.popleft())
+        self._lines.release(self._queue.popleft(), self._connection)
         self._at, self._queued = 0, self._queued - text.memory
         if not self._queue:
             then, self._then = self._then, None

@@ -13,7 +13,7 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.gateway import backlogs
-from cluster.gateway.gateway_link import ResponseFrame, WatchFrame
+from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.http import http1, json_exchange, json_output, json_text
 from cluster.ipc.message_types import Tick
 from cluster.scheduler import TURN_SECONDS
@@ -283,6 +283,25 @@ def test_a_shared_line_is_charged_once_and_outlives_its_payer(world: Noisy) -> N
     world.event(edge.WRITABLE, other.id)
     assert json_codec.text_of(response).encode() in other.got()
     assert (world.held, world.link.unread) == (0, {})
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_shared_line_is_charged_to_a_watcher_that_has_not_read_it(world: Noisy, closes: bool) -> None:
+    first, deaf = watchers(world, 2)
+    for client in (first, deaf):
+        world.event(edge.BLOCKED, client.id)
+    memory = json_output.memory_of(publish(world, bytes(LARGE)).ByteSize())
+    world.run()
+    world.event(edge.CLOSED if closes else edge.WRITABLE, first.id)
+    assert world.link.unread == {deaf.id: memory}
+
+
+def test_a_restarted_apply_is_told_the_backlogs_again(world: Noisy) -> None:
+    lists(world, 2, LARGE, reads=False)
+    world.run()
+    before, world.link.unread = world.link.unread, {}
+    world.arrives(Disconnected("apply"))
+    assert world.link.unread == before != {}
 
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 40))])
