@@ -48,7 +48,7 @@ from cluster.apply.methods import method_table
 from cluster.apply.reads.builder import build_reads
 from cluster.apply.reporter import Reporter
 from cluster.apply.session.builder import SessionOptions, build_session
-from cluster.apply.session.callers import AfterSweep, Caller, Confirmation, Write
+from cluster.apply.session.callers import RANGED, AfterSweep, Caller, Confirmation, Write
 from cluster.apply.shutdown import Shutdown
 from cluster.apply.snapshots.builder import SnapshotOptions, build_snapshots
 from cluster.apply.space.builder import SpaceOptions, build_space
@@ -448,10 +448,10 @@ class Applyd:
         """Respond to the callers of this process's batch `number`, which was applied in whole or in part in `seconds`.
         `costs`: see WriteTxn."""
         results, queue, load = outcome.results, self._admission.queue, self.raft.proposals.load_of(number)
-        rest = b"" if load.is_ranged else outcome.rest
+        rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
         returned: list[Write] = []
-        if outcome.rest and load.is_ranged:  # a caller that was told to resend its write has been replaced
+        if outcome.rest and load.lane == RANGED:  # a caller that was told to resend its write has been replaced
             returned = [one for at, one in load.writes.items() if at >= len(results) and one.caller is callers[at]]
             callers = callers[: len(results)]
         if callers and len(callers) != len(results):  # not our batch: another process has used the number

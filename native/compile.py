@@ -192,6 +192,7 @@ MODULES = {
         "cluster.apply.reads.store_reads",
         "cluster.apply.calls.clients",
         "cluster.apply.entries",
+        "cluster.apply.lanes",
         "cluster.apply.transactions",
         "cluster.apply.write_queue",
         "cluster.entry.apply",

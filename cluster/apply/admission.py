@@ -28,13 +28,14 @@ from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
 from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.entries import act_for
+from cluster.apply.lanes import classified
 from cluster.apply.reads.builder import Reads
 from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import AfterSweep, Caller, Principal, Write
+from cluster.apply.session.callers import AfterSweep, Caller, Principal
 from cluster.apply.session.features import NESTED_DELETIONS
 from cluster.apply.space.quota import Quota
 from cluster.apply.transactions import Transactions
-from cluster.apply.write_queue import WriteQueue, is_ranged, operations_of
+from cluster.apply.write_queue import WriteQueue
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -46,14 +47,12 @@ from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.methods import STORE_METHODS, Access, admit, cost
 from storage.state.normalizer import normalize
-from storage.state.ops import Op
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import in_session
 
 _PUT: Final = int(Method.PUT)
 _TXN: Final = int(Method.TXN)
 _COMPACT: Final = int(Method.COMPACT)
-_REVOKE: Final = int(Method.LEASE_REVOKE)
 _SESSION_HEAD: Final = wire.encode(0, Kind.SESSION, 0, 0, bytes(NAME_BYTES))[:8]
 """How a valid session record begins. Its ID and the name follow."""
 _NAME_START: Final = wire.HEADER.size
@@ -67,16 +66,6 @@ DEFERRED_RECORDS = 64
 """Deferred records are split into frames of this many, because a frame is copied each time it is deferred."""
 _PUBLICATION: Final = -1
 """Stands for the unknown index of the entry that publishes this member."""
-
-
-def _write(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
-    if isinstance(request, Op):
-        return Write(caller, payload, session, operations_of(request), is_ranged(request))
-    if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
-        caller = AfterSweep(
-            caller.identity, caller.id, caller.method, caller.principal, caller.origin, caller.payload, caller.arrived
-        )
-    return Write(caller, payload, session, 1, caller.method == _REVOKE)
 
 
 class _Deferred(NamedTuple):
@@ -324,7 +313,11 @@ class Admission:
                 self._client_sessions.check(name)
             if self._may_propose(caller, payload, name):
                 payload = payload if route.prepare is None else route.prepare(payload)
-                self.queue.add(_write(caller, payload, session if name else None, request))
+                if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
+                    caller = AfterSweep(
+                        caller.identity, caller.id, _COMPACT, caller.principal, caller.origin, caller.payload, self.now
+                    )
+                self.queue.add(classified(caller, payload, session if name else None, request))
             return
         if cancelled:
             self._metrics.reads_abandoned.add()

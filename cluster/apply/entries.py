@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.apply.session.callers import Caller, Principal, Write
+from cluster.apply.session.callers import RANGED, SHORT, Caller, Principal, Write
 from cluster.apply.session.proposals import Load
 from cluster.apply.session.raft_client import RaftClient
 from kvorum import etcd_pb2 as pb
@@ -41,8 +41,8 @@ def _in_session(caller: Caller) -> bool:
 
 
 class Entries:
-    """Holds the entry that is being filled. One with a ranged write has only Write objects, so that what a member does
-    not apply of it can return to the queue."""
+    """Holds the entry that is being filled. It belongs to the highest lane of its writes. In the ranged lane it has
+    only Write objects, so that what the store does not apply of it can return to the queue."""
 
     def __init__(self, raft: RaftClient) -> None:
         self._raft, self._proposals = raft, raft.proposals
@@ -50,19 +50,17 @@ class Entries:
         self._callers: list[Caller] = []
         self._writes: dict[int, Write] = {}  # by the index of their caller
         self._size = self._cost = 0
-        self._is_ranged = False
+        self._lane = SHORT
         self._user: Principal | None = None  # of the last write
         self._session: wire.Record | None = None
 
-    def has_room(self, ranged: bool) -> bool:
-        proposals, own = self._proposals, self._cost if ranged == self._is_ranged else 0
-        if not ranged:
-            return proposals.plain_cost + own < WINDOW
-        return proposals.ranged_cost + own < WINDOW and proposals.ranged_count < RANGED_ENTRIES
+    def has_room(self, lane: int) -> bool:
+        cost = self._proposals.costs[lane] + (self._cost if lane == self._lane else 0)
+        return cost < WINDOW and (lane != RANGED or self._proposals.counts[lane] < RANGED_ENTRIES)
 
     def add_batch(self, batch: bytes, callers: list[Caller]) -> None:
         """Add encoded writes, which begin with their user and session."""
-        self._extend(len(batch), len(callers) + len(batch) // COST_BYTES, alone=self._is_ranged)
+        self._extend(len(batch), len(callers) + len(batch) // COST_BYTES, alone=self._lane == RANGED)
         if self._callers and _in_session(self._callers[-1]) and not _in_session(callers[0]):
             self._records.append(NO_SESSION)
         self._records.append(batch)
@@ -70,7 +68,7 @@ class Entries:
         self._user = self._session = None
 
     def add(self, write: Write, cost: int) -> None:
-        self._extend(len(write.payload), cost, alone=write.is_ranged and len(self._callers) > len(self._writes))
+        self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
         caller, session, callers, records = write.caller, write.session, self._callers, self._records
         if session is None:
             if callers and _in_session(callers[-1]):
@@ -83,7 +81,7 @@ class Entries:
         records.append(wire.encode(caller.method, _CALL, 0, caller.id, write.payload))
         self._writes[len(callers)] = write
         callers.append(caller)
-        self._session, self._is_ranged = session, self._is_ranged or write.is_ranged
+        self._session, self._lane = session, max(self._lane, write.lane)
 
     def _extend(self, size: int, cost: int, *, alone: bool) -> None:
         if alone or self._size + size > ENTRY_BYTES or self._cost + cost > ENTRY_COST:
@@ -94,8 +92,8 @@ class Entries:
     def propose(self) -> None:
         """End the entry, if it has a write."""
         if self._callers:
-            load = Load(self._cost, self._is_ranged, self._writes)
+            load = Load(self._cost, self._lane, self._writes)
             self._proposals.add(self._records, self._callers, self._raft.ticks, load=load)
             self._records, self._callers, self._writes = [], [], {}
             self._size = self._cost = 0
-            self._is_ranged, self._user, self._session = False, None, None
+            self._lane, self._user, self._session = SHORT, None, None

@@ -6,16 +6,17 @@ Every byte is charged to a connection, as one of three kinds:
     building   unfinished responses         without room, they wait
     unread     finished responses           without room, the connection's further reads and writes wait
 
-Room is shared by dynamic thresholds (Choudhury and Hahne, 1998): the less is free, the less a connection may hold. One
-connection can take a sixth of BYTES and one address half, so the largest holder is the first without room, and a
-lighter one still finds some. Requests have a quarter as much of their own, so responses never cause a refusal.
+Room is shared by dynamic thresholds (Choudhury and Hahne, 1998): the less is free, the less a connection may hold.
+Unread responses have BYTES, and the other kinds a quarter as much each, so responses never cause a refusal. One
+connection can take a sixth of a kind's room and one address half. So the largest holder is the first without room, and
+a lighter one still finds some.
 
 Unfinished responses could wait for each other for ever, and one can exceed its connection's share. So one that waits
 is always *first*, and is completed regardless of room. It gives that place up as soon as it is finished, so no client's
 pace decides how long the others wait. Only BYTES of unread responses stop this. The largest holders are then
-disconnected, if others have waited PATIENCE_TICKS and the readers have freed almost nothing meanwhile. No single
-client's pace is judged, because socket buffers hide it for seconds. Events and the responses to writes cannot always
-wait, so at twice BYTES the largest holders are disconnected at once. Pure.
+disconnected, if others have waited PATIENCE_TICKS and the readers have freed almost nothing meanwhile. Those that
+have read something go last, but no client's pace alone decides, because socket buffers hide it for seconds. Events and
+the responses to writes cannot always wait, so at twice BYTES the largest holders are disconnected at once. Pure.
 """
 
 from __future__ import annotations
@@ -43,10 +44,6 @@ class Usage:
 
     def __init__(self) -> None:
         self.requests = self.building = self.unread = 0
-
-    @property
-    def responses(self) -> int:
-        return self.building + self.unread
 
     @property
     def held(self) -> int:
@@ -99,6 +96,7 @@ class Budget:
         self._waiting: dict[Holder, None] = {}  # in the order in which they become first
         self._first: Share | None = None
         self._stuck_ticks = self._stuck_bytes = 0
+        self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
 
     def open(self, address: str, disconnect: Callable[[], None] | None) -> Holder:
         """The holder of a new connection. `disconnect` ends it and releases its responses; a process of this node has
@@ -126,7 +124,9 @@ class Budget:
 
     def has_room(self, holder: Holder) -> bool:
         """Whether the connection's unfinished responses may grow."""
-        return _fits(holder.responses, holder.address.responses, BYTES - self.total.responses)
+        if not self.keeps_up(holder) or (holder.building >= SMALL_BYTES and self.total.unread >= BYTES):
+            return False
+        return _fits(holder.building, holder.address.building, BYTES // 4 - self.total.building)
 
     def keeps_up(self, holder: Holder) -> bool:
         """Whether the client has read enough to get further responses. Its unfinished ones don't count, so that its
@@ -156,7 +156,7 @@ class Budget:
     def turn(self) -> None:
         """Wake the jobs that can continue. Call it after each turn's jobs and output."""
         if self.total.unread > bytes_max():
-            self._disconnect_largest(bytes_max())
+            self._disconnect_largest(bytes_max(), {})
         if not self._waiting:
             return
         for holder in list(self._waiting):
@@ -171,7 +171,7 @@ class Budget:
         if self._first is None and self.total.unread < BYTES:
             starved = self._starved()
             if starved:
-                holder = min(starved, key=lambda one: one.address.responses)
+                holder = min(starved, key=lambda one: one.address.held)
                 self._first, self._stuck_ticks = self._unpark(holder), 0
                 self._waiting[holder] = self._waiting.pop(holder)
 
@@ -190,19 +190,20 @@ class Budget:
     def tick(self) -> None:
         unread = self.total.unread
         if unread < BYTES or not self._starved():
-            self._stuck_ticks = 0
+            self._stuck_ticks, self._stuck = 0, {}
         elif not self._stuck_ticks or unread < self._stuck_bytes - BYTES // 32:
             self._stuck_ticks, self._stuck_bytes = 1, unread
+            self._stuck = {holder: holder.unread for holder in self._holders}
         elif self._stuck_ticks < PATIENCE_TICKS:
             self._stuck_ticks += 1
         else:
             self._stuck_ticks = 0
-            self._disconnect_largest(BYTES // 2)
+            self._disconnect_largest(BYTES // 2, self._stuck)
 
-    def _disconnect_largest(self, goal: int) -> None:
-        """Begin with the address that holds the most."""
+    def _disconnect_largest(self, goal: int, before: dict[Holder, int]) -> None:
+        """Begin with those that have read nothing of what they had `before`, at the address that holds the most."""
         holders = [holder for holder in self._holders if holder.unread >= SMALL_BYTES]
-        holders.sort(key=lambda one: (one.address.unread, one.unread))
+        holders.sort(key=lambda one: (0 < before.get(one, 0) <= one.unread, one.address.unread, one.unread))
         while holders and self.total.unread > goal:
             self.disconnect(holders.pop())
 

@@ -16,6 +16,7 @@ from cluster import applyd
 from cluster.apply import entries
 from cluster.apply.calls.clients import IDLE_TICKS
 from cluster.apply.reads import long_reads
+from cluster.apply.session.callers import RANGED
 from cluster.apply.session.features import SESSIONS
 from cluster.ipc.transport import ClientFrame
 from cluster.serving import budget, intake, outbox
@@ -276,7 +277,8 @@ class Trial:
 
     def observe(self):
         apply, seen = self.member.apply, self.seen
-        memory, (short, long, ranged) = apply._calls.budget, apply._admission.queue._queues
+        memory, queues = apply._calls.budget, apply._admission.queue._queues
+        lanes = {each.lane for by_shape in queues.values() for each in by_shape.values() if each.writes}
         long_reads = [read for group in apply._reads.reader.long._groups.values() for read in group.reads]
         parked = [read for read in long_reads if read.job in read.group.holder.parked]
         seen["parked before its start"] += any(read.work is None for read in parked)
@@ -284,14 +286,14 @@ class Trial:
         seen["first response"] += memory._first is not None
         seen["sliced frame"] += bool(apply._intake.inputs)
         seen["paused input"] += bool(self.member.paused)
-        seen["write waited"] += any(each.writes for each in [*short.values(), *long.values()])
-        seen["ranged write waited"] += any(each.writes for each in ranged.values())
+        seen["write waited"] += bool(lanes - {RANGED})
+        seen["ranged write waited"] += RANGED in lanes
         seen["connection full"] += any(each.waiting for each in apply._calls.connections.by_identity.values())
         seen["deferred transaction"] += bool(apply._admission.transactions.queues)
         assert memory.total.building == sum(read.building for read in long_reads)
         assert sum(read.building for read in long_reads if read.job is not memory._first) <= 1.5 * BUDGET
         assert all(min(holder.requests, holder.building, holder.unread) >= 0 for holder in memory._holders)
-        assert apply.raft.proposals.ranged_count <= entries.RANGED_ENTRIES + 1  # the entry that was being filled
+        assert apply.raft.proposals.counts[RANGED] <= entries.RANGED_ENTRIES + 1  # the entry that was being filled
 
     def run(self):
         member = self.member
@@ -318,7 +320,7 @@ class Trial:
         assert (total.requests, total.building, total.unread, calls.budget._first) == (0, 0, 0, None)
         assert (list(calls.clients.all()), member.paused, calls.scheduler._accounts) == ([], set(), {})
         assert set(calls.budget._holders) == {each.holder for each in calls.connections.by_identity.values()}
-        assert (pending.plain_cost, pending.ranged_cost, pending.ranged_count) == (0, 0, 0)
+        assert pending.costs == pending.counts == [0, 0, 0]
         assert member.apply.metrics.clients_dropped.value >= len(member.dropped) + len(self.closed)
         self.seen["cancelled"] += member.apply.metrics.reads_abandoned.value
         self.seen["native client dropped"] += len(member.dropped)

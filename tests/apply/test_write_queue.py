@@ -80,19 +80,30 @@ def statuses(member, identity):
 
 def test_cheap_ranged_transactions_are_batched():
     member = Member()
-    for _ in range(2):  # before and after their first measurement
+    for counts in ([1, 1, 198], [200]):  # before and after their first measurement
         member.call(b"c", *[ranged(b"cheap")] * 200)
-        assert [entry.data.count(b"cheap") for entry in member.log] == [200]
-        member.commit_each()
+        assert [data.count(b"cheap") for data in member.commit_each()] == counts
         assert statuses(member, b"c") == [0] * 200
 
 
-def test_ranged_transactions_that_wait_for_their_lane_share_an_entry():
+def test_first_ranged_transactions_of_many_clients_share_an_entry_once_one_was_cheap():
     member = Member()
     for number in range(50):
         member.call(b"%d" % number, ranged(b"cheap"))
-    alone = entries.RANGED_ENTRIES
-    assert [data.count(b"cheap") for data in member.commit_each()] == [1] * alone + [50 - alone]
+    assert [data.count(b"cheap") for data in member.commit_each()] == [1, 1, 48]
+
+
+@pytest.mark.parametrize("clients", [1, 20])
+def test_first_burst_of_heavy_transactions_has_two_in_flight_also_after_cheap_ones_of_another_shape(clients):
+    member = Member()
+    member.call(b"0", *[pb.DeleteRangeRequest(key=b"x", range_end=b"y")] * 20)
+    member.commit_each()
+    member.tick(1)
+    for number in range(20):
+        member.call(b"%d" % (number % clients), ranged(b"heavy"), first=number)
+    for _ in range(20):
+        assert 1 <= sum(entry.data.count(b"heavy") for entry in member.log) <= 2
+        member.commit_next()
 
 
 def test_heavy_transactions_go_one_at_a_time_and_others_go_between_them():
@@ -112,15 +123,18 @@ def test_heavy_transactions_go_one_at_a_time_and_others_go_between_them():
     assert (statuses(member, b"noisy"), statuses(member, b"polite"), member.log) == ([0] * 13, [0] * 6, [])
 
 
-def test_first_burst_of_heavy_transactions_returns_to_the_queue(monkeypatch):
-    monkeypatch.setattr(limits, "ENTRY_BYTES", limits.SCAN_BYTES)
+def test_unexpectedly_heavy_transactions_return_to_the_queue(monkeypatch):
     member = Member()
+    member.call(b"noisy", ranged(b"cheap"))
+    member.commit_each()
+    member.answers(b"noisy")
+    monkeypatch.setattr(limits, "ENTRY_BYTES", limits.SCAN_BYTES)
     member.call(b"noisy", *[ranged(b"heavy")] * 5)
     assert member.commit_next().count(b"heavy") == 5
     for _ in range(4):
         assert (statuses(member, b"noisy"), len(member.log)) == ([0], 1)
         assert member.commit_next().count(b"heavy") == 1
-    assert (statuses(member, b"noisy"), member.log, member.keyspace.revision) == ([0], [], 6)
+    assert (statuses(member, b"noisy"), member.log, member.keyspace.revision) == ([0], [], 7)
 
 
 @pytest.mark.parametrize(("operations", "identity"), [(32, b"other"), (32, b"importer"), (1, b"other")])

@@ -104,7 +104,7 @@ class Process:
 @pytest.mark.parametrize(
     ("has_room", "add", "size"),
     [
-        (Budget.has_room, "add_building", BYTES),
+        (Budget.has_room, "add_building", BYTES // 4),
         (Budget.has_room, "add_unread", BYTES),
         (Budget.keeps_up, "add_unread", BYTES),
         (Budget.admits_request, "add_requests", BYTES // 4),
@@ -198,6 +198,14 @@ def test_largest_holders_are_disconnected_when_others_have_waited_long_enough(pa
     assert (waiting.finished, len(process.dropped)) == (1, 3)
 
 
+def test_largest_holder_that_reads_slowly_is_spared_if_others_read_nothing():
+    process = Process()
+    steady, stalled = Client(process, "a", pace=1, unread=5000), [Client(process, "a", unread=2000) for _ in range(4)]
+    waiting = Client(process, "a").ask(BYTES // 4)
+    process.tick(PATIENCE_TICKS + 1)
+    assert (waiting.finished, steady.gone, [client.gone for client in stalled]) == (1, False, [True] * 4)
+
+
 def test_beyond_the_hard_limit_the_largest_client_is_disconnected_at_once_but_no_own_process():
     process = Process()
     clients = [Client(process, address, unread=size) for address, size in (("", 12_000), ("a", 7000), ("b", 5000))]
@@ -210,13 +218,17 @@ def test_beyond_the_hard_limit_the_largest_client_is_disconnected_at_once_but_no
 
 def check_against_the_model(process, seen):
     memory, clients = process.budget, [client for client in process.clients if not client.gone]
-    held, by_address = sum(client.held for client in clients), Counter()
+    held, unread = sum(client.held for client in clients), sum(client.unread for client in clients)
+    built_at, unread_at = Counter(), Counter()
     for client in clients:
-        by_address[client.address] += client.held
+        built_at[client.address] += client.held - client.unread
+        unread_at[client.address] += client.unread
     assert memory.total.held == held
     assert memory.total.unread <= budget.bytes_max()
     for client in clients:
-        has_room = client.held < SMALL or 4 * client.held + by_address[client.address] < BYTES - held
+        built, free = client.held - client.unread, BYTES // 4 - (held - unread)
+        keeps_up = client.unread < SMALL or 4 * client.unread + unread_at[client.address] < BYTES - unread
+        has_room = keeps_up and (built < SMALL or (unread < BYTES and 4 * built + built_at[client.address] < free))
         assert memory.has_room(client.holder) == has_room
         if client.responses:  # the process sleeps, so they wait for a reader
             assert not has_room

@@ -113,8 +113,12 @@ class LongReads:
 
     def step(self, read: _Read) -> bool:
         work, caller = read.work, read.caller
+        connection = self._connections.get(caller.identity)
         if read.pieces is not None or isinstance(work, Result):
-            return self._outbox.has_space(self._connections.get(caller.identity), read.job) and self._send(read)
+            return self._outbox.has_space(connection, read.job) and self._send(read)
+        if connection.address and not self._outbox.has_space(connection, read.job):  # it could only queue up
+            self._budget.end_building(read.group.holder, read.job)
+            return False
         if not self._budget.may_build(read.group.holder, read.job):
             return False
         if work is not None:

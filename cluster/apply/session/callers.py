@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.ipc.origins import Origin
 from kvorum import wire
@@ -55,15 +55,20 @@ class Caller:
         self.arrived, self.read_only, self.resendable = arrived, read_only, resendable
 
 
+SHORT: Final = 0
+LONG: Final = 1
+RANGED: Final = 2
+"""The lanes of writes (cluster/apply/write_queue.py)."""
+
+
 class Write:
-    """An admitted write. `session` is the session record that covers it. For `operations` and `is_ranged`, see
-    cluster/apply/write_queue.py."""
+    """An admitted write. `session` is the session record that covers it. Writes of one `shape` have similar costs."""
 
     def __init__(
-        self, caller: Caller, payload: bytes, session: wire.Record | None, operations: int, is_ranged: bool
+        self, caller: Caller, payload: bytes, session: wire.Record | None, operations: int, lane: int, shape: int
     ) -> None:
         self.caller, self.payload, self.session = caller, payload, session
-        self.operations, self.is_ranged = operations, is_ranged
+        self.operations, self.lane, self.shape = operations, lane, shape
         self.tick = 0  # of its arrival
 
 

@@ -20,7 +20,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from cluster.apply.session.callers import Caller, Write
+from cluster.apply.session.callers import SHORT, Caller, Write
 from storage.mvcc import limits
 from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, pack_proposal, time_in, time_record
 
@@ -31,16 +31,16 @@ class Load:
     """What a batch takes of its lane's window (cluster/apply/write_queue.py). `writes` are by the index of their
     caller."""
 
-    def __init__(self, cost: int, is_ranged: bool, writes: dict[int, Write]) -> None:
-        self.cost, self.is_ranged, self.writes = cost, is_ranged, writes
+    def __init__(self, cost: int, lane: int, writes: dict[int, Write]) -> None:
+        self.cost, self.lane, self.writes = cost, lane, writes
 
     def after(self, applied: int) -> Load:
         """The load of the records that follow the first `applied` ones."""
         writes = {at - applied: write for at, write in self.writes.items() if at >= applied}
-        return Load(self.cost, self.is_ranged, writes)
+        return Load(self.cost, self.lane, writes)
 
 
-_NO_LOAD: Final = Load(0, False, {})
+_NO_LOAD: Final = Load(0, SHORT, {})
 
 
 class Pending:
@@ -91,8 +91,8 @@ class Proposals:
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
         """The size of all pending batches."""
-        self.plain_cost = self.ranged_cost = self.ranged_count = 0
-        """The sums of their loads."""
+        self.costs, self.counts = [0, 0, 0], [0, 0, 0]
+        """By lane: the cost of the pending batches, and their number."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -214,8 +214,5 @@ class Proposals:
         self._count(pending.load, -1)
 
     def _count(self, load: Load, change: int) -> None:
-        if load.is_ranged:
-            self.ranged_cost += change * load.cost
-            self.ranged_count += change
-        else:
-            self.plain_cost += change * load.cost
+        self.costs[load.lane] += change * load.cost
+        self.counts[load.lane] += change
