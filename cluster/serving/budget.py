@@ -201,10 +201,13 @@ class Budget:
             self._disconnect_largest(BYTES // 2, self._stuck)
 
     def _disconnect_largest(self, goal: int, before: dict[Holder, int]) -> None:
-        """Begin with those that have read nothing of what they had `before`, at the address that holds the most."""
-        holders = [holder for holder in self._holders if holder.unread >= SMALL_BYTES]
+        """Begin with those that have read nothing of what they had `before`, at the address that holds the most.
+        What ended connections still hold is about to be released, and must not cost others theirs."""
+        unread = sum([holder.unread for holder in self._holders])
+        holders = [holder for holder in self._holders if holder.disconnect and holder.unread >= SMALL_BYTES]
         holders.sort(key=lambda one: (0 < before.get(one, 0) <= one.unread, one.address.unread, one.unread))
-        while holders and self.total.unread > goal:
+        while holders and unread > goal:
+            unread -= holders[-1].unread
             self.disconnect(holders.pop())
 
     def disconnect(self, holder: Holder) -> None:

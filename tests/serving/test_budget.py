@@ -216,6 +216,20 @@ def test_beyond_the_hard_limit_the_largest_client_is_disconnected_at_once_but_no
     assert [client.gone for client in clients] == [False, True, False]
 
 
+def test_memory_that_is_released_after_a_disconnection_costs_no_other_connection():
+    memory, dropped = Budget(Scheduler(lambda: 0.0), lambda: None), []
+
+    def connect(unread):
+        holder = memory.open("a", lambda: (dropped.append(unread), memory.close(holder)))
+        holder.add_unread(unread)
+
+    for unread in (BYTES + 1, BYTES - 100, 100):
+        connect(unread)
+    memory.turn()
+    memory.turn()
+    assert dropped == [BYTES + 1]
+
+
 def check_against_the_model(process, seen):
     memory, clients = process.budget, [client for client in process.clients if not client.gone]
     held, unread = sum(client.held for client in clients), sum(client.unread for client in clients)

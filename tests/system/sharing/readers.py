@@ -71,7 +71,8 @@ async def unread_lists(stage: Stage, clients: int, lists: int) -> None:
 
 
 async def unread_lists_beyond_the_limit(stage: Stage) -> None:
-    """Twelve clients leave 150 MB unread each, and one 15 MB. Another client lists until the member has made room."""
+    """One client leaves 15 MB unread, and ever more leave 30 MB. Another client lists until the member has made
+    room."""
     stage.drops_clients, dropped, peak = True, await stage.metrics(*DROPPED), 0.0
     link, reader = Link(limit=BEGUN_BYTES), await stage.connect()
     modest = stage.start(LARGE._replace(count=LARGE.count // 2).list(await stage.connect(link)))
@@ -92,11 +93,14 @@ async def unread_lists_beyond_the_limit(stage: Stage) -> None:
             await LARGE.list(reader)
             await asyncio.sleep(1.0)
 
-    for client in [await stage.connect(Link(limit=BEGUN_BYTES)) for _ in range(12)]:
-        for _ in range(5):
-            stage.start(hold(client))
+    async def add_holders() -> None:
+        while not measuring.done():
+            stalled = Link(limit=BEGUN_BYTES)
+            stage.start(hold(await stage.connect(stalled)))
+            await _begin(stage, [stalled])
+
     measuring = stage.start(measure())
-    await stage.finish("a holder is disconnected, and the reader's lists", measuring, read(), steps=6)
+    await stage.finish("a holder is disconnected, and the reader's lists", measuring, add_holders(), read(), steps=6)
     assert 0.75 * LIMIT_BYTES < peak < 2.1 * LIMIT_BYTES, f"the first client was disconnected at {peak / 1e6:.0f} MB"
     link.release()
     await stage.finish("the list of the smallest holder", modest, steps=3)
