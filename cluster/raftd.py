@@ -32,6 +32,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Protocol
 
+from cluster.ipc.change_request import unpack
 from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
@@ -78,7 +79,6 @@ from cluster.raft import message as peer
 from cluster.raft.core import Append, ProposalDropped, Raft, SnapshotMetadata
 from cluster.raft.validation import validate_message
 from cluster.replica.apply_feed import ApplyFeed
-from cluster.replica.change_request import unpack
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.divergence import is_foreign, proves_lost_log

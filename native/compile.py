@@ -253,6 +253,7 @@ MODULES = {
         "cluster.watch.session",
         "cluster.watch.ring",
         "cluster.watch.streams",
+        "cluster.ipc.shared_records",
         "cluster.watchd",
     ],
 }

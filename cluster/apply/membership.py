@@ -6,7 +6,7 @@
     client ◀── response ◀── an entry with our number is applied ◀── committed ◀─┘
 
 A change names the membership that it is based on, by the index of that entry. The leader accepts it only while that
-membership is in effect and no other change is pending (cluster/replica/change_request.py). So of two concurrent
+membership is in effect and no other change is pending (cluster/ipc/change_request.py). So of two concurrent
 changes, one is checked again against the outcome of the other, and a change that is sent twice is made only once. A
 member has one change in flight; further requests of its clients wait.
 
@@ -30,8 +30,8 @@ from cluster.apply.session.callers import Caller
 from cluster.config.initial_cluster import PEER_URLS_MAX
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
+from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.membership import ChangeKind
-from cluster.replica.change_request import ChangeRequest, Refusal
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

@@ -29,8 +29,8 @@ from cluster.gateway.responses import INTERNAL, Handler, Responses
 from cluster.gateway.snapshot_streams import SnapshotStreams
 from cluster.gateway.tokens import strip_bearer
 from cluster.ipc.origins import JSON_CALL
+from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.runtime.metrics import GatewayMetrics
-from cluster.watch.streams import ACCEPTS_SHARED
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

@@ -18,7 +18,7 @@ from typing import Protocol
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.internal_calls import record_headers
 from cluster.gateway.responses import INTERNAL, Responses
-from cluster.watch.streams import SHARED_HEAD
+from cluster.ipc.shared_records import SHARED_HEAD
 from kvorum import wire
 from kvorum.wire import Kind
 from storage import tags

@@ -114,7 +114,7 @@ class MembershipApplied(NamedTuple):
 
 class ChangeMembership(NamedTuple):
     """Ask the leader to change the membership. `request` is a packed ChangeRequest
-    (cluster/replica/change_request.py). A ChangeRefused carries the same `number`."""
+    (cluster/ipc/change_request.py). A ChangeRefused carries the same `number`."""
 
     session: int
     number: int

@@ -3,7 +3,7 @@
     client's member   ChangeMembership ──▶ `submit`: strict checks ──▶ the leader's `propose` ──▶ an entry of the log
                       ChangeRefused    ◀── refused, with the reason ◀────────────────────────┘
 
-cluster/apply/membership.py validates the change, and change_request.py defines when the leader accepts it.
+cluster/apply/membership.py validates the change, and `propose_change` defines when the leader accepts it.
 
 A removed member learns of its removal from its store or, if it was down, from the first peer that it contacts. Before
 it stops, it needs time to respond to its clients, and a remaining member must know of the removal: the others might
@@ -16,8 +16,9 @@ work. Pure.
 
 from __future__ import annotations
 
+from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.core import Raft
-from cluster.replica.change_request import ChangeRequest, Refusal, propose_change
+from cluster.raft.membership import Change, ChangeKind, ChangeRefused
 from cluster.replica.links import Link, Logger
 from cluster.replica.peers import Peers
 
@@ -86,3 +87,25 @@ class MemberChanges:
             self._led_at = tick
         if self._removed_at and self._removal_known and tick - self._removed_at > self._election_ticks:
             raise MemberRemoved("this member has been permanently removed from the cluster")
+
+
+def propose_change(raft: Raft, request: ChangeRequest, newest: int, applied: int) -> Refusal | None:
+    """Append the change to the log. It takes effect when its entry is committed. Returns None on success.
+
+    Args:
+      newest: the index of the membership that this member's store has.
+      applied: a lower bound of the store's applied index.
+    """
+    base, kind, member, context = request
+    if raft.leader != raft.id or raft.log.configurations.since > max(newest, applied):
+        return Refusal.BUSY  # a change was committed that the store doesn't have yet
+    if base != newest:
+        return Refusal.OUTDATED
+    learns = member in raft.configuration.learners
+    if kind is ChangeKind.VOTER and learns and raft.match(member) * 10 < raft.commit * 9:
+        return Refusal.LEARNER_NOT_READY
+    try:
+        raft.change([] if kind is None else [Change(kind, member)], context)
+    except ChangeRefused as refused:
+        return Refusal.NO_SPACE if str(refused) == "no space" else Refusal.BUSY
+    return None

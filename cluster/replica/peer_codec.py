@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
 from cluster.ipc import peer_protocol as protocol
+from cluster.ipc.change_request import is_request
 from cluster.ipc.message_types import (
     DurableIndex,
     Introduced,
@@ -30,7 +31,6 @@ from cluster.ipc.message_types import (
 )
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
-from cluster.replica.change_request import is_request
 from cluster.replica.links import FromPeer
 from kvorum import etcd_pb2 as pb
 from storage.log import configuration

@@ -16,8 +16,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.membership import ChangeKind
-from cluster.replica.change_request import ChangeRequest, Refusal
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import MEMBERS_MAX, decode
 

@@ -24,6 +24,7 @@ from cluster.ipc.message_types import (
 )
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.shared_clock import SharedClock
+from cluster.ipc.tickets import is_own_ticket
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
@@ -34,7 +35,7 @@ from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketV
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
-from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_own_ticket, is_snapshot_call
+from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
 from cluster.runtime import log
 from cluster.runtime.metrics import RaftMetrics

@@ -16,12 +16,12 @@ Peer TLS protects against that.
 
 from __future__ import annotations
 
-import hmac
 import os
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, Protocol
 
 from cluster.ipc import sockets
+from cluster.ipc.tickets import TICKET_BYTES
 from cluster.runtime import log
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -36,8 +36,6 @@ WAITING_MAX = 16
 CALL_BYTES_MAX = 1 << 20
 """The size limit of the first request, which is held until its ticket is verified. It can list the member's tables
 (HAVE_MAX in cluster/apply/snapshots/sender.py)."""
-_SALT_BYTES = 16
-TICKET_BYTES = _SALT_BYTES + 32
 
 
 class Sockets(Protocol):
@@ -54,17 +52,6 @@ def is_snapshot_call(frame: bytes) -> bool:
     except wire.MalformedBatch:
         return False
     return bool(records) and all(record[:2] == (Method.SNAPSHOT, Kind.CALL) for record in records)
-
-
-def make_ticket(node_token: str, salt: bytes = b"") -> bytes:
-    """A ticket of TICKET_BYTES that no other node can create."""
-    salt = salt or os.urandom(_SALT_BYTES)
-    return salt + hmac.digest(node_token.encode(), salt, "sha256")
-
-
-def is_own_ticket(node_token: str, ticket: bytes) -> bool:
-    """Whether a process of this node created the ticket."""
-    return len(ticket) == TICKET_BYTES and hmac.compare_digest(make_ticket(node_token, ticket[:_SALT_BYTES]), ticket)
 
 
 class Challenge(NamedTuple):

@@ -23,10 +23,10 @@ from typing import Protocol
 
 from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotNeeded, SnapshotReady, SnapshotWanted
+from cluster.ipc.snapshot_sources import Source, encode_sources
 from cluster.raft.core import Append, Raft, Role, SnapshotMetadata
 from cluster.raft.membership import NEVER
 from cluster.replica.peers import Peers
-from cluster.replica.snapshot_sources import Source, encode_sources
 
 REPEAT_TICKS = 10
 

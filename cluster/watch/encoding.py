@@ -13,8 +13,9 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.ipc.shared_records import SHARED_HEAD
 from cluster.watch.broadcast import ParsedChange, event_field
-from cluster.watch.streams import SHARED_HEAD, Response, Watcher
+from cluster.watch.streams import Response, Watcher
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage import protobuf, tags

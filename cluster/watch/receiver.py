@@ -14,11 +14,12 @@ from collections.abc import Callable
 from google.protobuf.message import DecodeError
 
 from cluster.ipc.origins import Origins
+from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.runtime.metrics import WatchMetrics
 from cluster.serving.intake import Intake, is_long, slices
 from cluster.watch.clients import WatchClients
 from cluster.watch.guard import Guard
-from cluster.watch.streams import ACCEPTS_SHARED, Request, WatchConnection
+from cluster.watch.streams import Request, WatchConnection
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

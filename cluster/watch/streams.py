@@ -13,7 +13,6 @@ in its range, from its `next` up to the position of the scan, is in one of the b
 
 from __future__ import annotations
 
-import struct
 from collections import deque
 from collections.abc import Callable
 from enum import Enum, auto
@@ -27,11 +26,6 @@ from cluster.watch.guard import Login
 from cluster.watch.range_index import RangeIndex
 from kvorum import etcd_pb2 as pb
 
-ACCEPTS_SHARED = b"\1"
-"""Payload of the STREAM_OPEN of a client that accepts shared records. Any other payload is a WatchStreamOptions, which
-this is not."""
-SHARED_HEAD = struct.Struct("<I")
-"""Number of watchers; then for each of them u64 stream, i64 watch_id; then a WatchResponse without watch_id."""
 NEVER: Final = -1
 
 Response = list[bytes]

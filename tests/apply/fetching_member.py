@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.apply.snapshots.catch_up import CatchUp, Progress
 from cluster.ipc.message_types import SnapshotReady
-from cluster.replica.snapshot_sources import Source
+from cluster.ipc.snapshot_sources import Source
 from storage.state.membership import Contents
 from tests.apply.harness import ApplydHarness
 

@@ -19,7 +19,7 @@ from cluster.apply.snapshots.sender import Export, ExportOptions
 from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
 from cluster.applyd import MemberOptions, Options
-from cluster.replica.snapshot_sources import Source
+from cluster.ipc.snapshot_sources import Source
 from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents

@@ -10,7 +10,7 @@ from cluster.apply.snapshots.catch_up import (
     Replaced,
 )
 from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted, Status
-from cluster.replica.snapshot_sources import Source, decode_sources, encode_sources
+from cluster.ipc.snapshot_sources import Source, decode_sources, encode_sources
 from kvorum import etcd_pb2 as pb
 from storage.state.membership import Contents, first, pack
 from tests.apply.fetching_member import SOURCES, Member

@@ -16,8 +16,8 @@ from cluster.ipc.message_types import (
     RevisionPart,
     RevisionRequest,
 )
+from cluster.ipc.snapshot_sources import encode_sources
 from cluster.ipc.transport import ClientFrame
-from cluster.replica.snapshot_sources import encode_sources
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code

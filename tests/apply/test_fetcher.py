@@ -14,7 +14,7 @@ from cluster.apply.snapshots import fetcher
 from cluster.apply.snapshots.sender import HAVE_MAX, UNKNOWN
 from cluster.config.node import NodeConfig, resolve
 from cluster.ipc.peer_protocol import FETCH, HEAD, VERSION
-from cluster.replica.snapshot_sources import Source
+from cluster.ipc.snapshot_sources import Source
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -8,10 +8,10 @@ import pytest
 
 from cluster.apply import membership as rules
 from cluster.apply.membership import Plan
+from cluster.ipc.change_request import Refusal, unpack
 from cluster.ipc.message_types import ChangeMembership, ChangeRefused, Committed, MembershipApplied, Tick
 from cluster.ipc.transport import ClientFrame
 from cluster.raft.membership import ChangeKind
-from cluster.replica.change_request import Refusal, unpack
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code

@@ -11,10 +11,11 @@ from cluster.gateway import watch_frames
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import Tick
+from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.scheduler import Scheduler
 from cluster.serving.budget import Budget
 from cluster.watch.encoding import shared_record
-from cluster.watch.streams import ACCEPTS_SHARED, Client, Stream, WatchConnection, Watcher
+from cluster.watch.streams import Client, Stream, WatchConnection, Watcher
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import pytest
 
+from cluster.ipc.change_request import ChangeRequest
 from cluster.ipc.message_types import FromOutsider, Members, MembershipApplied
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Role
 from cluster.raft.membership import Change, ChangeKind
 from cluster.raft.message import Message, MessageType
-from cluster.replica.change_request import ChangeRequest
 from cluster.replica.participation import PATIENCE_ELECTIONS, LogLost
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, encode

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.ipc.message_types import (
     ChangeMembership,
     ChangeRefused,
@@ -15,7 +16,6 @@ from cluster.ipc.message_types import (
     Rejected,
 )
 from cluster.raft.message import DropReason, Message, MessageType
-from cluster.replica.change_request import ChangeRequest, Refusal
 from cluster.replica.request_ids import RequestIds
 from tests.raft.raftd_harness import RaftdHarness, acknowledged, append
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.ipc.change_request import ChangeRequest, Refusal, is_request, unpack
 from cluster.ipc.message_types import (
     ChangeMembership,
     ChangeRefused,
@@ -17,7 +18,6 @@ from cluster.ipc.message_types import (
 )
 from cluster.raft.membership import ChangeKind
 from cluster.raft.message import Message, MessageType
-from cluster.replica.change_request import ChangeRequest, Refusal, is_request, unpack
 from cluster.replica.member_changes import LEADERLESS_ELECTIONS, MemberRemoved
 from cluster.replica.peers import LINKS_MAX, Peers, read_membership
 from kvorum import etcd_pb2 as pb

@@ -17,11 +17,11 @@ from cluster.ipc.message_types import (
     SnapshotReady,
     SnapshotWanted,
 )
+from cluster.ipc.snapshot_sources import decode_sources
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
 from cluster.raftd import MembersFound
-from cluster.replica.snapshot_sources import decode_sources
 from cluster.replica.snapshots import REPEAT_TICKS
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState

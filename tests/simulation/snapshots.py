@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.apply.snapshots.catch_up import Progress
-from cluster.replica.snapshot_sources import Source
+from cluster.ipc.snapshot_sources import Source
 from storage import row_keys, store_state
 from storage.engine.rocks_errors import StoreDamaged
 from storage.state import membership

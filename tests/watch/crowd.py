@@ -7,9 +7,10 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from cluster.ipc.message_types import Tick
+from cluster.ipc.shared_records import ACCEPTS_SHARED, SHARED_HEAD
 from cluster.ipc.transport import ClientFrame
 from cluster.scheduler import TURN_SECONDS
-from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD, WatcherState
+from cluster.watch.streams import WatcherState
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc.message_types import NEVER_IN_TOUCH, Tick
+from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.leader import STEP_CLOSES
-from cluster.watch.streams import ACCEPTS_SHARED
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

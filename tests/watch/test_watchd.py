@@ -8,8 +8,8 @@ import pytest
 
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Changes, Tick, WatchAck
+from cluster.ipc.shared_records import ACCEPTS_SHARED, SHARED_HEAD
 from cluster.watch.session import ACKNOWLEDGE_BYTES
-from cluster.watch.streams import ACCEPTS_SHARED, SHARED_HEAD
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

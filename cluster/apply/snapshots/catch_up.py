@@ -19,7 +19,7 @@ from cluster.apply.session.store_health import DAMAGED, StoreHealth
 from cluster.config.identity import Node
 from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted
-from cluster.replica.snapshot_sources import Source, decode_sources, encode_sources
+from cluster.ipc.snapshot_sources import Source, decode_sources, encode_sources
 from storage.keyspace import Keyspace
 from storage.state.membership import Contents, unpack
 

@@ -27,8 +27,8 @@ from cluster.apply.snapshots.transfers import Transfers, count_sync
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import FETCH, HEAD, VERSION
-from cluster.replica.snapshot_relay import make_ticket
-from cluster.replica.snapshot_sources import Source
+from cluster.ipc.snapshot_sources import Source
+from cluster.ipc.tickets import make_ticket
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import describe

@@ -13,8 +13,7 @@ import struct
 from enum import IntEnum
 from typing import NamedTuple
 
-from cluster.raft.core import Raft
-from cluster.raft.membership import Change, ChangeKind, ChangeRefused
+from cluster.raft.membership import ChangeKind
 
 _HEAD = struct.Struct("<QQB")
 _KINDS = (None, ChangeKind.VOTER, ChangeKind.LEARNER, ChangeKind.REMOVED)
@@ -53,25 +52,3 @@ def is_request(data: bytes) -> bool:
 def unpack(data: bytes) -> ChangeRequest:
     base, member, kind = _HEAD.unpack_from(data)
     return ChangeRequest(base, _KINDS[kind], member, data[_HEAD.size :])
-
-
-def propose_change(raft: Raft, request: ChangeRequest, newest: int, applied: int) -> Refusal | None:
-    """Append the change to the log. It takes effect when its entry is committed. Returns None on success.
-
-    Args:
-      newest: the index of the membership that this member's store has.
-      applied: a lower bound of the store's applied index.
-    """
-    base, kind, member, context = request
-    if raft.leader != raft.id or raft.log.configurations.since > max(newest, applied):
-        return Refusal.BUSY  # a change was committed that the store doesn't have yet
-    if base != newest:
-        return Refusal.OUTDATED
-    learns = member in raft.configuration.learners
-    if kind is ChangeKind.VOTER and learns and raft.match(member) * 10 < raft.commit * 9:
-        return Refusal.LEARNER_NOT_READY
-    try:
-        raft.change([] if kind is None else [Change(kind, member)], context)
-    except ChangeRefused as refused:
-        return Refusal.NO_SPACE if str(refused) == "no space" else Refusal.BUSY
-    return None
