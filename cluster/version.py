@@ -20,7 +20,7 @@ ETCD_FIRST = "3.6.0"
 
 FEATURE_LEVEL = 4
 """The highest feature level, which selects the rules for applying log entries, that this version supports
-(cluster/apply/session/features.py). The releases 03e358d and 89e0005 have 0."""
+(cluster/apply/proposer/features.py). The releases 03e358d and 89e0005 have 0."""
 
 
 def page(cluster: str) -> bytes:

@@ -22,9 +22,9 @@ from cluster.cli import main as server_cli
 from cluster.config import etcd_settings
 from cluster.config.node import resolve
 from cluster.config.settings import BY_NAME, SETTINGS, Setting
-from cluster.monitoring import metrics_text
 from cluster.runtime import call_counts, loaded_files, member_list, native_calls
 from cluster.runtime.metrics import metrics_directory
+from cluster.supervisor.monitoring import metrics_text
 from kvorum.backup_agent import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
 

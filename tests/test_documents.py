@@ -117,7 +117,7 @@ def test_markdown_links_and_anchors_exist() -> None:
 
 
 def test_repository_paths_exist() -> None:
-    assert {ROOT / "Makefile", ROOT / "ops/install", ROOT / "cluster/supervisor.py"} <= texts().keys()
+    assert {ROOT / "Makefile", ROOT / "ops/install", ROOT / "cluster/supervisor/supervisor.py"} <= texts().keys()
     page_names = {path.name for path in texts()}
     broken = {
         f"{path.relative_to(ROOT)}: {mention}"

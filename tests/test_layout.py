@@ -51,11 +51,10 @@ LAYERS = (
     "cluster.certificates",
     *("cluster.version", "cluster.scheduler", "cluster.raft", "cluster.runtime", "cluster.config", "cluster.ipc"),
     *("cluster.startup", "cluster.serving"),
-    *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway", "cluster.http", "cluster.monitoring"),
-    *("cluster.apply.session", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
-    *("cluster.apply.leases", "cluster.apply.auth", "cluster.apply.snapshots", "cluster.apply"),
-    *("cluster.raftd", "cluster.applyd", "cluster.watchd", "cluster.gatewayd"),
-    *("cluster.entry", "cluster.supervisor", "cluster.deploy", "cluster.cli"),
+    *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway"),
+    *("cluster.apply.proposer", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
+    *("cluster.apply.leases", "cluster.apply.auth", "cluster.apply.snapshots", "cluster.apply.writes", "cluster.apply"),
+    *("cluster.supervisor", "cluster.deploy", "cluster.cli"),
 )
 """The folders and top-level modules, lowest first. Each may import only those before it."""
 
@@ -288,7 +287,7 @@ def test_only_the_fork_server_forks() -> None:
     """T15: ZeroMQ and RocksDB have threads and locks. A forked child would get them in an unknown state. The fork
     server uses neither."""
     found = faulty(modules(*PACKAGES, "ops"), lambda path: forks(tree(path)))
-    assert found == {"cluster/runtime/fork_server.py": ["os.fork"]}
+    assert found == {"cluster/supervisor/fork_server.py": ["os.fork"]}
 
 
 def test_no_file_imports_a_test_file() -> None:
@@ -315,13 +314,17 @@ def test_every_module_has_a_docstring() -> None:
     [
         ("storage.mvcc.reads", "from storage.state import txn", ["storage.state.txn"]),
         ("storage.state.txn", "from storage.mvcc import reads\nfrom storage.state import leases", []),
-        ("cluster.raft.core", "def late():\n    import cluster.raftd", ["cluster.raftd"]),
-        ("cluster.apply.reads.reader", "from cluster.apply import admission", ["cluster.apply.admission"]),
-        ("cluster.apply.admission", "from cluster.apply.reads import reader", []),
+        ("cluster.raft.core", "def late():\n    import cluster.replica.raftd", ["cluster.replica.raftd"]),
+        (
+            "cluster.apply.reads.reader",
+            "from cluster.apply.writes import admission",
+            ["cluster.apply.writes.admission"],
+        ),
+        ("cluster.apply.writes.admission", "from cluster.apply.reads import reader", []),
         ("kvorum.recipes.lock", "if TYPE_CHECKING:\n    from kvorum.sync import Client", ["kvorum.sync.Client"]),
         ("kvorum.core.api", "import kvorum\nfrom kvorum import Client, errors", ["kvorum", "kvorum.Client"]),
         ("kvorum.backup.past", "from kvorum.backup_agent import source", ["kvorum.backup_agent.source"]),
-        ("cluster.__init__", "from cluster import supervisor", ["cluster.supervisor"]),
+        ("cluster.__init__", "from cluster.supervisor import supervisor", ["cluster.supervisor.supervisor"]),
     ],
 )
 def test_the_rule_for_layers_finds(name: str, source: str, wrong: list[str]) -> None:

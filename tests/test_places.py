@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.gateway.http.json_gateway import PATHS
 from cluster.gateway.methods import NATIVE_ONLY
-from cluster.http.json_gateway import PATHS
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.exits import FINAL
 from kvorum import etcd_pb2 as pb
@@ -46,7 +46,7 @@ def test_the_apply_process_handles_it(method: Method) -> None:
 
 @calls
 def test_json_has_a_path_for_it(method: Method) -> None:
-    """cluster/http/json_gateway.py. RangeStream has no path in etcd either, and the others are only native."""
+    """cluster/gateway/http/json_gateway.py. RangeStream has no path in etcd either, and the others are only native."""
     if method not in (Method.HELLO, Method.RANGE_STREAM, *NATIVE_ONLY):
         assert wire.METHODS[method].path in PATHS.values()
 

@@ -20,8 +20,8 @@ from cluster.apply.calls import clients
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.busiest import Busiest
 from cluster.apply.calls.slow_log import SlowLog
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
 from cluster.ipc.origins import Origin, via_gateway
 from kvorum import etcd_pb2 as pb
 from native.call_tracker import CallTracker, Client

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from cluster.apply.admission import DEFER_SECONDS
 from cluster.apply.auth.logins import Logins
-from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.proposer.raft_client import RaftClient
+from cluster.apply.writes.admission import DEFER_SECONDS
 from cluster.ipc.message_types import Identified, Identify, Message
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

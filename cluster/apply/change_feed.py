@@ -16,10 +16,10 @@ from typing import Final
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.features import JOURNAL
 from cluster.apply.reads.reader import Reader
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.features import JOURNAL
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.keyspace import Result, Scan

@@ -30,8 +30,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
-from cluster.apply.session.raft_client import RaftClient
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.raft_client import RaftClient
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.apply.feed import Feed
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.ipc.message_types import History, HistoryRequest, Message, RevisionPart, RevisionRequest
 from storage.engine.rocks_errors import StoreDamaged
 

@@ -13,10 +13,10 @@ from cluster import version
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.membership import list_members, lowest_version
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
 from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
 from cluster.apply.space.defragmenter import sizes

@@ -24,9 +24,9 @@ from typing import NamedTuple
 from cluster import version
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.reader import Reader
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
 from cluster.config.initial_cluster import PEER_URLS_MAX
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address

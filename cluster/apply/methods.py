@@ -16,7 +16,6 @@ from cluster.apply.activity import Activity
 from cluster.apply.auth.builder import Auth
 from cluster.apply.calls.routes import Route, Routes
 from cluster.apply.change_feed import ChangeFeedCalls
-from cluster.apply.client_sessions import ClientSessions
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
@@ -25,6 +24,7 @@ from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.sender import Snapshots
 from cluster.apply.space.builder import Space
 from cluster.apply.space.quota import operators_alarm
+from cluster.apply.writes.client_sessions import ClientSessions
 from kvorum import wire
 from kvorum.wire import Method
 from storage.state.methods import STORE_METHODS, Access

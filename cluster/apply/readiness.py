@@ -19,10 +19,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
-from cluster.apply.session.builder import Session
-from cluster.apply.session.store_health import StoreHealth
 from cluster.runtime import log
 
 CATCHING_UP = "it has not caught up with a leader"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.apply.maintenance import Maintenance
+from cluster.apply.proposer.raft_client import RaftClient
 from cluster.apply.reads.range_streams import RangeStreams
-from cluster.apply.session.raft_client import RaftClient
 from cluster.apply.space.defragmenter import sizes
 from cluster.apply.space.flushes import Flushes
 from cluster.runtime import log

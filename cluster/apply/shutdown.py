@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.proposer.raft_client import RaftClient
 from cluster.ipc.message_types import MoveLeader
 from cluster.serving.outbox import Outbox
 from kvorum import wire

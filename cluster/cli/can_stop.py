@@ -28,10 +28,10 @@ from urllib.parse import urlsplit
 from cluster.config import node
 from cluster.config.curve import Curve
 from cluster.config.sources import gather
-from cluster.monitoring.node_caller import NodeCaller
 from cluster.runtime.metrics import metrics_socket_path
 from cluster.runtime.secret_file import SecretFile
 from cluster.startup.data_dir import has_member
+from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.keys import is_loopback

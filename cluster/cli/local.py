@@ -19,7 +19,8 @@ from typing import NamedTuple
 from cluster.config.settings import GATEWAY_PORT, ConfigError
 from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
-from cluster.runtime.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager, spawn
+from cluster.runtime.spawning import spawn
+from cluster.supervisor.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager
 
 NODES_MAX = 6
 """Without --base-port the gateway of node 7 would be at port 72379, which doesn't exist."""

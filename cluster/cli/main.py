@@ -349,11 +349,11 @@ def _node(arguments: dict[str, object]) -> int:
     import signal
 
     try:
-        from cluster import supervisor
         from cluster.config.discovery import find_members
         from cluster.config.initial_cluster import Unresolved
-        from cluster.runtime.process_manager import reset_signals
         from cluster.startup import configuration
+        from cluster.supervisor import supervisor
+        from cluster.supervisor.process_manager import reset_signals
     except ValueError as error:  # KVORUM_FAILPOINT is invalid
         raise ConfigError(str(error)) from error
 
@@ -378,7 +378,7 @@ def _node(arguments: dict[str, object]) -> int:
 
 def _local(arguments: dict[str, object]) -> int:
     from cluster.cli import local
-    from cluster.runtime.process_manager import reset_signals
+    from cluster.supervisor.process_manager import reset_signals
 
     reset_signals()
     nodes, base = arguments["nodes"], arguments["base_port"]

@@ -1,4 +1,5 @@
-"""The process that imports a directory of `etcdutl snapshot restore` at a node's first start (cluster/supervisor.py).
+"""The process that imports a directory of `etcdutl snapshot restore` at a node's first start
+(cluster/supervisor/supervisor.py).
 
 It is `kvorum snapshot restore` of member/snap/db, with the ids and members that etcdutl wrote. etcd's files are only
 read, so the next start can repeat an interrupted import (cluster/cli/restore_target.py).

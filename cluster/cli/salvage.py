@@ -18,7 +18,7 @@ from pathlib import Path
 
 import bcrypt
 
-from cluster.apply.session import high_water
+from cluster.apply.proposer import high_water
 from cluster.cli import export
 from cluster.runtime.exits import Exit
 from cluster.startup.data_dir import UnusableDataDir

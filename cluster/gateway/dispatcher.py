@@ -6,7 +6,7 @@
                 Snapshot ──▶ SnapshotStreams
 
 The on_... methods handle the events of a call or stream. Events come from the edge for gRPC, and from
-cluster/http/json_gateway.py for JSON. JSON calls have the INTERNAL bit set in their ids.
+cluster/gateway/http/json_gateway.py for JSON. JSON calls have the INTERNAL bit set in their ids.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The gateway's I/O with the edge, apply and watch. cluster/ipc/transport.py has the links of apply and watch."""
+"""The gateway's I/O with the edge, apply and watch."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The gateway's work that costs more than forwarding a record, as jobs of the scheduler (cluster/scheduler.py).
 
-    account ──▶ connection ─┬─ parsing HTTP/1.1                cluster/http/http1.py
-                            ├─ converting each JSON call       cluster/http/json_exchange.py
+    account ──▶ connection ─┬─ parsing HTTP/1.1                cluster/gateway/http/http1.py
+                            ├─ converting each JSON call       cluster/gateway/http/json_exchange.py
                             └─ `later`: the steps of locks and elections, in order
 
 The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address.

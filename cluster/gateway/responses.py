@@ -1,7 +1,7 @@
 """Routes responses to clients: gRPC responses go to the edge, and JSON responses to a handler.
 
 reply, send, end ──▶ a gRPC call ──▶ a record, delivered to the edge at the end of the turn
-                 └─▶ a JSON call ──▶ its handler (cluster/http/json_gateway.py)
+                 └─▶ a JSON call ──▶ its handler (cluster/gateway/http/json_gateway.py)
 """
 
 from __future__ import annotations

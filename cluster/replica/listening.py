@@ -2,8 +2,8 @@
 
 A cluster may have grown since it was founded. A founding member that has lost its disk then knows none of the members
 that could refuse it, but they know its address. They redial it every half second (cluster/ipc/sockets.py), and send it
-a message at least every DURABLE_INDEX_TICKS ticks (cluster/raftd.py), also without a leader. So the wait has two
-lengths:
+a message at least every DURABLE_INDEX_TICKS ticks (cluster/replica/raftd.py), also without a leader. So the wait has
+two lengths:
 
     nobody has connected           until every such member has redialled once: a first start stays quick
     an unexplained connection      until it has sent something, but at most `ticks_max`

@@ -1,5 +1,5 @@
 """The link of the raft process to its peers and to this node's apply process, over ZeroMQ. cluster/ipc/transport.py has
-the links of the other processes. A malformed message from a peer is counted and dropped here."""
+the parts that all links share. A malformed message from a peer is counted and dropped here."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The processes of a node that keep crashing, as a file in the run directory.
 
-The supervisor writes it (cluster/runtime/process_manager.py defines a crash loop). /livez reads it on the metrics port
-and in the gateways, and so does /metrics.
+The supervisor writes it (cluster/supervisor/process_manager.py defines a crash loop). /livez reads it on the metrics
+port and in the gateways, and so does /metrics.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     raft  ──┐
     apply ──┼─ each writes its own file ───▶ <run dir>/metrics/NAME ──▶ supervisor ──▶ /metrics
-    watch ──┘                                an mmapped array of float64        (cluster/monitoring/metrics_text.py)
+    watch ──┘                            an mmapped array of float64   (cluster/supervisor/monitoring/metrics_text.py)
 
 A metric set is backed by a file of doubles ("cells") with one writer and any number of readers. An update is a single
 store into shared memory, so the processes that serve requests load no metrics library. The file outlives a killed

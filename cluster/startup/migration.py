@@ -11,8 +11,8 @@ from pathlib import Path
 from cluster.config.node import NodeConfig
 from cluster.runtime import log, systemd
 from cluster.runtime.exits import Exit, describe
-from cluster.runtime.process_manager import spawn
 from cluster.runtime.run_dir import RunDir
+from cluster.runtime.spawning import spawn
 from cluster.startup.data_dir import DataDir, due_import
 from storage.migrations import detection
 

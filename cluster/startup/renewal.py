@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
-from cluster.runtime.process_manager import spawn
+from cluster.runtime.spawning import spawn
 
 INTERVAL_SECONDS = 3600.0
 POLL_SECONDS = 5.0

@@ -51,7 +51,7 @@ class WatcherState(Enum):
 
 
 class Watcher:
-    """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watchd.py)."""
+    """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py)."""
 
     __slots__ = ("bundle", "fragment", "id", "next", "prev_kv", "progress", "spec", "state", "stream", "written")
 

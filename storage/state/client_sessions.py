@@ -9,7 +9,8 @@ A write is applied only if its session exists, its ID is above `forgotten`, and 
 blocks only when `forgotten` has reached it, `forgotten` never falls, and the name of an ended session is never used
 again. So no write is applied twice, whatever the limits below remove.
 
-Time is counted in *periods*, which log entries advance (cluster/apply/client_sessions.py). No clock is read here.
+Time is counted in *periods*, which log entries advance (cluster/apply/writes/client_sessions.py). No clock is read
+here.
 
 Why a crash is harmless: the rows are in the same batch as the writes that they describe and the applied index. Every
 decision depends only on the log and on what the rows hold, so a replay or another member arrives at the same rows.

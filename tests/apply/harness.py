@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.apply.applyd import Applyd
 from cluster.apply.snapshots.sender import ExportOptions
-from cluster.applyd import Applyd
 from cluster.config import identity
 from cluster.ipc.message_types import Attached, Committed, Message, Propose, ReadIndex, ReadReady, Status, Tick
 from cluster.runtime.metrics import ApplyMetrics
@@ -43,7 +43,8 @@ class Node:
 
 
 class _Link:
-    """The harness as a cluster.applyd.Link. Its `send` is called `deliver` there, because in tests the clients send."""
+    """The harness as a cluster.apply.applyd.Link. Its `send` is called `deliver` there, because in tests the clients
+    send."""
 
     def __init__(self, harness: ApplydHarness) -> None:
         self._harness = harness
@@ -73,7 +74,7 @@ class ApplydHarness:
         self.session = 0
         self.index = 0
 
-    # cluster.applyd.Link
+    # cluster.apply.applyd.Link
 
     def receive(self) -> list[object]:
         items, self.incoming = self.incoming, []

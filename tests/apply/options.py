@@ -7,18 +7,18 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from cluster.apply.applyd import MemberOptions, Options
 from cluster.apply.auth.builder import AuthOptions
 from cluster.apply.auth.passwords import Job
 from cluster.apply.calls.builder import CallOptions
-from cluster.apply.session.builder import SessionOptions
-from cluster.apply.session.high_water import HighWater
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.builder import SessionOptions
+from cluster.apply.proposer.high_water import HighWater
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.snapshots.builder import SnapshotOptions
 from cluster.apply.snapshots.catch_up import Progress
 from cluster.apply.snapshots.sender import Export, ExportOptions
 from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
-from cluster.applyd import MemberOptions, Options
 from cluster.ipc.snapshot_sources import Source
 from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cluster import version
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.snapshots.sender import (
     ExportOptions,
     Snapshots,

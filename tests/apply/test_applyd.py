@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.apply.applyd import Superseded
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
-from cluster.applyd import Superseded
 from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,

@@ -8,7 +8,7 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.apply.change_feed import HOLD_SECONDS, REVISIONS_MAX
-from cluster.apply.session.features import JOURNAL
+from cluster.apply.proposer.features import JOURNAL
 from cluster.ipc.message_types import ReadIndex, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire

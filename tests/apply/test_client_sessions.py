@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply import admission, client_sessions
-from cluster.apply.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
+from cluster.apply.writes import admission, client_sessions
+from cluster.apply.writes.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
 from cluster.ipc.message_types import Applied, Propose, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.damaged_history import WAIT_ELECTIONS, DamagedHistory
-from cluster.apply.session.store_health import DAMAGED, StoreHealth
+from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from cluster.apply.snapshots.catch_up import REPEAT_TICKS, Replaced, Replayed
 from cluster.ipc.message_types import (
     Damaged,

@@ -12,12 +12,12 @@ from itertools import count
 
 import pytest
 
-from cluster import applyd
-from cluster.apply import entries
+from cluster.apply import applyd
 from cluster.apply.calls.clients import IDLE_TICKS
+from cluster.apply.proposer.callers import RANGED
+from cluster.apply.proposer.features import SESSIONS
 from cluster.apply.reads import long_reads
-from cluster.apply.session.callers import RANGED
-from cluster.apply.session.features import SESSIONS
+from cluster.apply.writes import entries
 from cluster.ipc.transport import ClientFrame
 from cluster.serving import budget, intake, outbox
 from kvorum import errors, wire

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.apply.session import high_water
-from cluster.apply.session.high_water import HighWater, open_high_water
+from cluster.apply.proposer import high_water
+from cluster.apply.proposer.high_water import HighWater, open_high_water
 
 
 def state(mark: HighWater) -> tuple[int, int, int, int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives
 from cluster.apply.leases.lease_timer import LeaseTimer
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from storage.engine.base import Batch
 from storage.state.leases import Changes, Leases
 from tests.storage.memory_engine import MemoryEngine

@@ -6,8 +6,8 @@ import bcrypt
 import pytest
 from google.protobuf.message import Message
 
-from cluster.apply.admission import DEFER_SECONDS
 from cluster.apply.auth import logins
+from cluster.apply.writes.admission import DEFER_SECONDS
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code

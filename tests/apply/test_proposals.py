@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.proposals import Proposals
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.proposals import Proposals
 from storage.proposal_format import PROPOSAL_HEAD
 
 PATIENCE = 10

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply.calls.clients import Client
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads import range_streams
 from cluster.apply.reads.range_streams import RangeStreams
-from cluster.apply.session.callers import Caller
 from cluster.ipc.transport import ClientFrame
 from cluster.scheduler import Scheduler
 from cluster.serving import budget

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.read_index import PendingReads, Read
-from cluster.apply.session.callers import Caller
 
 
 def read(name: bytes, arrived: int = 0) -> Read:

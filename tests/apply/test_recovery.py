@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.apply.proposer.high_water import HighWater
 from cluster.apply.reads import recovery
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
-from cluster.apply.session.high_water import HighWater
 from cluster.ipc.message_types import Attached, Committed, ForwardRequest, Replay, Status
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.snapshots import sender
 from cluster.apply.snapshots.pieces import QUEUE_SECONDS_MAX, Pieces, SourceFailed
 from cluster.apply.snapshots.sender import BUSY, NO_SPACE, PIECE_BYTES, WAIT_ELECTIONS, WINDOW_MAX

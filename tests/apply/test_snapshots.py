@@ -11,7 +11,7 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster import version
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.snapshots.sender import (
     BUSY,
     MEMBER_SNAPSHOTS_MAX,

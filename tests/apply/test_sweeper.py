@@ -7,8 +7,8 @@ from typing import cast
 
 import pytest
 
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.space.sweeper import PAUSE, STEP_SECONDS, Sweeper
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster import scheduler
-from cluster.apply import entries
 from cluster.apply.calls.clients import IDLE_TICKS
+from cluster.apply.writes import entries
 from cluster.ipc.origins import PURGE_TICKS
 from cluster.ipc.transport import ClientFrame
 from cluster.serving import budget

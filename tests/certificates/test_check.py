@@ -66,7 +66,7 @@ def peer(name):
 
 
 def test_the_command_starts_no_node(monkeypatch, capsys):
-    monkeypatch.setattr("cluster.runtime.process_manager.reset_signals", lambda: None)
+    monkeypatch.setattr("cluster.supervisor.process_manager.reset_signals", lambda: None)
     Path("kvorum.toml").write_text('name = "n1"\nlisten-client-urls = "https://127.0.0.1:2379"\nauto-tls = true\n')
     assert main(["node", "--check", "--config-file", "kvorum.toml"]) == 0
     assert capsys.readouterr().out == "the configuration of n1 is valid\n"

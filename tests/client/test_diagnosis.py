@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.session.store_health import DAMAGED
+from cluster.apply.proposer.store_health import DAMAGED
 from cluster.apply.strain import LIMITS
 from kvorum import etcd_pb2 as pb
 from kvorum.overview.diagnosis import Problem, problems

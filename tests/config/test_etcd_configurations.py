@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster import supervisor
 from cluster.cli.main import main
 from cluster.config.node import NodeConfig
-from cluster.runtime import process_manager
 from cluster.runtime.exits import Exit
+from cluster.supervisor import process_manager, supervisor
 from tests.config.etcd_configurations import ROWS, prepare, write_keys
 
 

@@ -3,8 +3,8 @@
 import os
 import sys
 
-from cluster import supervisor
 from cluster.cli import main
+from cluster.supervisor import supervisor
 
 supervisor.CHILDREN = {name: f"tests.fakes.{name}" for name in supervisor.CHILDREN}
 

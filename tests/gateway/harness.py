@@ -7,10 +7,10 @@ from collections import deque
 from typing import NamedTuple
 
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
+from cluster.gateway.gatewayd import Gateway
+from cluster.gateway.http.access import ALL, Access
 from cluster.gateway.local_calls import LOCAL
 from cluster.gateway.responses import INTERNAL
-from cluster.gatewayd import Gateway
-from cluster.http.access import ALL, Access
 from cluster.ipc.message_types import Tick
 from cluster.runtime import call_counts
 from cluster.runtime.call_counts import LASTED_MS

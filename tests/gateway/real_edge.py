@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from cluster.gateway.gateway_link import ResponseFrame
+from cluster.gateway.gatewayd import Gateway
 from cluster.gateway.methods import methods
-from cluster.gatewayd import Gateway
 from cluster.runtime.metrics import GatewayMetrics
 from kvorum import wire
 from kvorum.wire import Kind

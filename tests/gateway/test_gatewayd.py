@@ -10,11 +10,11 @@ from cluster.gateway import outgoing
 from cluster.gateway.batcher import NEVER_MS
 from cluster.gateway.dispatcher import WAITING_EVENTS_MAX
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
+from cluster.gateway.gatewayd import HANG_SECONDS, STATUS_SECONDS
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.methods import methods
 from cluster.gateway.responses import INTERNAL
 from cluster.gateway.tokens import TOKEN_BYTES_MAX
-from cluster.gatewayd import HANG_SECONDS, STATUS_SECONDS
 from cluster.ipc.message_types import Tick
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts

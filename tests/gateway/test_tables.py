@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.gateway.http.json_gateway import PATHS, json_paths
 from cluster.gateway.responses import INTERNAL, INTERNAL_MASK, INTERNAL_OFFSET, KIND_OFFSET
-from cluster.http.json_gateway import PATHS, json_paths
 from kvorum import wire
 from kvorum.wire import Kind, Method
 

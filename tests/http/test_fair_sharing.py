@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from cluster.gateway import backlogs
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
-from cluster.http import http1, json_exchange, json_output, json_text
+from cluster.gateway.http import http1, json_exchange, json_output, json_text
 from cluster.ipc.message_types import Tick
 from cluster.scheduler import TURN_SECONDS
 from kvorum import etcd_pb2 as pb

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.gateway.gateway_link import Disconnected
-from cluster.http import http1
-from cluster.http.http1 import HEAD_BYTES_MAX, PIPELINED_BYTES_MAX
+from cluster.gateway.http import http1
+from cluster.gateway.http.http1 import HEAD_BYTES_MAX, PIPELINED_BYTES_MAX
 from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind

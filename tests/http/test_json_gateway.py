@@ -8,9 +8,9 @@ import re
 import pytest
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
-from cluster.http import http1
-from cluster.http.json_exchange import status_of
-from cluster.http.json_gateway import PATHS
+from cluster.gateway.http import http1
+from cluster.gateway.http.json_exchange import status_of
+from cluster.gateway.http.json_gateway import PATHS
 from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

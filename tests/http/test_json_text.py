@@ -12,7 +12,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from cluster.http import json_text
+from cluster.gateway.http import json_text
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.json_codec import is_repeated, text_of

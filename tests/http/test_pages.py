@@ -9,8 +9,8 @@ import time
 import pytest
 
 from cluster import version
-from cluster.http import client_pages
-from cluster.http.access import Access
+from cluster.gateway.http import client_pages
+from cluster.gateway.http.access import Access
 from cluster.ipc.message_types import Tick
 from cluster.runtime.health_checks import HealthChecks
 from kvorum import etcd_pb2 as pb

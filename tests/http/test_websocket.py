@@ -12,8 +12,8 @@ from wsproto.connection import Connection
 from wsproto.events import CloseConnection, Event, Message, Ping, Pong, TextMessage
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
-from cluster.http.handlers import Request
-from cluster.http.websocket import _bridged
+from cluster.gateway.http.handlers import Request
+from cluster.gateway.http.websocket import _bridged
 from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

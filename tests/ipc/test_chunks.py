@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 import zmq
 
+from cluster.apply.link import ApplyLink
 from cluster.config.node import resolve
-from cluster.ipc.transport import ApplyLink, ClientFrame, asks_for_chunks
+from cluster.ipc.transport import ClientFrame, asks_for_chunks
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import etcd_pb2 as pb
 from kvorum import wire

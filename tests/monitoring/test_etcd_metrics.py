@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.http import pages
-from cluster.monitoring.metrics_text import NodeMetrics
 from cluster.runtime import call_counts, health_checks
 from cluster.runtime.metric_set import exponential_buckets
 from cluster.runtime.metrics import metric_sets, metrics_directory
+from cluster.serving import pages
+from cluster.supervisor.monitoring.metrics_text import NodeMetrics
 
 LINES = Path(__file__).with_name("etcd_metrics.txt").read_text().splitlines()
 ROWS = [line.split(maxsplit=4) for line in LINES if not line.startswith("#")]

@@ -12,8 +12,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from cluster.monitoring import status_page
-from cluster.monitoring.status_page import StatusPage
+from cluster.supervisor.monitoring import status_page
+from cluster.supervisor.monitoring.status_page import StatusPage
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from cluster.config.tls import Tls
-from cluster.monitoring import tls
 from cluster.runtime import log
+from cluster.supervisor.monitoring import tls
 from tests.native.tls_files import TlsFiles
 
 

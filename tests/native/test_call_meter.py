@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.monitoring.call_metrics import native_by_method
 from cluster.runtime import native_calls
 from cluster.runtime.native_calls import BOUNDS_SECONDS, ENDED, LASTED, SECONDS, STARTED
+from cluster.supervisor.monitoring.call_metrics import native_by_method
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method, Record

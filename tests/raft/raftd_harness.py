@@ -15,8 +15,8 @@ from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType
-from cluster.raftd import Raftd
 from cluster.replica.listening import Listening
+from cluster.replica.raftd import Raftd
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import etcd_pb2 as pb
 from storage.log.entry import Entry, HardState
@@ -31,7 +31,7 @@ LOG = 77
 
 
 class Wal:
-    """cluster.raftd.Wal: a journal whose syncs end when the test calls `sync()`."""
+    """cluster.replica.raftd.Wal: a journal whose syncs end when the test calls `sync()`."""
 
     log_id = LOG
     newest = 0
@@ -140,7 +140,7 @@ class RaftdHarness:
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
         )
 
-    # cluster.raftd.Link
+    # cluster.replica.raftd.Link
 
     def receive(self) -> list[object]:
         items, self._incoming = self._incoming, []
@@ -199,7 +199,7 @@ class RaftdHarness:
     def reply(self, message: Message) -> None:
         self.strangers.append(message)
 
-    # cluster.raftd.PeerNotes
+    # cluster.replica.raftd.PeerNotes
 
     def record(self, peer: int, log_id: int) -> int | None:
         return None if self.full else self.peer_logs.setdefault(peer, log_id)

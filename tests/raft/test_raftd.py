@@ -31,7 +31,7 @@ from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import DropReason, MessageType
 from cluster.raft.writes import WRITTEN_BYTES
-from cluster.raftd import DURABLE_INDEX_TICKS, REACH_TICKS
+from cluster.replica.raftd import DURABLE_INDEX_TICKS, REACH_TICKS
 from storage.disk_space import HANDOVER_BYTES, VOTES_BYTES
 from storage.log.entry import Entry, HardState
 from storage.log.wal import ENTRY_OVERHEAD_BYTES, WalFailed

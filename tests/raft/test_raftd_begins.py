@@ -8,8 +8,8 @@ from cluster.ipc.message_types import Attached, DurableIndex, Install, Introduce
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
-from cluster.raftd import DURABLE_INDEX_TICKS
 from cluster.replica.participation import PATIENCE_ELECTIONS, LogLost
+from cluster.replica.raftd import DURABLE_INDEX_TICKS
 from storage.log.entry import Entry, HardState
 from tests.raft.raftd_harness import ELECTION, LOG, RaftdHarness, append, attach, vote
 

@@ -21,7 +21,7 @@ from cluster.ipc.snapshot_sources import decode_sources
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
-from cluster.raftd import MembersFound
+from cluster.replica.raftd import MembersFound
 from cluster.replica.snapshots import REPEAT_TICKS
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState

@@ -325,7 +325,9 @@ def playbook() -> set[str]:
 
 def json_paths() -> set[str]:
     """The paths of the JSON API that the server declares. tests/releases/probing.py tries them."""
-    return set(server_module("cluster.http.json_gateway", "cluster.jsonway").PATHS)
+    has_gateway_http = (Path(str(importlib.import_module("cluster").__file__)).parent / "gateway/http").is_dir()
+    package = "cluster.gateway.http" if has_gateway_http else "cluster.http"
+    return set(server_module(f"{package}.json_gateway", "cluster.jsonway").PATHS)
 
 
 if __name__ == "__main__":

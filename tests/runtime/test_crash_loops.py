@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.runtime.process_manager import CRASH_LOOP_FAILURES, STEADY_SECONDS, ManagedProcess
 from cluster.runtime.run_dir import LOST_SECONDS, RunDir
+from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, STEADY_SECONDS, ManagedProcess
 
 
 def after(*runs: tuple[float, bool]) -> ManagedProcess:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.runtime.forks import Fork, Forks, NoForkServer
+from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from tests.system.harness.cluster import alive, eventually
 
 SLEEPER = """
@@ -108,7 +108,7 @@ def test_the_forks_end_with_the_supervisor(tmp_path: Path, lock: int) -> None:
     (tmp_path / "sleeper.py").write_text(SLEEPER)
     program = """
 import os
-from cluster.runtime.forks import Forks
+from cluster.supervisor.forks import Forks
 forks = Forks(["sleeper"], dict(os.environ))
 print(forks.start("a sleeper", "sleeper", ["sleep"], 0).pid, flush=True)
 input()
@@ -136,7 +136,7 @@ def test_a_module_that_cannot_be_imported_fails_the_start(lock: int) -> None:
 
 
 def test_only_failed_starts_in_a_row_end_the_attempts(forks: Forks, lock: int, tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("cluster.runtime.forks.CRASH_LOOP_FAILURES", 2)
+    monkeypatch.setattr("cluster.supervisor.forks.CRASH_LOOP_FAILURES", 2)
     module = tmp_path / "sleeper.py"
     module.write_text("raise MemoryError")
     with pytest.raises(OSError, match="the fork server has ended"):

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.monitoring import http_server
+from cluster.supervisor.monitoring import http_server
 
 
 def test_the_oldest_connection_is_closed_and_that_is_logged(

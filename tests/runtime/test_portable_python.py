@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.runtime.forks import Forks
 from cluster.runtime.usage import usage_of
+from cluster.supervisor.forks import Forks
 from tests.system.harness.cluster import alive, eventually
 
 ROOT = Path(__file__).parents[2]

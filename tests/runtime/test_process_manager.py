@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 
-from cluster.runtime.process_manager import RESTART, Backoff, ProcessManager, spawn
+from cluster.runtime.spawning import spawn
+from cluster.supervisor.process_manager import RESTART, Backoff, ProcessManager
 
 
 def test_the_pause_doubles_from_50_ms_to_5_s_while_runs_are_short() -> None:
@@ -24,8 +25,8 @@ def test_after_a_run_of_10_s_the_pause_is_the_shortest_again() -> None:
 
 
 def test_a_child_imports_our_packages_and_the_standard_librarys() -> None:
-    """cluster/http must not hide the standard library's http."""
-    code = "import cluster.http, http.server; http.server.BaseHTTPRequestHandler"
+    """cluster/gateway/http must not hide the standard library's http."""
+    code = "import cluster.gateway.http, http.server; http.server.BaseHTTPRequestHandler"
     child = spawn(["timeit", "-n1", "-r1", code], environment=dict(os.environ))
     assert child.wait() == 0
 

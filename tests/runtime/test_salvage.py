@@ -14,7 +14,7 @@ from pathlib import Path
 import bcrypt
 import pytest
 
-from cluster.apply.session.high_water import open_high_water
+from cluster.apply.proposer.high_water import open_high_water
 from cluster.cli import export, main, salvage
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb

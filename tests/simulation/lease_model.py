@@ -50,7 +50,7 @@ FIRST_ID = 1 << 40
 """The lease clients' operations have numbers from here to LAST_ID, and no other operations have."""
 LAST_ID = 1 << 50
 SECONDS_MIN = 2
-"""The smallest TTL that a member grants (cluster.applyd.Applyd)."""
+"""The smallest TTL that a member grants (cluster.apply.applyd.Applyd)."""
 SHORT = 10
 """A lease with at most this many seconds must end before the run ends."""
 LATE = 3 * SECOND

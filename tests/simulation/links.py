@@ -1,4 +1,5 @@
-"""The connections of a simulated node's processes, as cluster.raftd, cluster.applyd and cluster.watchd want them."""
+"""The connections of a simulated node's processes, as cluster.replica.raftd, cluster.apply.applyd and
+cluster.watch.watchd want them."""
 
 from __future__ import annotations
 
@@ -36,7 +37,7 @@ _HISTORY_ID = 1
 
 
 class RaftLink:
-    """cluster.raftd.Link."""
+    """cluster.replica.raftd.Link."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -145,7 +146,8 @@ class RaftLink:
 
 
 class ApplyLink:
-    """cluster.applyd.Link. Like the real one, it takes messages from raft first, then from watch, then from clients."""
+    """cluster.apply.applyd.Link. Like the real one, it takes messages from raft first, then from watch, then from
+    clients."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -193,7 +195,7 @@ class ApplyLink:
 
 
 class WatchLink:
-    """cluster.watchd.Link."""
+    """cluster.watch.watchd.Link."""
 
     def __init__(self, node: Node) -> None:
         self.node = node

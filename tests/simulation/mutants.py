@@ -12,11 +12,11 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster.applyd import Applyd
+from cluster.apply.applyd import Applyd
 from cluster.raft.core import Raft
 from cluster.raft.log import Log
-from cluster.raftd import Raftd
-from cluster.watchd import Watchd
+from cluster.replica.raftd import Raftd
+from cluster.watch.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
 from storage.keyspace import Keyspace
 from tests.raft import wrong_memberships

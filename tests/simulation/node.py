@@ -17,24 +17,24 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count
 
-from cluster.apply.session.high_water import HighWater
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.applyd import Applyd
+from cluster.apply.proposer.high_water import HighWater
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.snapshots.catch_up import Replaced, Replayed
-from cluster.applyd import Applyd
 from cluster.config.identity import Node as Identity
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
-from cluster.raftd import MembersFound, Raftd
 from cluster.replica.listening import Listening
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import LogLost
+from cluster.replica.raftd import MembersFound, Raftd
 from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.broadcast import TOPIC_BYTES
-from cluster.watchd import Watchd
+from cluster.watch.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Change, Commit, Keyspace, WriteTxn
@@ -206,7 +206,7 @@ class Node:
         self.shown = 0
         """cluster/ipc/visible_revision.py"""
         self.mark = bytearray(EMPTY_MARK)
-        """The file of cluster/apply/session/high_water.py, in the page cache."""
+        """The file of cluster/apply/proposer/high_water.py, in the page cache."""
         self._mark_on_disk = EMPTY_MARK
         self.boot = 1
         self.strike: dict[str, int] = {}
@@ -264,7 +264,7 @@ class Node:
             self._start_watch(actor)
 
     def _start_raft(self, actor: Actor) -> None:
-        """Like cluster.raftd.build. The simulated process knows the store without waiting for apply."""
+        """Like cluster.replica.raftd.build. The simulated process knows the store without waiting for apply."""
         wal, found = self.disk.open(self._disk_said, self._writes)
         self.heard = False
         if self.disk.lost is not None:
@@ -497,7 +497,7 @@ class Node:
 
     def _disk_said(self) -> None:
         """The disk has finished a sync. This wakes the process only if it waits for the disk, as in the loop of
-        cluster.raftd."""
+        cluster.replica.raftd."""
         wal, shell = self.disk.wal, self.raftd
         if wal is not None and wal.said and shell is not None and shell.core.waits_for_disk:
             self.raft.wake()

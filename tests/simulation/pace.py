@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 
-from cluster.applyd import Applyd
+from cluster.apply.applyd import Applyd
 from storage.keyspace import Keyspace
 from tests.simulation.pipes import Actor
 from tests.simulation.world import SECOND, World

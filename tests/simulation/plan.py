@@ -14,16 +14,16 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import partial
 
-import cluster.apply.client_sessions
-import cluster.apply.entries
+import cluster.apply.applyd
 import cluster.apply.leases.lease_timer
 import cluster.apply.leases.lessor
-import cluster.apply.session.raft_client
+import cluster.apply.proposer.raft_client
 import cluster.apply.space.flushes
 import cluster.apply.space.sweeper
-import cluster.applyd
-import cluster.raftd
+import cluster.apply.writes.client_sessions
+import cluster.apply.writes.entries
 import cluster.replica.apply_feed
+import cluster.replica.raftd
 import cluster.watch.broadcast
 import cluster.watch.catch_up
 import cluster.watch.delivery
@@ -87,7 +87,7 @@ class SessionEnds(Enum):
 class SessionLimits:
     """The limits of client sessions in this run."""
 
-    period_seconds: float = cluster.apply.client_sessions.PERIOD_SECONDS
+    period_seconds: float = cluster.apply.writes.client_sessions.PERIOD_SECONDS
     idle_periods: int = storage.state.client_sessions.IDLE_PERIODS
     sessions: int = storage.state.client_sessions.SESSIONS_MAX
     result_bytes: int = storage.state.client_sessions.RESULT_BYTES_MAX
@@ -132,10 +132,10 @@ class Knobs:
     """So many applied changes end a pause of the sweep."""
     entry_cost: int = storage.mvcc.limits.ENTRY_BYTES
     """An entry ends at this cost, and its rest is proposed again. lease_model.py cannot follow that."""
-    proposal_cost: int = cluster.apply.entries.ENTRY_COST
-    write_window: int = cluster.apply.entries.WINDOW
-    ranged_entries: int = cluster.apply.entries.RANGED_ENTRIES
-    apply_seconds: float = cluster.applyd.APPLY_SECONDS
+    proposal_cost: int = cluster.apply.writes.entries.ENTRY_COST
+    write_window: int = cluster.apply.writes.entries.WINDOW
+    ranged_entries: int = cluster.apply.writes.entries.RANGED_ENTRIES
+    apply_seconds: float = cluster.apply.applyd.APPLY_SECONDS
     """No time passes during a turn, so only 0 ends it before the entries of other members."""
     marks_steps_back: bool = False
     """Whether the stores record that time goes back, as it often does between the members' clocks. These rows change
@@ -177,18 +177,18 @@ class Knobs:
             (storage.state.times, "BACK_LEVEL", back_level),
             (cluster.apply.space.flushes, "FLUSH_TICKS", self.flush_ticks),
             (cluster.apply.space.flushes, "FLUSH_ENTRIES", self.flush_entries),
-            (cluster.apply.entries, "ENTRY_BYTES", self.entry_bytes),
-            (cluster.apply.entries, "ENTRY_COST", self.proposal_cost),
-            (cluster.apply.entries, "WINDOW", self.write_window),
-            (cluster.apply.entries, "RANGED_ENTRIES", self.ranged_entries),
-            (cluster.applyd, "APPLY_SECONDS", self.apply_seconds),
-            (cluster.apply.session.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
-            (cluster.applyd, "REPORT_BYTES", self.window_bytes // 8),
-            (cluster.applyd, "hit", hit),
-            (cluster.raftd, "DURABLE_INDEX_TICKS", self.floor_ticks),
+            (cluster.apply.writes.entries, "ENTRY_BYTES", self.entry_bytes),
+            (cluster.apply.writes.entries, "ENTRY_COST", self.proposal_cost),
+            (cluster.apply.writes.entries, "WINDOW", self.write_window),
+            (cluster.apply.writes.entries, "RANGED_ENTRIES", self.ranged_entries),
+            (cluster.apply.applyd, "APPLY_SECONDS", self.apply_seconds),
+            (cluster.apply.proposer.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
+            (cluster.apply.applyd, "REPORT_BYTES", self.window_bytes // 8),
+            (cluster.apply.applyd, "hit", hit),
+            (cluster.replica.raftd, "DURABLE_INDEX_TICKS", self.floor_ticks),
             (cluster.replica.apply_feed, "WINDOW_BYTES", self.window_bytes),
             (cluster.replica.apply_feed, "SLICE_BYTES", self.slice_bytes),
-            (cluster.raftd, "hit", hit),
+            (cluster.replica.raftd, "hit", hit),
             (cluster.apply.leases.lease_timer, "EXPIRE_WORK", self.expire_leases),
             (cluster.apply.leases.lease_timer, "SLICE", self.lessor_slice),
             (cluster.apply.leases.lease_timer, "CHECKPOINT_SECONDS", self.checkpoint_seconds),
@@ -211,7 +211,7 @@ class Knobs:
             (cluster.apply.space.sweeper, "CHANGES_MAX", self.pause_changes),
             (storage.mvcc.reads, "SLICE_BYTES", self.read_slice_bytes),
             (storage.mvcc.limits, "ENTRY_BYTES", self.entry_cost),
-            (cluster.apply.client_sessions, "PERIOD_SECONDS", self.sessions.period_seconds),
+            (cluster.apply.writes.client_sessions, "PERIOD_SECONDS", self.sessions.period_seconds),
             (storage.state.client_sessions, "IDLE_PERIODS", self.sessions.idle_periods),
             (storage.state.client_sessions, "SESSIONS_MAX", self.sessions.sessions),
             (storage.state.client_sessions, "RESULT_BYTES_MAX", self.sessions.result_bytes),

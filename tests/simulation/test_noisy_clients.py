@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from cluster import scheduler
-from cluster.apply import entries
+from cluster.apply.writes import entries
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -6,13 +6,13 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 import cluster.apply.leases.lessor
+from cluster.apply.applyd import Applyd
 from cluster.apply.leases.keepalives import KeepAlives, LeaseTime
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.leases.lookahead import Lookahead
+from cluster.apply.proposer.callers import Confirmation
 from cluster.apply.reads.read_index import PendingReads, Read
-from cluster.apply.session.callers import Confirmation
-from cluster.applyd import Applyd
 from kvorum import etcd_pb2 as pb
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace, WriteTxn

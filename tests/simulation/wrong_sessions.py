@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster.apply.entries import Entries
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.proposals import Proposals
-from cluster.applyd import Applyd
+from cluster.apply.applyd import Applyd
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.proposals import Proposals
+from cluster.apply.writes.entries import Entries
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace, WriteTxn
 from storage.state.changes import Changes

@@ -6,21 +6,21 @@ from collections.abc import Iterable
 from dataclasses import astuple, replace
 from typing import Any
 
+from cluster.apply.applyd import Applyd, Link, Options
 from cluster.apply.calls.replies import Replies
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.high_water import HighWater
+from cluster.apply.proposer.proposals import Pending, Proposals
+from cluster.apply.proposer.raft_client import RaftClient
 from cluster.apply.reads.read_index import PendingReads, _Request
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.high_water import HighWater
-from cluster.apply.session.proposals import Pending, Proposals
-from cluster.apply.session.raft_client import RaftClient
-from cluster.apply.write_queue import WriteQueue
-from cluster.applyd import Applyd, Link, Options
+from cluster.apply.writes.write_queue import WriteQueue
 from cluster.config.identity import Node
 from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.membership import NEVER
 from cluster.raft.ready import SnapshotMetadata
-from cluster.raftd import Raftd
 from cluster.replica.participation import Participation
+from cluster.replica.raftd import Raftd
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import wire

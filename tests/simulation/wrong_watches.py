@@ -10,7 +10,7 @@ from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
 from cluster.watch.encoding import encode_response
 from cluster.watch.streams import Parcel, Response, Stream, Watcher, WatcherState
-from cluster.watchd import Watchd
+from cluster.watch.watchd import Watchd
 
 
 class WithMutantPart(Watchd):

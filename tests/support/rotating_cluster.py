@@ -12,7 +12,7 @@ import zmq
 import kvorum
 from cluster.cli import keygen, local
 from cluster.config import curve
-from cluster.monitoring.status_page import PAGE_SECONDS_MIN
+from cluster.supervisor.monitoring.status_page import PAGE_SECONDS_MIN
 from tests.system.harness.cluster import Cluster, eventually
 
 KINDS = {local.STEP_NATIVE: zmq.DEALER, local.STEP_WATCH: zmq.DEALER, local.STEP_BROADCAST: zmq.SUB}

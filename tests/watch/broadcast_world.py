@@ -8,7 +8,7 @@ from collections import deque
 from cluster.apply.feed import Feed
 from cluster.ipc.subscribers import Subscription
 from cluster.ipc.transport import ClientFrame
-from cluster.watchd import Watchd
+from cluster.watch.watchd import Watchd
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import State, Watch

@@ -13,7 +13,7 @@ from cluster.apply.feed import Feed
 from cluster.ipc.message_types import HistoryRequest, Message, RevisionRequest, Tick, WatchAck, WatchAttach, WatchDetach
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import WatchMetrics
-from cluster.watchd import Watchd
+from cluster.watch.watchd import Watchd
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

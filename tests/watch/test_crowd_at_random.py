@@ -40,7 +40,7 @@ LIMITS = {
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
     "cluster.watch.delivery.RING_BYTES": (0, 500, 1 << 20),
-    "cluster.watchd.BUNDLES_PER_TURN": (1, 200),
+    "cluster.watch.watchd.BUNDLES_PER_TURN": (1, 200),
     "storage.mvcc.range_tombstones.KEYS_MAX": (1, 5000),
 }
 COUNTED = (

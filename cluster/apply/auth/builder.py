@@ -10,7 +10,7 @@ from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.apply.auth.logins import Logins
 from cluster.apply.auth.passwords import Passwords, Propose, Worker
 from cluster.apply.calls.builder import Calls
-from cluster.apply.session.builder import Session
+from cluster.apply.proposer.builder import Session
 
 
 class AuthOptions(NamedTuple):

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route, Routes
-from cluster.apply.session.callers import Caller, Principal
+from cluster.apply.proposer.callers import Caller, Principal
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

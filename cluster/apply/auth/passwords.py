@@ -36,7 +36,7 @@ from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.apply.auth.login_limits import FairQueue, LoginLimits, network
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.ipc.origins import Origins
 from cluster.runtime import log
 from cluster.runtime.metrics import ApplyMetrics

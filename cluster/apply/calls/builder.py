@@ -9,8 +9,8 @@ from cluster.apply.calls.clients import Clients
 from cluster.apply.calls.replies import Audit, Replies
 from cluster.apply.calls.request_metrics import RequestMetrics
 from cluster.apply.calls.routes import Routes
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
 from cluster.ipc.origins import Origins
 from cluster.scheduler import Scheduler
 from cluster.serving.budget import Budget

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.ipc.origins import Origins
 from cluster.scheduler import Scheduler
 from cluster.serving.budget import Budget, Holder

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from cluster.apply.calls.request_metrics import RequestMetrics
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.raft_client import RaftClient
 from cluster.config.identity import Node
 from cluster.ipc.origins import Origin
 from cluster.runtime import log

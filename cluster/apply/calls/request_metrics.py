@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.runtime.cells import Histogram
 from cluster.runtime.etcd_requests import PROMOTE_FAILURES, READ_ONLY_TXN, REQUEST_TYPES
 from cluster.runtime.metrics import ApplyMetrics

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from storage.keyspace import Result, Scan
 from storage.state.methods import Access
 from storage.state.permissions import Rights

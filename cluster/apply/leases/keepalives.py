@@ -24,7 +24,7 @@ from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
 from cluster.apply.leases.lease_timer import LeaseTimer
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 
 KEEP_ALIVE, TIME_LEFT = 0, 1
 _ITEM = struct.Struct("<Bq")

@@ -282,7 +282,7 @@ class LeaseTimer:
         return found
 
     def checkpoints_proposed(self, number: int, ids: Sequence[int], now: float) -> None:
-        """Checkpoints of these leases were proposed `once`, as batch `number` (cluster/apply/session/proposals.py)."""
+        """Checkpoints of these leases were proposed `once`, as batch `number` (cluster/apply/proposer/proposals.py)."""
         self._proposed.append((number, now, ids))
         self._proposed_last.update(dict.fromkeys(ids, number))
 

@@ -21,10 +21,10 @@ from cluster.apply.calls.requests import parsed
 from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives, LeaseTime, RemoteRequest
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.leases.lookahead import Lookahead
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller, Confirmation
 from cluster.apply.reads.builder import Reads
 from cluster.apply.reads.read_index import Read
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller, Confirmation
 from cluster.ipc.message_types import ForwardRequest, ForwardResponse
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from cluster.apply.calls.requests import parsed
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import row_keys

@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.routes import CallHandler
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.reads.range_streams import RangeStreams
 from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.reads.reader import Reader
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS, Recovery
 from cluster.apply.reads.store_reads import StoreReads
-from cluster.apply.session.builder import Session
-from cluster.apply.session.store_health import StoreHealth
 from storage.keyspace import Keyspace
 
 

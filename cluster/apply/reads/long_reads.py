@@ -23,8 +23,8 @@ from typing import Final
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.store_reads import StoreReads
-from cluster.apply.session.callers import Caller
 from cluster.scheduler import Share
 from cluster.serving import budget
 from cluster.serving.budget import ITEM_BYTES

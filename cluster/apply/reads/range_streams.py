@@ -21,8 +21,8 @@ import struct
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.reader import Reader
-from cluster.apply.session.callers import Caller
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

@@ -30,7 +30,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 
 
 class Read(NamedTuple):

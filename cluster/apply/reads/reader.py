@@ -18,11 +18,11 @@ from typing import Final
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
 from cluster.apply.calls.requests import parsed
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.long_reads import LongReads
 from cluster.apply.reads.read_index import PendingReads, Read
 from cluster.apply.reads.store_reads import StoreReads
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
 from cluster.scheduler import Share
 from cluster.serving import budget
 from cluster.serving.budget import ITEM_BYTES

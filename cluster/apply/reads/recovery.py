@@ -1,7 +1,7 @@
 """Keeps a restarted apply process from serving older state than clients have already seen.
 
 The process opens the store as of the last flush, which can be older than what this member has revealed. The high-water
-mark (cluster/apply/session/high_water.py) records how far it had applied, and raft replays the log up to there without
+mark (cluster/apply/proposer/high_water.py) records how far it had applied, and raft replays the log up to there without
 a leader (Replay).
 
     start ──▶ requests are held ──the store reaches the mark──▶ requests are admitted; reads of the store still wait
@@ -25,8 +25,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.apply.proposer.raft_client import RaftClient
 from cluster.apply.reads.read_index import PendingReads
-from cluster.apply.session.raft_client import RaftClient
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors
 from storage.keyspace import Keyspace

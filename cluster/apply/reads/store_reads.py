@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.routes import CallHandler
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.store_health import StoreHealth
 from kvorum import errors
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Result, Scan

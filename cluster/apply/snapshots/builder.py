@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.apply.calls.builder import Calls
-from cluster.apply.session.builder import Session
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.snapshots.catch_up import CatchUp, Fetcher
 from cluster.apply.snapshots.sender import Export, ExportOptions, Snapshots
 from cluster.apply.snapshots.transfers import TimedExport, Transfers

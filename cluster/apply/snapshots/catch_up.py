@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from cluster.apply.session.raft_client import RaftClient
-from cluster.apply.session.store_health import DAMAGED, StoreHealth
+from cluster.apply.proposer.raft_client import RaftClient
+from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from cluster.config.identity import Node
 from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, SnapshotOffer, SnapshotReady, SnapshotWanted

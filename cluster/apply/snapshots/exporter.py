@@ -28,7 +28,7 @@ from typing import BinaryIO
 from cluster.apply.snapshots.sender import HAVE_MAX, NO_SIZE, SIZE_BYTES, ExportOptions
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
-from cluster.runtime.process_manager import spawn
+from cluster.runtime.spawning import spawn
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit

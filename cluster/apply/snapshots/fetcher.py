@@ -32,7 +32,7 @@ from cluster.ipc.tickets import make_ticket
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import describe
-from cluster.runtime.process_manager import spawn
+from cluster.runtime.spawning import spawn
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -30,7 +30,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from cluster import version
-from cluster.apply.session.callers import Caller
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.space.flushes import Flushes
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

@@ -4,7 +4,7 @@
                                                                          ├─ a peer's snapshot is durable: installed
                                                                          └─ the log begins at entry 1: replayed
 
-cluster/apply/session/store_health.py has the states of a damaged store, and cluster/replica/snapshots.py chooses its
+cluster/apply/proposer/store_health.py has the states of a damaged store, and cluster/replica/snapshots.py chooses its
 replacement. The Raft log is not touched, so the member keeps its votes and acknowledgements.
 
 A store that does not open stays where it is, too. The process then runs on an empty *stand-in*, which applies nothing
@@ -22,7 +22,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.runtime import log

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from cluster.apply.session.raft_client import RaftClient
+from cluster.apply.proposer.raft_client import RaftClient
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.keyspace import Keyspace

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.apply.calls.builder import Calls
-from cluster.apply.session.builder import Session
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.space.auto_compaction import AutoCompaction
 from cluster.apply.space.defragmenter import Defragmenter, Reserve
 from cluster.apply.space.flushes import Flushes

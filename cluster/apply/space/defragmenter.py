@@ -20,9 +20,9 @@ from typing import Protocol
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.store_health import DAMAGED, StoreHealth
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
 from cluster.runtime import log

@@ -3,8 +3,8 @@
     applied ──▶ --snapshot-count entries, FLUSH_BYTES or FLUSH_TICKS, or a snapshot ──▶ engine.begin_flush ──▶ durable
 
 After a crash the store is in the state of its last flush, and the log is replayed from there. So flushes bound the
-length of the replay, and the logs can release entries that no store needs any more (cluster/raftd.py). A failed flush
-ends the process. So no flush begins while the disk has little free space. Pure.
+length of the replay, and the logs can release entries that no store needs any more (cluster/replica/raftd.py). A failed
+flush ends the process. So no flush begins while the disk has little free space. Pure.
 """
 
 from __future__ import annotations

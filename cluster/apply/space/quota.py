@@ -31,8 +31,8 @@ frees quota without a defragmentation. The disk limits the files.
 
 Writes in flight are not counted yet, so the data can exceed the quota by their size. If writes that other members
 admitted cause the excess, this member raises the alarm when it applies puts, unless it is still deleting compacted
-history. At most one alarm proposal is in flight. It is retried like any other (cluster/apply/session/proposals.py), and
-expires like any other. Then the next request that exceeds the quota raises the alarm again.
+history. At most one alarm proposal is in flight. It is retried like any other (cluster/apply/proposer/proposals.py),
+and expires like any other. Then the next request that exceeds the quota raises the alarm again.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ from collections.abc import Callable
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
-from cluster.apply.session.builder import Session
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.features import JOURNAL
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.features import JOURNAL
 from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.apply.session.builder import Session
-from cluster.apply.session.store_health import StoreHealth
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.space import reclaim_policy as policy
 from cluster.apply.space.quota import Quota
 from cluster.apply.space.reclaim_policy import Action, Ages, Decision, Growth, Savings

@@ -17,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.apply.calls.replies import Replies
-from cluster.apply.session.callers import Caller
-from cluster.apply.session.store_health import DAMAGED, StoreHealth
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from kvorum import errors
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit

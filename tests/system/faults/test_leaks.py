@@ -40,7 +40,7 @@ STEP_SECURE_METRICS, STEP_LEARNER = 10, 11
 """Added to a node's port."""
 QUICK_RESTARTS = """
 import runpy
-from cluster.runtime import process_manager
+from cluster.supervisor import process_manager
 process_manager.PAUSE_SECONDS_MAX = process_manager.PAUSE_SECONDS_MIN
 runpy.run_module("cluster.cli.main", run_name="__main__")
 """

@@ -17,7 +17,7 @@ import pytest
 
 import kvorum
 from cluster.runtime.exits import Exit
-from cluster.runtime.process_manager import CRASH_LOOP_FAILURES
+from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES
 from kvorum import errors
 from storage.engine.copies import data_files
 from storage.snapshot import damage

@@ -40,7 +40,7 @@ from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import retry
 
 ELECTION_SECONDS = 0.5  # of Cluster
-APPLY = "import sys; from cluster.entry.apply import main; sys.exit(main(sys.argv[1:]))"
+APPLY = "import sys; from cluster.apply.main import main; sys.exit(main(sys.argv[1:]))"
 
 
 @pytest.fixture(scope="module")
@@ -313,8 +313,8 @@ def test_raft_refuses_messages_of_an_old_session(trio: FailpointCluster) -> None
 
 
 def test_a_process_that_keeps_dying_is_restarted_with_growing_pauses(trio: FailpointCluster) -> None:
-    """T9, cluster/runtime/process_manager.py: after 50 ms, then doubled up to 5 s. The others continue, and the process
-    recovers by itself as soon as it can run."""
+    """T9, cluster/supervisor/process_manager.py: after 50 ms, then doubled up to 5 s. The others continue, and the
+    process recovers by itself as soon as it can run."""
     node = (trio.leader() + 1) % 3
     series = 'kvorum_supervisor_restarts_total{process="apply"}'
     before = trio.metric(node, series)

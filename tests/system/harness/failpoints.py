@@ -9,12 +9,12 @@ from pathlib import Path
 from tests.system.harness.cluster import ROOT, Cluster
 
 RUN_BY = {
-    "cluster/raftd.py": "raft",
+    "cluster/replica/raftd.py": "raft",
     "storage/log/wal.py": "raft",
-    "cluster/applyd.py": "apply",
+    "cluster/apply/applyd.py": "apply",
     "cluster/apply/space/sweeper.py": "apply",
     "cluster/watch/delivery.py": "watch",
-    "cluster/supervisor.py": "supervisor",
+    "cluster/supervisor/supervisor.py": "supervisor",
     "cluster/startup/data_dir.py": "supervisor",
 }
 """The process that runs the code of a file."""

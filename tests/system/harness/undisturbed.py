@@ -83,7 +83,7 @@ def undisturbed(
 
 
 def _put(client: kvorum.Client, key: str, value: bytes) -> None:
-    """On a slow disk, large writes of others may leave no room for this one (cluster/apply/session/raft_client.py).
+    """On a slow disk, large writes of others may leave no room for this one (cluster/apply/proposer/raft_client.py).
     The time counts, up to the client's timeout."""
     until = time.monotonic() + client.timeout
     while True:

@@ -235,7 +235,7 @@ def test_an_endless_header_is_refused(one: Cluster) -> None:
 
 
 def test_a_client_that_never_finishes_its_request_is_disconnected(one: Cluster) -> None:
-    """cluster/monitoring/http_server.py: a request must be complete within 5 seconds."""
+    """cluster/supervisor/monitoring/http_server.py: a request must be complete within 5 seconds."""
     with connect(one) as slow:
         slow.sendall(b"GET /health HTTP/1.1\r\n")
         slow.settimeout(8)
@@ -245,7 +245,7 @@ def test_a_client_that_never_finishes_its_request_is_disconnected(one: Cluster) 
 
 
 def test_too_many_connections_close_the_oldest(one: Cluster) -> None:
-    """cluster/monitoring/http_server.py: at 32 connections the oldest is closed."""
+    """cluster/supervisor/monitoring/http_server.py: at 32 connections the oldest is closed."""
     connections = [connect(one) for _ in range(60)]
     try:
         assert one.healthy(0)

@@ -1,0 +1,143 @@
+"""The apply process's I/O with clients, raft and watch, over ZeroMQ (cluster/ipc/transport.py)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.config import exposure
+from cluster.config.node import NodeConfig
+from cluster.ipc import passing, sockets
+from cluster.ipc.client_keys import ClientKeys
+from cluster.ipc.message_types import Message, Status, Tick
+from cluster.ipc.transport import RETRY_MS, ClientFrame, Sockets, Ticker, asks_for_chunks, begins_with_hello, message_of
+from cluster.ipc.visible_revision import VisibleRevision
+from cluster.runtime import native_calls
+from cluster.runtime.loaded_files import Publisher
+from cluster.runtime.metrics import ApplyMetrics
+from kvorum import wire
+from native.call_meter import CallMeter
+from native.call_tracker import CallTracker
+from storage.state.requests import Limits
+
+_now: Final = time.monotonic
+SLOW_BY_DESIGN: Final = (
+    *(wire.Method.SNAPSHOT, wire.Method.DEFRAGMENT, wire.Method.COMPACT),
+    *(wire.Method.HASH, wire.Method.HASH_KV),
+)
+"""These calls take time in proportion to the data, so they are not logged as slow."""
+
+
+def _count_records(batch: bytes) -> int:
+    at = count = 0
+    while at < len(batch):
+        at, count = at + wire.HEADER.size + wire.HEADER.unpack_from(batch, at)[0], count + 1
+    return count
+
+
+class ApplyLink:
+    """Links the apply process to clients and to this node's raft and watch processes."""
+
+    def __init__(self, node: NodeConfig, metrics: ApplyMetrics) -> None:
+        self._metrics = metrics
+        urls = [node.listen_native, f"ipc://{node.ipc('calls')}"]
+        self._ticker = Ticker(node.heartbeat_ms / 1000)
+        self._sockets = own = Sockets(self._ticker)
+        batch_bytes_max = Limits(node.max_txn_ops, node.max_request_bytes).batch_bytes_max
+        keys = ClientKeys(node.curve, Publisher(node.run_dir, "curve")) if node.curve else None
+        curve = keys.own.current if keys else None
+        self._clients = own.add(sockets.client_listener(urls, sockets.RESPONSES_MAX, batch_bytes_max, curve))
+        self._port = own.guard(self._clients, keys, exposure.advice(node)) if keys else None
+        self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
+        self._watch = own.add(sockets.local_listener(node.ipc("watch")))
+        self._watch_identity = b""
+        self._passer = passing.Passer(own.poller, self._clients, node.ipc("passing"))
+        self._visible = VisibleRevision(node.run_dir)
+        self._refusals = sockets.Refusals(metrics.refused_connections)
+        logged = [int(method) for method in wire.METHODS if method not in SLOW_BY_DESIGN]
+        self.tracker = CallTracker(node.warning_request_ms / 1000, logged, self.user)
+        rows = native_calls.open_rows(metrics.path)
+        self._meter = CallMeter(rows, native_calls.BOUNDS_SECONDS, self.address, self.tracker)
+        self.wake_on = own.wake_on
+
+    def wait(self, *, idle: bool, retry: bool) -> None:
+        """Wait until a message arrives or the next tick is due, and with `retry` at most RETRY_MS."""
+        self._sockets.wait(idle=idle, ms_max=RETRY_MS if retry else 1 << 30)
+
+    def receive(self) -> Iterator[Tick | ClientFrame | Message]:
+        raft_ticked = False
+        for frames in self._sockets.receive(self._raft):
+            message = message_of(frames, 0)
+            raft_ticked |= isinstance(message, Status)
+            yield message
+        for frames in self._sockets.receive(self._watch):
+            self._watch_identity = frames[0]
+            yield message_of(frames, 1)
+        size = 0
+        for client in self._sockets.receive_clients(self._clients):
+            size += len(client.frame)
+            if begins_with_hello(client.frame) and self._takes_hello(client.identity, client.frame):
+                continue
+            self._meter.received(client.identity, client.frame, _now())
+            yield client
+        if size:
+            self._metrics.received_bytes.add(size)
+        if self._ticker.follow() if raft_ticked else self._ticker.due():
+            self._sockets.report_refusals(self._clients, "port for calls", self._refusals)
+            self._passer.tick()
+            self._meter.tick(_now())
+            if self._port:
+                self._port.tick()
+            yield Tick()
+
+    def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
+        """Do what a Hello asks of its connection. Returns False if the process must still respond to the batch."""
+        if passing.asks_for_watches(batch) and self.address(identity):
+            if not self._passer.is_ready():
+                self._meter.received(identity, batch, _now())
+                if self.send(identity, passing.refusal(batch)) is False:
+                    self.disconnect(identity)  # it does not read its responses
+                return True
+            if self._passer.pass_on(identity, batch):
+                return True
+        if asks_for_chunks(batch):
+            self._sockets.poller.enable_chunks(self._clients, identity)
+        return False
+
+    def address(self, identity: bytes) -> str | None:
+        """The IP address of a client; "" for a process of this node, None if it is gone."""
+        return self._sockets.address(self._clients, identity)
+
+    def user(self, identity: bytes) -> str:
+        """The user to whom a client's CURVE key is mapped, or ""."""
+        return self._port.user(identity) if self._port else ""
+
+    def to_raft(self, message: Message) -> None:
+        self._sockets.send_local(self._raft, message)
+
+    def to_watch(self, message: Message) -> None:
+        self._sockets.send_local(self._watch, message, self._watch_identity)
+
+    def set_visible_revision(self, revision: int) -> None:
+        self._visible.set(revision)
+
+    def send(self, identity: bytes, frame: bytes) -> bool | None:
+        """Returns False if the client's queue is full, None if the client is gone."""
+        accepted = self._sockets.reply(self._clients, identity, frame)
+        if accepted:
+            self._meter.sent(identity, frame, _now())
+            self._metrics.sent_bytes.add(len(frame))
+        elif accepted is None:
+            self._metrics.responses_dropped.add(_count_records(frame))
+            self._meter.undeliverable(identity, _now())
+        return accepted
+
+    def queued_bytes(self, identity: bytes) -> int:
+        return self._sockets.poller.queued_bytes(self._clients, identity)
+
+    def disconnect(self, identity: bytes) -> None:
+        self._sockets.poller.disconnect(self._clients, identity)
+
+    def pause_input(self, identity: bytes, paused: bool) -> None:
+        self._sockets.poller.pause(self._clients, identity, paused)

@@ -1,0 +1,244 @@
+"""Entry point of the apply process: opens the store and sockets, runs cluster/apply/applyd.py, picks the exit code."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cluster.apply.applyd import Applyd, MemberOptions, Options, Superseded
+from cluster.apply.auth.builder import AuthOptions
+from cluster.apply.auth.jwt_tokens import JwtTokens
+from cluster.apply.auth.passwords import Thread
+from cluster.apply.calls.builder import CallOptions
+from cluster.apply.calls.replies import Audit
+from cluster.apply.link import ApplyLink
+from cluster.apply.measurements import Measurements
+from cluster.apply.membership import list_members
+from cluster.apply.proposer.builder import SessionOptions
+from cluster.apply.proposer.high_water import open_high_water
+from cluster.apply.proposer.store_health import StoreHealth
+from cluster.apply.reporter import StoreWrites
+from cluster.apply.snapshots.builder import SnapshotOptions
+from cluster.apply.snapshots.catch_up import Replaced, Replayed
+from cluster.apply.snapshots.exporter import Exporter
+from cluster.apply.snapshots.fetcher import FetcherProcess
+from cluster.apply.snapshots.store_repair import StoreRepair, Stranded
+from cluster.apply.snapshots.transfers import Transfers
+from cluster.apply.space.builder import SpaceOptions
+from cluster.apply.space.reserve_file import ReserveFile
+from cluster.config import tokens
+from cluster.config.identity import Node
+from cluster.config.node import NodeConfig
+from cluster.ipc.shared_clock import SharedClock
+from cluster.runtime import log
+from cluster.runtime.exits import Exit, exit_for_setting
+from cluster.runtime.heap import KEPT_SECONDS, Heap
+from cluster.runtime.member_list import MemberListFile
+from cluster.runtime.metrics import ApplyMetrics, metrics_directory
+from cluster.runtime.process import Process, exit_for
+from cluster.runtime.secret_file import SecretFile
+from kvorum._files import free_bytes
+from native import compile
+from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_errors import StoreDamaged
+from storage.keyspace import Keyspace
+from storage.snapshot import damage, replacement
+from storage.state.requests import Limits
+from storage.store_state import UnknownFormat
+
+if TYPE_CHECKING:
+    from cluster.audit import AuditFile
+
+CHECK_MS = 500
+"""How often the store is checked for errors from its background work or from an export, and monitoring is updated."""
+
+
+def _replace(process: Process, engine: RocksEngine, store: Path, replace: Callable[[Path], None]) -> int:
+    """Close the store and `replace` it. The next apply process opens the new one. Returns the exit code."""
+    with suppress(StoreDamaged):  # a damaged store can refuse its last flush
+        engine.close()
+    try:
+        replace(store)
+    except OSError as error:
+        return process.fatal(exit_for(error), f"cannot replace the store in {store}: {error}")
+    return 0
+
+
+def _audit_log(config: NodeConfig, metrics: ApplyMetrics) -> tuple[AuditFile | None, Audit | None]:
+    if not config.audit_log:
+        return None, None
+    from cluster import audit  # imported late: it takes 3 MB, and most nodes have no audit log
+
+    file = audit.AuditFile(config.audit_log, metrics.audit_lines_dropped.add)
+    return file, audit.Audit(config.name, config.audit_log_reads, file.write)
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    process = Process("apply")
+    config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    log.inherit(f"{config.name}/apply")
+    metrics = ApplyMetrics()
+    metrics.open(f"{metrics_directory(config.run_dir)}/apply")
+    metrics.compiled.set(not compile.why_interpreted)
+    repair, reserve = StoreRepair(config, metrics), ReserveFile(config.data_dir)
+    keyspace: Keyspace | None = None
+    try:
+        engine, keyspace = repair.open()
+        engine.on_write = StoreWrites(metrics, config.warning_apply_ms / 1000).written
+        engine.on_flush = metrics.flush_seconds.observe
+        try:
+            return _serve(process, config, epoch, metrics, engine, keyspace, repair, reserve)
+        except StoreDamaged as found:
+            repair.interrupted(found)
+            with suppress(OSError):  # a damaged store refuses its last flush, and the log has those entries
+                engine.close()
+            return 0
+    except UnknownFormat as unknown:
+        return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
+    except Stranded as stranded:
+        return process.fatal(Exit.DAMAGED, str(stranded))
+    except OSError as error:
+        if exit_for(error) == Exit.NO_SPACE:
+            reserve.release()
+        if keyspace is None:
+            return process.fatal(exit_for(error), f"cannot open the store in {config.data_dir}: {error}")
+        return process.fatal(exit_for(error), f"reading or writing the store in {config.data_dir} failed: {error}")
+
+
+def _options(
+    config: NodeConfig,
+    epoch: int,
+    metrics: ApplyMetrics,
+    engine: RocksEngine,
+    keyspace: Keyspace,
+    link: ApplyLink,
+    reserve: ReserveFile,
+    exporter: Exporter,
+    jwt: JwtTokens | None,
+    audit: Audit | None,
+    health: StoreHealth,
+    measurements: Measurements,
+) -> Options:
+    transfers = Transfers(metrics, time.monotonic, keyspace)
+    return Options(
+        SessionOptions(
+            epoch=epoch,
+            election_ticks=config.election_ms // config.heartbeat_ms,
+            timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
+            high_water=open_high_water(config.wal_dir),
+            clock=time.monotonic,
+            wall_clock=SharedClock(config.run_dir).now,
+            rng=random.SystemRandom(),
+        ),
+        CallOptions(audit=audit, work_clock=time.thread_time),
+        AuthOptions(
+            secret=config.node_token.encode(),
+            token_seconds=config.auth_token_seconds,
+            jwt=jwt,
+            bcrypt_cost=config.bcrypt_cost,
+            hasher=Thread(link.wake_on),
+            key_user=link.user,
+            publish_secret=SecretFile(config.run_dir).write,
+        ),
+        SpaceOptions(
+            quota_bytes=config.quota_backend_bytes,
+            flush_entries=config.snapshot_count,
+            auto_compaction=(config.auto_compaction_mode, config.auto_compaction_retention),
+            reclaim_min_age=config.auto_reclaim_min_age_ms / 1000 if config.auto_reclaim else None,
+            disk_free_bytes=partial(free_bytes, config.store_dir),
+            rewriting_bytes=engine.rewriting_bytes,
+            reserve=reserve,
+        ),
+        SnapshotOptions(exporter.start, FetcherProcess(config, transfers), transfers, health),
+        MemberOptions(
+            limits=Limits(config.max_txn_ops, config.max_request_bytes),
+            lease_seconds_min=-(-3 * config.election_ms // 2000),
+            strict_reconfig=config.strict_reconfig_check,
+            learners_max=config.max_learners,
+            corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
+            measure=measurements.read,
+        ),
+    )
+
+
+def _serve(
+    process: Process,
+    config: NodeConfig,
+    epoch: int,
+    metrics: ApplyMetrics,
+    engine: RocksEngine,
+    keyspace: Keyspace,
+    repair: StoreRepair,
+    reserve: ReserveFile,
+) -> int:
+    """Run the loop on the open store. Returns the exit code. Raises Stranded, or the store's OSError."""
+    try:
+        link = ApplyLink(config, metrics)
+    except OSError as error:
+        return process.fatal(exit_for_setting(error), str(error))
+    jwt_options = tokens.parse(config.auth_token)
+    try:
+        jwt = None if jwt_options is None else JwtTokens(jwt_options)
+    except (OSError, ValueError) as unusable:
+        return process.fatal(exit_for_setting(unusable), f"--auth-token: {unusable}")
+    audit_file, audit = _audit_log(config, metrics)
+    exporter = Exporter(config.store_dir, link.wake_on)
+    measurements, member_list = Measurements(config, keyspace), MemberListFile(config.run_dir)
+    options = _options(
+        config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health, measurements
+    )
+    applyd = Applyd(keyspace, link, Node(config), metrics, options)
+    process.freeze_heap()
+    heap, release_at, check_at, tick = Heap(), 0, 0, -1
+    opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
+    try:
+        while not applyd.shutdown.finished:
+            if (process.stopping or applyd.space.defragmenter.needs_reopen) and not applyd.shutdown.begun:
+                if not process.stopping:
+                    log.info("restarting apply: after a full disk, RocksDB compacts again only when it is reopened")
+                applyd.shutdown.begin()
+            link.wait(idle=applyd.idle, retry=applyd.retry)
+            applyd.turn()
+            metrics.last_turn.set_to_current_time()
+            if exporter.children:
+                exporter.reap()
+            if applyd.raft.ticks > release_at:
+                release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
+                heap.release()
+            if applyd.raft.ticks != tick:
+                tick = applyd.raft.ticks
+                applyd.activity.tick(link.tracker)
+                if repair.may_compact:
+                    engine.fit_compactions(free_bytes(config.store_dir))
+            if applyd.raft.ticks >= check_at:
+                check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
+                if engine.check():
+                    failed_compactions.warn("the disk has no space for a compaction of the store's files")
+                repair.check(keyspace, max(opened_at, engine.flushed()))
+                measurements.tick()
+                member_list.publish(list_members(keyspace.membership, keyspace.members))
+        keyspace.save_counts()
+        keyspace.engine.close()
+        repair.check(keyspace, max(opened_at, engine.flushed()))
+    except Superseded as superseded:
+        return process.fatal(1, str(superseded))
+    except Replaced as replaced:
+        log.info(str(replaced))
+        metrics.installing_snapshot.set(1)  # the supervisor resets it when this process has ended
+        return _replace(process, engine, Path(config.store_dir), replacement.install)
+    except Replayed as replayed:
+        log.info(str(replayed))
+        return _replace(process, engine, Path(config.store_dir), damage.set_aside)
+    except Stranded:
+        with suppress(OSError):  # the flush only brings the store closer to its log, for an export
+            keyspace.engine.close()
+        raise
+    if audit_file is not None:
+        audit_file.close()
+    return 0

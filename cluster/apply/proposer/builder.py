@@ -1,0 +1,48 @@
+"""Builds the session with the raft process, together with the objects that all other builders need."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import NamedTuple
+
+from cluster.apply.proposer.high_water import HighWater
+from cluster.apply.proposer.raft_client import RaftClient
+from cluster.config.identity import Node
+from cluster.ipc.message_types import Message
+from cluster.runtime.metrics import ApplyMetrics
+from storage.keyspace import Keyspace
+
+
+class SessionOptions(NamedTuple):
+    epoch: int
+    """Increases with every start of the apply process."""
+    election_ticks: int
+    timeout_ticks: int
+    """The request timeout."""
+    high_water: HighWater
+    clock: Callable[[], float]
+    """Monotonic seconds."""
+    wall_clock: Callable[[], float]
+    """Unix seconds, by the cluster's clock. It can go back."""
+    rng: random.Random
+    """Generates the IDs of leases and members, and the secret names of client sessions."""
+
+
+class Session(NamedTuple):
+    keyspace: Keyspace
+    node: Node
+    metrics: ApplyMetrics
+    raft: RaftClient
+    timeout_ticks: int
+    clock: Callable[[], float]
+    rng: random.Random
+
+
+def build_session(
+    options: SessionOptions, keyspace: Keyspace, node: Node, metrics: ApplyMetrics, to_raft: Callable[[Message], None]
+) -> Session:
+    raft = RaftClient(
+        keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, options.wall_clock
+    )
+    return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.rng)

@@ -1,0 +1,218 @@
+"""This member's pending proposals, with the callers that wait for them.
+
+    add ──▶ pending ──complete──▶ its callers get the results
+              │  ▲
+              │  └── sent again: there is a new leader or raft process, or the retry time has passed
+              ├── a higher number was applied first: the batch can never be applied, and gets a new number
+              ├── only its first records were applied (storage/mvcc/limits.py): the rest becomes a new batch
+              ├── its only attempt was refused: certainly not applied
+              └── timed out: perhaps applied; certainly not if it was never sent
+
+A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process,
+and a number. A batch can be sent again under the same number, because the store applies the numbers of an epoch only in
+ascending order, and so each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied
+after a higher number of the same epoch. Only then does it get a new number. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from cluster.apply.proposer.callers import SHORT, Caller, Write
+from storage.mvcc import limits
+from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, pack_proposal, time_in, time_record
+
+_TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
+
+
+class Load:
+    """What a batch takes of its lane's window (cluster/apply/writes/write_queue.py). `writes` are by the index of their
+    caller."""
+
+    def __init__(self, cost: int, lane: int, writes: dict[int, Write]) -> None:
+        self.cost, self.lane, self.writes = cost, lane, writes
+
+    def after(self, applied: int) -> Load:
+        """The load of the records that follow the first `applied` ones."""
+        writes = {at - applied: write for at, write in self.writes.items() if at >= applied}
+        return Load(self.cost, self.lane, writes)
+
+
+_NO_LOAD: Final = Load(0, SHORT, {})
+
+
+class Pending:
+    """A batch whose result is not known yet. Times are ticks. `attempts` counts the sends that may have succeeded."""
+
+    __slots__ = ("arrived", "attempts", "callers", "data", "load", "number", "once", "sent")
+
+    def __init__(self, number: int, data: bytes, callers: list[Caller], arrived: int, once: bool, load: Load) -> None:
+        self.number, self.data, self.callers, self.arrived, self.once = number, data, callers, arrived, once
+        self.load, self.sent = load, arrived
+        self.attempts = 0
+
+    @property
+    def timed(self) -> bool:
+        return self.data.startswith(limits.MARK, PROPOSAL_HEAD) and time_in(self.data, _TIME_AT) > 0
+
+    def records(self) -> bytes:
+        """The batch without the records that `Proposals.add` puts before it."""
+        if self.timed:
+            return self.data[_TIME_AT + TIME_BYTES :]
+        return self.data[PROPOSAL_HEAD:].removeprefix(limits.MARK)
+
+
+class Proposals:
+    """All pending batches of one epoch, by number.
+
+    Args:
+      send: sends (number, data) to the raft process. Returns False if there is no leader.
+      retry_ticks: a batch is sent again after this time without a result. The time doubles with each attempt.
+      limited: whether all members implement storage/mvcc/limits.py, so that entries can request those limits.
+      time_ms: the time for an entry, or 0 unless all members can apply one. Each attempt has a new time.
+      level: the feature level for an entry with a time.
+    """
+
+    def __init__(
+        self,
+        member: int,
+        epoch: int,
+        send: Callable[[int, bytes], bool],
+        retry_ticks: int,
+        limited: Callable[[], bool] = lambda: False,
+        time_ms: Callable[[], int] = lambda: 0,
+        level: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._member, self._epoch, self._retry_ticks = member, epoch, retry_ticks
+        self._propose, self._limited, self._time_ms, self._level = send, limited, time_ms, level
+        self._number = 0
+        self._pending: OrderedDict[int, Pending] = OrderedDict()
+        self.bytes = 0
+        """The size of all pending batches."""
+        self.costs, self.counts = [0, 0, 0], [0, 0, 0]
+        """By lane: the cost of the pending batches, and their number."""
+
+    def __len__(self) -> int:
+        return len(self._pending)
+
+    @property
+    def requests(self) -> int:
+        """The number of requests in all pending batches."""
+        return sum([len(pending.callers) for pending in self._pending.values()])
+
+    def load_of(self, number: int) -> Load:
+        pending = self._pending.get(number)
+        return _NO_LOAD if pending is None else pending.load
+
+    def add(
+        self, batches: Sequence[bytes], callers: list[Caller], now: int, *, once: bool = False, load: Load = _NO_LOAD
+    ) -> int:
+        """Propose the batches as one, and return its number.
+
+        A batch that is proposed `once` never gets a new number. So when a higher number has been applied, the batch has
+        been applied before it, or never will be.
+        """
+        self._number += 1
+        mark = limits.MARK if self._limited() else b""
+        if mark and (time_ms := self._time_ms()):
+            mark += time_record(time_ms, self._level())
+        data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
+        pending = Pending(self._number, data, callers, now, once, load)
+        self._pending[pending.number] = pending
+        self.bytes += len(data)
+        self._count(load, 1)
+        self._send(pending, now)
+        return pending.number
+
+    def is_own(self, origin: int, epoch: int) -> bool:
+        return origin == self._member and epoch == self._epoch
+
+    def complete(self, number: int, now: int, rest: bytes = b"", applied: int = 0) -> list[Caller]:
+        """Batch `number` was applied. Returns its callers in the order of its records, or none if it has expired.
+
+        Pending batches with lower numbers can no longer be applied. They get new numbers, except those that were
+        proposed `once`. With a `rest`, only the first `applied` records were applied, and only their callers are
+        returned. The others wait for a new batch.
+        """
+        while len(self._pending) > (number in self._pending):  # other batches are pending
+            first = next(iter(self._pending.values()))
+            if first.number >= number:
+                break
+            self._remove(first)
+            if not first.once:
+                self._add_again(first, first.records(), 0, now)
+        pending = self._pending.get(number)
+        if pending is None:
+            return []
+        self._remove(pending)
+        if not rest:
+            return pending.callers
+        self._add_again(pending, rest, applied, now)
+        return pending.callers[:applied]
+
+    def _add_again(self, earlier: Pending, batch: bytes, applied: int, now: int) -> None:
+        """Propose records in a new batch, because the old one can no longer apply them. They keep its deadline."""
+        number = self.add([batch], earlier.callers[applied:], now, load=earlier.load.after(applied))
+        self._pending[number].arrived = earlier.arrived
+
+    def rejected(self, number: int, now: int, *, final: bool) -> list[Caller]:
+        """An attempt to propose batch `number` was refused. If it was the only attempt, the batch is certainly not in
+        the log. Then a `final` refusal removes the batch and returns its callers; otherwise it waits for the next
+        leader."""
+        pending = self._pending.get(number)
+        if pending is None or pending.attempts != 1:
+            return []
+        if final:
+            self._remove(pending)
+            return pending.callers
+        pending.attempts, pending.sent = 0, now
+        return []
+
+    def resend(self, now: int, *, all: bool) -> None:
+        """Send all batches again, or only the overdue ones. If a later batch is applied before an earlier one, the
+        earlier one gets a new number."""
+        for pending in self._pending.values():
+            if all or now - pending.sent >= self._retry_ticks << min(pending.attempts, 6):
+                if pending.timed and (time_ms := self._time_ms()):
+                    record = time_record(time_ms, self._level())
+                    pending.data = b"".join([pending.data[:_TIME_AT], record, pending.records()])
+                self._send(pending, now)
+
+    def expire(self, limit: int) -> Iterable[Pending]:
+        """Remove the batches that arrived at or before tick `limit`, oldest first."""
+        for pending in [each for each in self._pending.values() if each.arrived <= limit]:
+            self._remove(pending)
+            yield pending
+
+    def release_resendable(self) -> list[tuple[Caller, bool]]:
+        """Remove the callers that can resend their writes. Returns each, and whether its write may still be applied. A
+        batch stays pending if it has other callers."""
+        released: list[tuple[Caller, bool]] = []
+        for pending in list(self._pending.values()):
+            callers = pending.callers
+            resendable = [caller for caller in callers if caller.resendable]
+            if not resendable:
+                continue
+            stays = len(resendable) < len(callers)
+            if stays:
+                pending.callers = [Caller(b"", 0, each.method) if each.resendable else each for each in callers]
+            else:
+                self._remove(pending)
+            released += [(caller, stays or pending.attempts > 0) for caller in resendable]
+        return released
+
+    def _send(self, pending: Pending, now: int) -> None:
+        if self._propose(pending.number, pending.data):
+            pending.attempts += 1
+            pending.sent = now
+
+    def _remove(self, pending: Pending) -> None:
+        del self._pending[pending.number]
+        self.bytes -= len(pending.data)
+        self._count(pending.load, -1)
+
+    def _count(self, load: Load, change: int) -> None:
+        self.costs[load.lane] += change * load.cost
+        self.counts[load.lane] += change

@@ -1,0 +1,190 @@
+"""The apply process's session with this node's raft process (cluster/ipc/message_types.py).
+
+It holds raft's last status, the pending proposals, and the number of ticks since this process began.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from google.protobuf.message import Message as Protobuf
+
+from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.features import JOURNAL, SESSIONS, Features
+from cluster.apply.proposer.high_water import HighWater
+from cluster.apply.proposer.proposals import Proposals
+from cluster.ipc.message_types import (
+    REPORT_TICKS,
+    Applied,
+    Attach,
+    ChangeMembership,
+    MembershipApplied,
+    Message,
+    Propose,
+    Replay,
+    Status,
+)
+from cluster.raft.membership import NEVER
+from kvorum import etcd_pb2 as pb
+from kvorum import wire
+from kvorum.wire import Kind, Method
+from storage import formats
+from storage.keyspace import Keyspace
+from storage.log.configuration import members
+
+_FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
+PENDING_BYTES_MAX = 64 << 20
+"""The size limit for all pending proposals."""
+BACKLOG_ENTRIES_MAX = 5000
+"""The limit for entries that are committed and not applied yet, as in etcd."""
+
+
+class RaftClient:
+    """Args:
+    epoch: increases with every start of this process.
+    send: sends a message to the raft process.
+    election_ticks: the election timeout. Proposals without a result are sent again after this time.
+    high_water: this member's high-water mark. Response headers take their term from it, because raft's is unknown at
+      the
+        start of a session, and may not be durable yet.
+    """
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        member_id: int,
+        epoch: int,
+        send: Callable[[Message], None],
+        election_ticks: int,
+        high_water: HighWater,
+        wall_clock: Callable[[], float],
+    ) -> None:
+        self._keyspace = keyspace
+        self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
+        self.ticks = 0
+        self.session = 0
+        """0 while this process is not attached."""
+        self.status = Status(0, 0, 0, 0)
+        self.first_status: Status | None = None
+        self.high_water, self._wall_clock = high_water, wall_clock
+        self.features = Features(keyspace, member_id)
+        self.proposals = Proposals(
+            member_id,
+            epoch,
+            self._send_proposal,
+            election_ticks,
+            self.features.limits,
+            self._entry_time,
+            self.features.level,
+        )
+        self._alone_since = NEVER  # the commit index at which raft reported a single-member cluster
+        self._change_requested = False
+        self._last_status_tick = 0  # the tick of the last status
+        self._reported = (0, 0, False)
+        self._reported_at = 0
+
+    @property
+    def is_learner(self) -> bool | None:
+        """None if that is not known yet. Until the store has the entry that added this member, only raft can know it,
+        from the peers."""
+        membership, own = self._keyspace.membership, self.member_id
+        if own in members(membership.configuration) or own in membership.removed:
+            return own in membership.configuration.learners
+        return bool(self.status.is_learner) if self.status.is_voter or self.status.is_learner else None
+
+    @property
+    def is_single_member(self) -> bool:
+        """Whether this is a single-member cluster whose store has every acknowledged write (see
+        cluster/apply/reads/read_index.py). False while raft is silent: a node that cannot write must not look
+        healthy."""
+        return (
+            self._keyspace.applied[0] >= self._alone_since
+            and self.ticks - self._last_status_tick <= self.election_ticks
+        )
+
+    @property
+    def out_of_touch(self) -> int:
+        """For how many ticks this member has been out of touch with a leader. Raft's own silence counts too."""
+        return self.status.out_of_touch + self.ticks - self._last_status_tick
+
+    @property
+    def others_serve(self) -> bool:
+        """Whether the cluster can commit writes without this member."""
+        return bool(self.status.others_can_serve) and self.status.leaderless < self.election_ticks
+
+    @property
+    def overloaded(self) -> bool:
+        """Whether new writes must be refused, because a limit is exceeded."""
+        backlog = self.status.commit - self._keyspace.applied[0]
+        return self.proposals.bytes > PENDING_BYTES_MAX or backlog > BACKLOG_ENTRIES_MAX
+
+    def attach(self, snapshot: int) -> None:
+        """Request a new session, with all entries that the store has not applied yet. `snapshot`: see Attach."""
+        self.session = 0
+        membership = self._keyspace.membership
+        self.send(Attach(self.epoch, self._keyspace.applied[0], snapshot, membership.index, membership.data))
+
+    def attached(self, session: int) -> None:
+        self.session = session
+        self._reported_at = -REPORT_TICKS
+        self.status = Status(session, 0, 0, 0)
+        self._alone_since = NEVER
+        mark = self.high_water
+        if mark.index > self._keyspace.applied[0]:
+            self.send(Replay(session, mark.index, mark.entry_term))
+
+    def update(self, status: Status) -> None:
+        """Record raft's status. Proposals may have been lost with the previous leader, so all are sent to a new one."""
+        if status.session != self.session:
+            return
+        before, self.status = self.status, status
+        self._last_status_tick = self.ticks
+        self.high_water.advance_term(status.term)
+        if self.first_status is None:
+            self.first_status = status
+        if not status.alone:
+            self._alone_since = NEVER
+        elif not self._change_requested:
+            self._alone_since = min(self._alone_since, status.commit)
+        if status.leader and (status.leader != before.leader or status.term != before.term):
+            self.proposals.resend(self.ticks, all=True)
+
+    def membership_changed(self) -> None:
+        membership = self._keyspace.membership
+        self.send(MembershipApplied(self.session, membership.index, membership.data))
+
+    def change_members(self, number: int, request: bytes) -> None:
+        """Request a membership change. From now on, the cluster can have other members."""
+        self._change_requested, self._alone_since = True, NEVER
+        self.send(ChangeMembership(self.session, number, request))
+
+    def report(self, durable: int, is_impaired: bool) -> None:
+        """Send raft the applied and the durable index. This wakes raft, so unchanged values are sent only every
+        REPORT_TICKS, or if raft is silent: it may have restarted, and then responds that the session is unknown."""
+        now = (self._keyspace.applied[0], durable, is_impaired)
+        raft_is_silent = self.ticks - self._last_status_tick > 1
+        if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
+            self._reported, self._reported_at = now, self.ticks
+            has_old_members = self.features.others_level() < SESSIONS
+            is_upgraded = self._keyspace.state.format > formats.STORE
+            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired)))
+
+    def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
+        """Propose a request that no client waits for. Returns the number of its batch
+        (cluster/apply/proposer/proposals.py)."""
+        record = wire.encode(method, Kind.CALL, 0, 0, request.SerializeToString())
+        batch = [_FOR_THIS_NODE, record] if self._keyspace.auth.on else [record]
+        return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
+
+    def now_ms(self) -> int:
+        """The cluster's clock in Unix milliseconds. It is never 0, which means no time."""
+        return max(int(self._wall_clock() * 1000), 1)
+
+    def _entry_time(self) -> int:
+        return self.now_ms() if self.features.level() >= JOURNAL else 0
+
+    def _send_proposal(self, number: int, data: bytes) -> bool:
+        if not self.session or not self.status.leader:
+            return False
+        self.send(Propose(self.session, number, data))
+        return True

@@ -1,0 +1,1 @@
+"""The path of a write up to its proposal: admission, each client's share of the log, and client sessions."""

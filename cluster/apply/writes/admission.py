@@ -1,0 +1,342 @@
+"""Admits client requests: refuses them, starts reads, and passes writes on to be proposed.
+
+    frame ──▶ only plain puts, and room for all ──▶ unchanged ────────────────────┐
+          └─▶ record by record ──▶ refused, or served by this member              ├──▶ write_queue.py
+                               ──▶ read: passed to the reader                     │
+                               ──▶ write: normalized, given IDs and TTLs ─────────┘
+
+The method table (cluster/apply/methods.py) decides who may make each call and what handles it.
+
+If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
+writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
+client are deferred until then. They are also deferred if a signed token arrives after this turn has reached its limit
+of signature checks, and if a request is valid only at a feature level that this member does not know yet.
+
+A refusal can depend on this member's state (its quota, its backlog), because a refused request is not proposed and has
+no effect. The outcome of a proposed request is decided only when its entry is applied.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from cluster.apply.auth.builder import Auth
+from cluster.apply.auth.logins import TOKEN_BYTES_MAX
+from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.requests import parsed
+from cluster.apply.calls.routes import Route
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import AfterSweep, Caller, Principal
+from cluster.apply.proposer.features import NESTED_DELETIONS
+from cluster.apply.reads.builder import Reads
+from cluster.apply.space.quota import Quota
+from cluster.apply.writes.client_sessions import ClientSessions
+from cluster.apply.writes.entries import act_for
+from cluster.apply.writes.lanes import classified
+from cluster.apply.writes.transactions import Transactions
+from cluster.apply.writes.write_queue import WriteQueue
+from cluster.ipc.transport import ClientFrame
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Kind, Method
+from native import offsets
+from native.scanner import Scanner
+from storage.mvcc.limits import COPIED_BYTES_MAX
+from storage.state import session_writes
+from storage.state.client_sessions import NAME_BYTES
+from storage.state.methods import STORE_METHODS, Access, admit, cost
+from storage.state.normalizer import normalize
+from storage.state.requests import Limits, Path
+from storage.state.session_writes import in_session
+
+_PUT: Final = int(Method.PUT)
+_TXN: Final = int(Method.TXN)
+_COMPACT: Final = int(Method.COMPACT)
+_SESSION_HEAD: Final = wire.encode(0, Kind.SESSION, 0, 0, bytes(NAME_BYTES))[:8]
+"""How a valid session record begins. Its ID and the name follow."""
+_NAME_START: Final = wire.HEADER.size
+_NAME_END: Final = _NAME_START + NAME_BYTES
+
+
+DEFER_SECONDS = 5.0
+DEFERRED_BYTES_MAX = 16 << 20
+"""The time limit and the size limit for deferred frames. Beyond them, the tokens are treated as invalid."""
+DEFERRED_RECORDS = 64
+"""Deferred records are split into frames of this many, because a frame is copied each time it is deferred."""
+_PUBLICATION: Final = -1
+"""Stands for the unknown index of the entry that publishes this member."""
+
+
+class _Deferred(NamedTuple):
+    """A client's frames that wait for entry `index`, which creates their token. If `index` is 0, the token only waits
+    for its signature check in the next turn. If it is _PUBLICATION, they wait for the feature level."""
+
+    index: int  # type: ignore[assignment]  # hides tuple.index
+    until: float
+    frames: list[bytes]
+
+
+class Admission:
+    """`audited` is true if there is an audit log, which needs the origin and payload of every request."""
+
+    def __init__(
+        self,
+        session: Session,
+        calls: Calls,
+        auth: Auth,
+        reads: Reads,
+        quota: Quota,
+        client_sessions: ClientSessions,
+        limits: Limits,
+        audited: bool,
+    ) -> None:
+        self._metrics, self._raft, self._clock = session.metrics, session.raft, session.clock
+        self._routes, self._replies, self._origins = calls.routes, calls.replies, calls.origins
+        self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
+        self._quota, self._limits, self._audited = quota, limits, audited
+        self._client_sessions, self._clients = client_sessions, calls.clients
+        self._deferred: dict[bytes, _Deferred] = {}
+        self._deferred_bytes = 0
+        self._batch_bytes_max = limits.batch_bytes_max
+        self._scanner = Scanner(limits.max_request_bytes, wire.BATCH_RECORDS_MAX)
+        self.queue = WriteQueue(session, calls)
+        self.transactions = Transactions(calls, session.clock)
+        self.now = session.clock()
+        """When the frames of this turn arrived."""
+
+    def admit_frame(self, client: ClientFrame) -> None:
+        if self._deferred and client.identity in self._deferred:
+            self._defer(client)
+        elif self._audited or not self._admit_plain_puts(client):
+            self._admit_records(client)
+
+    def turn(self, applied: int) -> None:
+        """Admit the deferred frames that are ready. At least one token of each client is checked."""
+        self._logins.checked = 0
+        if self._deferred:
+            now, full = self._clock(), self._deferred_bytes > DEFERRED_BYTES_MAX
+            self.now = now
+            for identity, deferred in list(self._deferred.items()):
+                is_ready = self._raft.features.known() if deferred.index == _PUBLICATION else deferred.index <= applied
+                if is_ready or deferred.until <= now or full:
+                    del self._deferred[identity]
+                    self._deferred_bytes -= sum(map(len, deferred.frames))
+                    first, *others = deferred.frames
+                    self._admit_records(ClientFrame(identity, first), may_wait=False)
+                    for frame in others:
+                        self.admit_frame(ClientFrame(identity, frame))
+
+    def _defer(self, client: ClientFrame) -> None:
+        self._deferred[client.identity].frames.append(client.frame)
+        self._deferred_bytes += len(client.frame)
+
+    def propose(self, caller: Caller, payload: bytes, method: int = 0) -> None:
+        """Propose a prepared write, or send the refusal to its caller. `method` replaces the caller's in the log."""
+        try:
+            if self._logins.on and caller.principal is None and self._routes[caller.method].access is not Access.ANYONE:
+                raise errors.UserEmpty  # auth was enabled after the request arrived
+            if self._may_propose(caller, payload, None):
+                method = method or caller.method
+                plain = normalize(STORE_METHODS[method].request, payload)
+                record = wire.encode(method, Kind.CALL, 0, caller.id, plain)
+                context = b"" if caller.principal is None else act_for(caller.principal)
+                self.queue.add_batch(context + record, [caller])
+        except errors.KvorumError as error:
+            self._replies.fail(caller, error)
+
+    def _admit_plain_puts(self, client: ClientFrame) -> bool:
+        """Admit a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
+        False if the records must be checked one by one."""
+        identity, frame, context = client.identity, client.frame, b""
+        resendable = frame.startswith(_SESSION_HEAD)
+        if resendable:
+            name = frame[_NAME_START:_NAME_END]
+            if len(frame) > self._batch_bytes_max or not self._client_sessions.accepts(name):
+                return False
+            context, frame = in_session(name, int.from_bytes(frame[8:_NAME_START], "little")), frame[_NAME_END:]
+        if len(frame) > self._batch_bytes_max or not self._scanner.load(frame) or self._scanner.others:
+            return False
+        numbers = self._scanner.numbers()
+        callers = [
+            Caller(identity, numbers[at + offsets.RECORD_ID], _PUT, arrived=self.now, resendable=resendable)
+            for at in range(0, len(numbers), offsets.RECORD_NUMBERS)
+        ]
+        if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
+            return False
+        if not self.queue.is_open or self._quota.headroom() < len(frame) + 256 * len(callers):
+            return False
+        if not callers:
+            return True
+        if self._logins.on:
+            status = self._scanner.status(frame)
+            principal = None if status is None else self._logins.try_authenticate(identity, status)
+            if principal is None:  # several users, or authentication failed
+                return False
+            context += act_for(principal)
+            for caller in callers:
+                caller.principal = principal
+        self.queue.add_batch(context + frame if context else frame, callers)
+        return True
+
+    def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
+        """Admit the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
+        identity, frame = client.identity, client.frame
+        try:
+            records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
+        except wire.MalformedBatch as malformed:
+            self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
+            return
+        session: wire.Record | None = None
+        auth_enabled = self._logins.on
+        users: dict[int, Principal] = {}  # by slot
+        for number, record in enumerate(records):
+            if record.kind == Kind.TOKEN:
+                if may_wait and self._start_deferring(identity, record):
+                    self._defer_records(identity, records[number:], session)
+                    break
+                invalid = may_wait and self._logins.exhausted  # too many bytes are deferred, so reject it unchecked
+                self._logins.bind(identity, record.id, b"" if invalid else record.payload)
+                users.pop(record.id, None)
+                may_wait = True
+                continue
+            if record.kind == Kind.SESSION:
+                session = record if record.payload else None
+                continue
+            if record.kind == Kind.CLIENT and self._origins.record_client(identity, record.id, record.payload):
+                continue
+            if record.kind == Kind.UNREAD and self._clients.report_unread(identity, record.id, record.payload):
+                continue
+            caller = Caller(identity, record.id, record.method)
+            if self._audited:
+                caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
+            try:
+                route = self._routes.get(record.method)
+                if auth_enabled:
+                    self._authorize(caller, route, record, users)
+                self._dispatch(caller, route, record.kind, record.payload, session)
+            except errors.KvorumError as error:
+                if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
+                    self._deferred[identity] = _Deferred(_PUBLICATION, self._clock() + DEFER_SECONDS, [])
+                    self._defer_records(identity, records[number:], session)
+                    break
+                self._replies.fail(caller, error)
+
+    def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
+        """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""
+        for at in range(0, len(records), DEFERRED_RECORDS):
+            part = records[at : at + DEFERRED_RECORDS]
+            frame = [wire.encode(*each) for each in part]
+            if session is not None:  # a longer name is as invalid as its beginning
+                frame.insert(0, wire.encode(0, Kind.SESSION, 0, session.id, session.payload[: NAME_BYTES + 1]))
+            self._defer(ClientFrame(identity, b"".join(frame)))
+            for record in part:
+                if record.kind == Kind.SESSION:
+                    session = record if record.payload else None
+
+    def _start_deferring(self, identity: bytes, record: wire.Record) -> bool:
+        """Start deferring the client if its token needs a later entry or a later turn. Returns whether it does."""
+        index = self._logins.pending_index(record.payload) if len(record.payload) <= TOKEN_BYTES_MAX else 0
+        if not (index or self._logins.exhausted) or self._deferred_bytes > DEFERRED_BYTES_MAX:
+            return False
+        self._deferred[identity] = _Deferred(index, self._clock() + DEFER_SECONDS, [])
+        return True
+
+    def _awaits_feature_level(self, record: wire.Record) -> bool:
+        """Whether a request was refused only because this member has not applied its own publication yet."""
+        if self._raft.features.known() or self._deferred_bytes > DEFERRED_BYTES_MAX:
+            return False
+        try:
+            admit(record.method, record.payload, self._limits)
+        except errors.KvorumError:
+            return False
+        return True
+
+    def _authorize(self, caller: Caller, route: Route | None, record: wire.Record, users: dict[int, Principal]) -> None:
+        """Set the caller's user, and check that this user may make the call. `users` caches the users by token slot."""
+        if route is not None and route.access is Access.ANYONE:
+            if record.method == Method.HELLO:  # authenticated clients get a fuller response
+                caller.principal = self._logins.try_authenticate(caller.identity, record.status)
+        elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
+            principal = users.get(record.status)
+            if principal is None:
+                principal = users[record.status] = self._logins.authenticate(caller.identity, record.status)
+            caller.principal = principal
+            if route is not None:
+                self._guard.check_call(principal, route, record.payload)
+
+    def _dispatch(
+        self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
+    ) -> None:
+        """Pass a request to its handler. Raises the caller's error."""
+        if route is not None and (stream := route.stream) is not None:
+            if len(payload) > self._limits.max_request_bytes:
+                raise errors.RequestTooLarge
+            stream(caller, kind, payload)
+            return
+        if kind == Kind.STREAM_CLOSE:
+            self._reader.cancel(caller)
+            self.transactions.cancel(caller)
+            return
+        if kind != Kind.CALL:
+            raise errors.Unimplemented(f"kvorum: a record of kind {kind} is not a call")
+        if route is None:
+            raise errors.Unimplemented(f"unknown method {caller.method}")
+        call = route.call
+        if call is None:
+            if caller.method == _TXN and self.transactions.must_wait(caller, self.now) and self._raft.features.known():
+                self._dispatch_later(caller, route, payload, session)
+            else:
+                self._dispatch_to_store(caller, route, payload, session)
+            return
+        if route.needs_current_store:
+            self._recovery.require_current_store()
+        caller.arrived = self.now
+        call(caller, payload)
+
+    def _dispatch_later(self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None) -> None:
+        self.transactions.add(
+            caller, payload, lambda cancelled: self._dispatch_to_store(caller, route, payload, session, cancelled)
+        )
+
+    def _dispatch_to_store(
+        self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None, cancelled: bool = False
+    ) -> None:
+        """Validate a request of STORE_METHODS, and pass it to the write queue or to the reader."""
+        strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
+        path, payload, request = admit(caller.method, payload, self._limits, strict)
+        caller.arrived = self.now
+        if path is Path.WRITE:
+            name = None
+            if session is not None and caller.method in session_writes.METHODS:
+                name, caller.resendable = session.payload, True
+                self._client_sessions.check(name)
+            if self._may_propose(caller, payload, name):
+                payload = payload if route.prepare is None else route.prepare(payload)
+                if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
+                    caller = AfterSweep(
+                        caller.identity, caller.id, _COMPACT, caller.principal, caller.origin, caller.payload, self.now
+                    )
+                self.queue.add(classified(caller, payload, session if name else None, request))
+            return
+        if cancelled:
+            self._metrics.reads_abandoned.add()
+            return
+        if len(payload) > self._limits.max_request_bytes:
+            raise errors.RequestTooLarge
+        caller.read_only = caller.method == _TXN
+        if route.needs_origin:
+            caller = replace(caller, origin=self._origins.of(caller.identity, caller.id))
+        self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
+
+    def _may_propose(self, caller: Caller, payload: bytes, session: bytes | None) -> bool:
+        """Whether a write can be proposed. If this returns False, the quota responds to the caller."""
+        if self._raft.overloaded:
+            raise errors.TooManyRequests
+        copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes
+        if self._quota.headroom() >= len(payload) + 256 * self._limits.max_txn_ops + copied:
+            return True
+        if session is not None and self._client_sessions.has_applied(session, caller.id):
+            return True
+        growth = cost(caller.method, payload, self._quota.stored_size)  # exact, because little space is left
+        return not growth or self._quota.admits(caller, growth)

@@ -1,0 +1,100 @@
+"""Collects the writes of a turn into log entries, and says whether their lane has room
+(cluster/apply/writes/write_queue.py).
+
+An entry is applied at once, so it is ended at ENTRY_COST or ENTRY_BYTES. If auth is enabled, an ActFor record precedes
+each user's writes. A client's session record becomes an InSession record, whose effect must not reach the next client's
+writes in the same entry. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.apply.proposer.callers import RANGED, SHORT, Caller, Principal, Write
+from cluster.apply.proposer.proposals import Load
+from cluster.apply.proposer.raft_client import RaftClient
+from kvorum import etcd_pb2 as pb
+from kvorum import wire
+from kvorum.wire import Kind, Method
+from storage.state import session_writes
+from storage.state.session_writes import NO_SESSION, in_session
+
+COST_SECONDS: Final = 0.000_01
+COST_BYTES: Final = 2048
+"""The unit of cost is this much time, one operation, or this many bytes of a request."""
+WINDOW = 4096
+"""The cost of each lane's writes in flight."""
+RANGED_ENTRIES = 4
+"""The entries in flight whose cost is unknown until they are applied."""
+ENTRY_COST = 512
+ENTRY_BYTES = 1 << 20
+_CALL: Final = int(Kind.CALL)
+
+
+def act_for(principal: Principal) -> bytes:
+    """The ActFor record that precedes the writes of this user."""
+    request = pb.ActFor(user=principal.user, auth_revision=principal.auth_revision, node=principal.node)
+    return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, request.SerializeToString())
+
+
+def _in_session(caller: Caller) -> bool:
+    return caller.resendable and caller.method in session_writes.METHODS
+
+
+class Entries:
+    """Holds the entry that is being filled. It belongs to the highest lane of its writes. In the ranged lane it has
+    only Write objects, so that what the store does not apply of it can return to the queue."""
+
+    def __init__(self, raft: RaftClient) -> None:
+        self._raft, self._proposals = raft, raft.proposals
+        self._records: list[bytes] = []
+        self._callers: list[Caller] = []
+        self._writes: dict[int, Write] = {}  # by the index of their caller
+        self._size = self._cost = 0
+        self._lane = SHORT
+        self._user: Principal | None = None  # of the last write
+        self._session: wire.Record | None = None
+
+    def has_room(self, lane: int) -> bool:
+        cost = self._proposals.costs[lane] + (self._cost if lane == self._lane else 0)
+        return cost < WINDOW and (lane != RANGED or self._proposals.counts[lane] < RANGED_ENTRIES)
+
+    def add_batch(self, batch: bytes, callers: list[Caller]) -> None:
+        """Add encoded writes, which begin with their user and session."""
+        self._extend(len(batch), len(callers) + len(batch) // COST_BYTES, alone=self._lane == RANGED)
+        if self._callers and _in_session(self._callers[-1]) and not _in_session(callers[0]):
+            self._records.append(NO_SESSION)
+        self._records.append(batch)
+        self._callers += callers
+        self._user = self._session = None
+
+    def add(self, write: Write, cost: int) -> None:
+        self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
+        caller, session, callers, records = write.caller, write.session, self._callers, self._records
+        if session is None:
+            if callers and _in_session(callers[-1]):
+                records.append(NO_SESSION)
+        elif session is not self._session:
+            records.append(in_session(session.payload, session.id))
+        if caller.principal is not None and caller.principal != self._user:
+            self._user = caller.principal
+            records.append(act_for(caller.principal))
+        records.append(wire.encode(caller.method, _CALL, 0, caller.id, write.payload))
+        self._writes[len(callers)] = write
+        callers.append(caller)
+        self._session, self._lane = session, max(self._lane, write.lane)
+
+    def _extend(self, size: int, cost: int, *, alone: bool) -> None:
+        if alone or self._size + size > ENTRY_BYTES or self._cost + cost > ENTRY_COST:
+            self.propose()
+        self._size += size
+        self._cost += cost
+
+    def propose(self) -> None:
+        """End the entry, if it has a write."""
+        if self._callers:
+            load = Load(self._cost, self._lane, self._writes)
+            self._proposals.add(self._records, self._callers, self._raft.ticks, load=load)
+            self._records, self._callers, self._writes = [], [], {}
+            self._size = self._cost = 0
+            self._lane, self._user, self._session = SHORT, None, None

@@ -1,0 +1,44 @@
+"""Sorts writes into the lanes of cluster/apply/writes/write_queue.py, by their requests alone. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.apply.proposer.callers import LONG, RANGED, SHORT, Caller, Write
+from kvorum import wire
+from kvorum.wire import Method
+from storage.state.ops import Delete, Get, Op, Txn
+
+SHORT_OPERATIONS = 16
+_REVOKE: Final = int(Method.LEASE_REVOKE)
+_COMPARES, _DELETES, _COUNTS, _PAGES, _LISTS, _SORTS, _REVOKES = 2, 4, 8, 16, 32, 64, 128
+"""The bits of a ranged write's shape. That of another write is its lane."""
+
+
+def classified(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
+    if isinstance(request, Op):
+        operations, shape = _operations(request), _shape(request)
+    else:
+        operations, shape = 1, _REVOKES if caller.method == _REVOKE else 0
+    lane = RANGED if shape else LONG if operations > SHORT_OPERATIONS else SHORT
+    return Write(caller, payload, session, operations, lane, shape or lane)
+
+
+def _operations(op: Op) -> int:
+    """Of the longer branch."""
+    if not isinstance(op, Txn):
+        return 1
+    success, failure = sum([_operations(each) for each in op.success]), sum([_operations(each) for each in op.failure])
+    return max(1, len(op.compare) + max(success, failure))
+
+
+def _shape(op: Op) -> int:
+    """What either branch does with ranges."""
+    if isinstance(op, Txn):
+        shape = _COMPARES if any(compare.range_end for compare in op.compare) else 0
+        for each in op.success + op.failure:
+            shape |= _shape(each)
+        return shape
+    if isinstance(op, Get) and op.range_end:
+        return _COUNTS if op.count_only else _SORTS if op.sort_target or op.filtered else _PAGES if op.limit else _LISTS
+    return _DELETES if isinstance(op, Delete) and op.range_end else 0

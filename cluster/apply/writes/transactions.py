@@ -1,0 +1,80 @@
+"""Validates transactions as jobs of their connections once a turn has spent its time on admission.
+
+A transaction has up to 128 operations to parse and check, and a gateway's frame can hold thousands of transactions.
+Other clients' requests in that frame, and in the next ones, would wait for all of them. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from cluster import scheduler
+from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.clients import Client
+from cluster.apply.proposer.callers import Caller
+from cluster.scheduler import Share
+from cluster.serving.budget import ITEM_BYTES, Holder
+from kvorum import errors
+
+
+class _Call:
+    def __init__(self, caller: Caller, size: int, admit: Callable[[bool], None]) -> None:
+        self.caller, self.size, self.admit = caller, size, admit
+        self.cancelled = False
+
+
+class _Queue:
+    def __init__(self, owner: Transactions, client: Client) -> None:
+        self._owner, self.holder = owner, client.holder
+        self.job = Share(client.share, self._step)
+        self.calls: deque[_Call] = deque()
+        self.by_id: dict[int, _Call] = {}  # the last call with each ID
+
+    def _step(self) -> bool:
+        return self._owner.step(self)
+
+
+class Transactions:
+    def __init__(self, calls: Calls, clock: Callable[[], float]) -> None:
+        self._scheduler, self._budget, self._clients = calls.scheduler, calls.budget, calls.clients
+        self._replies, self._clock = calls.replies, clock
+        self.queues: dict[Holder, _Queue] = {}
+
+    def must_wait(self, caller: Caller, turn_began: float) -> bool:
+        is_late = self._clock() >= turn_began + scheduler.TURN_SECONDS
+        return is_late or (bool(self.queues) and self._clients.of(caller).holder in self.queues)
+
+    def add(self, caller: Caller, payload: bytes, admit: Callable[[bool], None]) -> None:
+        """Call `admit` later with whether the call was cancelled, and send its error to the caller. Raises
+        TooManyRequests."""
+        client, size = self._clients.of(caller), ITEM_BYTES + len(payload)
+        if not self._budget.admits_request(client.holder):
+            raise errors.TooManyRequests
+        queue = self.queues.get(client.holder)
+        if queue is None:
+            queue = self.queues[client.holder] = _Queue(self, client)
+            self._scheduler.wake(queue.job)
+        call = queue.by_id[caller.id] = _Call(caller, size, admit)
+        queue.calls.append(call)
+        queue.holder.add_requests(size)
+
+    def cancel(self, caller: Caller) -> None:
+        """If the call waits here and turns out to be a read, it is dropped."""
+        for client in self._clients.at(caller.identity, caller.id) if self.queues else ():
+            queue = self.queues.get(client.holder)
+            if queue is not None and caller.id in queue.by_id:
+                queue.by_id[caller.id].cancelled = True
+
+    def step(self, queue: _Queue) -> bool:
+        call = queue.calls.popleft()
+        queue.holder.add_requests(-call.size)
+        if queue.by_id.get(call.caller.id) is call:
+            del queue.by_id[call.caller.id]
+        try:
+            call.admit(call.cancelled)
+        except errors.KvorumError as error:
+            self._replies.fail(call.caller, error)
+        if not queue.calls:
+            del self.queues[queue.holder]
+        return bool(queue.calls)

@@ -1,0 +1,197 @@
+"""Shares the log fairly among the clients of this member.
+
+    a write ──▶ its lane has room, and no one waits ──▶ an entry (entries.py) ──▶ applied, and measured
+            └─▶ its client's queue ──in the order of the costs so far──┘
+
+Every member applies an entry at once and in the log's order, so a write waits for all that were proposed before it.
+Fairness is therefore only possible before the proposal: a *window* bounds the cost of this member's writes in flight,
+and the others wait here. A write costs its operations and bytes, or what the client's last such writes took to apply if
+that was more. Costs only order the proposals, so they need not be the same on every member.
+
+There are three *lanes* with a window each, so a write does not wait here for those of a more expensive kind: short
+writes, long transactions, and *ranged* writes, which compare, read or delete a range, or end a lease. The request of a
+ranged write does not show whether it takes microseconds or a second. So the lane starts slowly: half of its window is
+assumed for a write until a first one has been measured. If writes are far more expensive than their client's last ones,
+the store ends their entry early (storage/mvcc/limits.py), and the rest returns here.
+
+A waiting write is in no entry that can still be applied, so any error is definite. Requests in flight have no order
+(docs/protocol.md).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from cluster.apply.calls.builder import Calls
+from cluster.apply.calls.clients import Client
+from cluster.apply.proposer.builder import Session
+from cluster.apply.proposer.callers import LONG, RANGED, SHORT, Caller, Write
+from cluster.apply.writes import entries
+from cluster.apply.writes.entries import COST_BYTES, COST_SECONDS, Entries
+from cluster.scheduler import Scheduler, Share
+from cluster.serving.budget import ITEM_BYTES
+from kvorum import errors
+from storage.mvcc import limits
+
+
+class _Queue(Share):
+    """One client's waiting writes of one shape."""
+
+    def __init__(self, parent: Share, client: Client, lane: int) -> None:
+        super().__init__(parent)
+        self.client, self.lane = client, lane
+        self.writes: deque[Write] = deque()
+        self.operation_cost = 0.0  # of the last ones that were applied
+        self.is_measured = self.has_proposed = False
+
+
+class WriteQueue:
+    def __init__(self, session: Session, calls: Calls) -> None:
+        self._keyspace, self._raft, self._metrics = session.keyspace, session.raft, session.metrics
+        self._timeout_ticks, self._clock = session.timeout_ticks, session.clock
+        self._budget, self._clients, self._replies = calls.budget, calls.clients, calls.replies
+        self._entries = Entries(session.raft)
+        self._orders = [Scheduler(session.clock) for _ in (SHORT, LONG, RANGED)]
+        self._queues: dict[Client, dict[int, _Queue]] = {}  # by shape
+        self._first_cost = 0.0  # of the last ranged writes that were the first of their queues; 0 if it is unknown
+        self.waiting = 0
+        calls.clients.on_forget.append(self._forget)
+
+    # ---- arrival
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a short write can be proposed at once."""
+        return not self._orders[SHORT].busy and self._entries.has_room(SHORT)
+
+    def add_batch(self, batch: bytes, callers: list[Caller]) -> None:
+        """Propose encoded writes that do not wait."""
+        self._entries.add_batch(batch, callers)
+
+    def add(self, write: Write) -> None:
+        """Propose a write, or let it wait. Raises TooManyRequests."""
+        queue = self._queue(write)
+        holder, order, write.tick = queue.client.holder, self._orders[write.lane], self._raft.ticks
+        if not (queue.writes or order.busy) and self._budget.keeps_up(holder) and self._entries.has_room(write.lane):
+            self._propose(queue, write)
+        elif self._budget.admits_request(holder):
+            queue.writes.append(write)
+            self._count(queue, write, 1)
+            order.wake(queue)
+        else:
+            raise errors.TooManyRequests
+
+    def _queue(self, write: Write) -> _Queue:
+        client = self._clients.of(write.caller)
+        queues = self._queues.get(client)
+        if queues is None:
+            queues = self._queues[client] = {}
+        queue = queues.get(write.shape)
+        if queue is None:
+            parents = [each.parent for each in queues.values() if each.lane == write.lane and each.parent is not None]
+            parent = parents[0] if parents else self._orders[write.lane].connect(client.account)
+            queue = queues[write.shape] = _Queue(parent, client, write.lane)
+        return queue
+
+    def _count(self, queue: _Queue, write: Write, change: int) -> None:
+        queue.client.holder.add_requests(change * (ITEM_BYTES + len(write.payload)))
+        self.waiting += change
+
+    # ---- proposing
+
+    def propose(self) -> None:
+        """Propose the writes of this turn, and the waiting ones that have room."""
+        if self.waiting:
+            arrived = min([self._release(lane) for lane in (SHORT, LONG, RANGED)])
+            if arrived < float("inf"):
+                self._metrics.write_queue_seconds.observe(self._clock() - arrived)
+        self._entries.propose()
+
+    def _release(self, lane: int) -> float:
+        """Returns when the oldest of the released writes arrived. A client that does not read waits for a tick."""
+        order, arrived = self._orders[lane], float("inf")
+        while order.busy and self._entries.has_room(lane):
+            queue = order.pop()
+            assert isinstance(queue, _Queue)
+            if not (queue.writes and self._budget.keeps_up(queue.client.holder)):
+                order.charge(queue, 0, False)
+                continue
+            write = queue.writes.popleft()
+            arrived = min(arrived, write.caller.arrived)
+            self._count(queue, write, -1)
+            order.charge(queue, self._propose(queue, write), bool(queue.writes))
+        return arrived
+
+    def _propose(self, queue: _Queue, write: Write) -> int:
+        """Returns its cost."""
+        if self._keyspace.auth.on and write.caller.principal is None:  # auth was enabled while it waited
+            self._replies.fail(write.caller, errors.UserEmpty())
+            return 0
+        expected = write.operations * queue.operation_cost
+        if write.lane == RANGED and not queue.is_measured:
+            expected = self._first_cost if self._first_cost and not queue.has_proposed else entries.WINDOW / 2
+        cost = max(write.operations + len(write.payload) // COST_BYTES, int(expected))
+        queue.has_proposed = True
+        self._entries.add(write, cost)
+        return cost
+
+    # ---- after an entry was applied
+
+    def charge(self, callers: list[Caller], writes: dict[int, Write], seconds: float, costs: dict[int, int]) -> None:
+        """Divide the time that these callers' records took, by their operations and by the store's `costs`. Like
+        `writes`, those are by the index of the caller."""
+        weight = limits.KEY_BYTES * (len(callers) - len(writes)) + sum(costs.values())
+        for index, one in writes.items():
+            weight += limits.KEY_BYTES * (one.operations if index < len(callers) else 1)
+        each = seconds / max(weight, 1)
+        for at, caller in enumerate(callers):
+            if not caller.identity:
+                continue
+            write, stored = writes.get(at), costs.get(at, 0)
+            taken = each * (stored + limits.KEY_BYTES * (1 if write is None else write.operations))
+            self._clients.of(caller).share.seconds += taken
+            if write is not None:
+                # The last term keeps an entry below the cost at which the store would end it.
+                self._learn(write, max(1.0, taken / COST_SECONDS, entries.ENTRY_COST * stored / limits.ENTRY_BYTES))
+
+    def _learn(self, write: Write, cost: float) -> None:
+        """An expected cost rises at once, and falls by half with each write."""
+        queue = self._queue(write)
+        if write.lane == RANGED and not queue.is_measured:
+            self._first_cost = max(cost, (self._first_cost + cost) / 2)
+        cost /= write.operations
+        queue.operation_cost, queue.is_measured = max(cost, (queue.operation_cost + cost) / 2), True
+
+    def put_back(self, writes: list[Write]) -> None:
+        """Their entry has ended before them."""
+        for write in reversed(writes):
+            queue = self._queue(write)
+            queue.writes.appendleft(write)
+            self._count(queue, write, 1)
+            self._orders[queue.lane].wake(queue)
+
+    # ---- time
+
+    def tick(self, *, cut_off: bool) -> None:
+        """Fail the writes that have waited too long and, on a member that is `cut_off`, those that can be resent."""
+        if not self._raft.proposals.counts[RANGED]:
+            self._first_cost = 0.0
+        if not self.waiting:
+            return
+        limit = self._raft.ticks - self._timeout_ticks
+        error = errors.TooManyRequests if self._raft.status.leader else errors.NoLeader
+        for queue in [queue for queues in self._queues.values() for queue in queues.values() if queue.writes]:
+            self._orders[queue.lane].wake(queue)
+            if cut_off or queue.writes[0].tick <= limit:
+                writes, queue.writes = queue.writes, deque()
+                for write in writes:
+                    if write.tick <= limit or (cut_off and write.caller.resendable):
+                        self._count(queue, write, -1)
+                        self._metrics.proposals_failed.add()
+                        self._replies.fail(write.caller, error())
+                    else:
+                        queue.writes.append(write)
+
+    def _forget(self, client: Client) -> None:
+        for lane in {queue.lane for queue in self._queues.pop(client, {}).values()}:
+            self._orders[lane].disconnect(client.account)

@@ -1,0 +1,399 @@
+"""The gateway process, which serves etcd's API to clients.
+
+    etcd clients ──▶ edge (C) ──calls────▶ apply       plain calls: whole batches, unchanged in both directions
+                        │     ◀─responses
+                        ├──other calls, streams──▶ Dispatcher      cluster/gateway/dispatcher.py
+                        └──bytes of HTTP/1.1─────▶ JsonGateway     JSON, /health and the like: cluster/http
+
+The gateway's only state is the calls and streams in flight. If it exits, connections break and clients reconnect. If
+apply or watch exits, or apply hangs, all calls in flight there fail with etcd's "connection lost" error, which etcd's
+clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
+process drops the failed streams when it resumes.
+
+While the member is not ready and the others serve, gRPC clients get no usable connection (cluster/apply/readiness.py).
+
+A turn forwards what has arrived, which costs microseconds for each record, and then runs jobs for a few milliseconds:
+everything that costs more is a job (cluster/gateway/jobs.py).
+
+A call has the same id in the edge, apply and watch. Calls that originate in this process have the INTERNAL bit set in
+their id, which no HTTP/2 stream has.
+
+Backpressure: if apply or watch stops accepting frames, they wait here, up to a limit (cluster/gateway/outgoing.py). The
+  edge throttles clients that have many large requests (native/src/edge/edge.h), and apply those that do not read their
+  responses (cluster/gateway/backlogs.py). If a client reads a Watch
+  stream slowly, the watch process pauses the stream and later resumes it from history.
+"""
+
+from __future__ import annotations
+
+import resource
+import time
+from array import array
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Final, Protocol
+
+from cluster.config import listeners
+from cluster.config.node import NodeConfig
+from cluster.gateway import call_counter, json_access, outgoing
+from cluster.gateway.batcher import HOLD_CALLS_MIN
+from cluster.gateway.call_counter import CallCounter
+from cluster.gateway.dispatcher import Dispatcher
+from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
+from cluster.gateway.http.access import ALL, Access
+from cluster.gateway.internal_calls import CONNECTION_LOST
+from cluster.gateway.jobs import Jobs
+from cluster.gateway.limits import LimitLog, edge_limits
+from cluster.gateway.methods import methods, unknown
+from cluster.gateway.outgoing import Outgoing
+from cluster.gateway.watch_frames import route_watch_frame
+from cluster.ipc.message_types import Tick
+from cluster.ipc.transport import RETRY_MS
+from cluster.runtime import call_counts, log
+from cluster.runtime.exits import exit_for_setting
+from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
+from cluster.runtime.process import Process
+from cluster.scheduler import Scheduler
+from cluster.startup import certificates
+from kvorum import wire
+from kvorum.errors import Code
+from kvorum.wire import Method
+from native import edge
+from native.edge import Batch, Edge
+
+if TYPE_CHECKING:
+    from cluster.gateway.http.json_gateway import JsonGateway
+    from cluster.gateway.tracing import Tracer
+
+COUNT_TICKS = 10
+DEFERRED_TICKS_MAX: Final = 4
+"""Must stay well below the timeouts for unsent frames and for snapshots."""
+STATUS_SECONDS = 0.5
+"""Interval between checks of the leader and of readiness. While either is lacking, the gateway checks on every tick."""
+HANG_SECONDS = 30.0
+"""Apply is treated as disconnected after this long without a response. Its own request timeouts are much shorter."""
+GRACE_SECONDS = 2.0
+
+
+class Link(outgoing.Sender, Protocol):
+    def receive(self) -> Iterable[Tick | ResponseFrame | WatchFrame | Disconnected]: ...
+    def reconnect(self, process: str) -> None: ...
+
+
+class Front(call_counter.Front, Protocol):
+    """The part of native.edge.Edge that is used here."""
+
+    def poll(self, timeout: float = 0) -> Batch: ...
+    def deliver(self, batch: bytes) -> int: ...
+    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
+    def fail(self, status: int, text: str, methods: bytes) -> int: ...
+    def hold(self, holding: bool) -> None: ...
+
+
+class Gateway:
+    """Moves frames between the edge, apply and watch, and events to the Dispatcher and the JsonGateway."""
+
+    def __init__(
+        self,
+        front: Front,
+        link: Link,
+        metrics: GatewayMetrics,
+        *,
+        message_max: int = (1536 + 512) << 10,
+        metrics_path: str = "",
+        tick_seconds: float = 0.1,
+        election_ticks: int = 10,
+        access: Access = ALL,
+        json_api: bool = True,
+        tls_log: certificates.TlsLog | None = None,
+        limit_log: LimitLog | None = None,
+        tracer: Tracer | None = None,
+        counts_file: call_counts.CountsFile | None = None,
+        node_token: bytes = b"",
+        clock: Callable[[], float] = time.monotonic,
+        cpu_clock: Callable[[], float] = time.thread_time,
+    ) -> None:
+        self.front, self.link, self.metrics = front, link, metrics
+        self._counts_file = counts_file or call_counts.CountsFile(None)
+        self._tls_log, self._limit_log, self._tracer, self._clock = tls_log, limit_log, tracer, clock
+        self._outgoing = Outgoing(link, clock)
+        self._scheduler = Scheduler(cpu_clock)
+        self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
+        self._dropped = self._refused = 0  # by the edge, as far as they are in the metrics
+        self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, election_ticks, clock, node_token)
+        self._counter = CallCounter(front, self.dispatcher.json_calls)
+        self._json: JsonGateway | None = None
+        self._json_settings = message_max, metrics_path, tick_seconds, access, json_api
+        self._status_requested = 0  # tick at which the pending status request was sent, or 0
+        self._hang_ticks = round(HANG_SECONDS / tick_seconds)
+        self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
+        self._ticks = 0
+        self._hanging: set[str] = set()  # processes found hung in this turn
+
+    @property
+    def json(self) -> JsonGateway:
+        """Imported on the first HTTP request, which saves 3 MB on nodes that have only gRPC clients."""
+        if self._json is None:
+            from cluster.gateway.http.json_gateway import JsonGateway
+
+            self._json = JsonGateway(self.dispatcher, *self._json_settings)
+        return self._json
+
+    @property
+    def wait_ms(self) -> int:
+        """How long the event loop can sleep if nothing arrives."""
+        return 0 if self._jobs.busy else self._outgoing.wait_ms
+
+    @property
+    def deferred_ticks(self) -> int:
+        """The number of upcoming ticks that have no work and can be processed late. Waking up for every tick would
+        account for most of an idle gateway's CPU time."""
+        if not (self._ticks and self._is_settled) or not (self._json is None or self._json.unused):
+            return 0
+        return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
+
+    @property
+    def _is_settled(self) -> bool:
+        return self.dispatcher.leader.known and not self.dispatcher.redirects
+
+    @property
+    def has_sent_all(self) -> bool:
+        """Whether everything that must precede the next call has been sent to apply."""
+        return self._outgoing.empty
+
+    def count_relayed(self, calls: int) -> None:
+        """Count calls that the C relay forwarded to apply without involving Python."""
+        if calls:
+            self.metrics.calls.add(calls)
+            self._outgoing.count_relayed(calls)
+
+    def turn(self) -> None:
+        jobs = self._jobs
+        jobs.now = self._clock()
+        for item in self.link.receive():
+            if isinstance(item, ResponseFrame):
+                self.front.deliver(item.frame)
+                self.dispatcher.on_responses(item.frame)
+            elif isinstance(item, WatchFrame):
+                route_watch_frame(item.frame, self.front, self.dispatcher)
+            elif isinstance(item, Disconnected):
+                self._on_lost(item.process)
+            else:
+                self._tick()
+        while self._hanging:
+            self.link.reconnect(self._hanging.pop())
+        self._outgoing.flush()
+        if not self._outgoing.apply_is_full:
+            batch = self.front.poll()
+            self._outgoing.set_pending(batch.waiting)
+            if batch.call_count:
+                self.metrics.calls.add(batch.call_count)
+                self._outgoing.add_calls(batch.calls, batch.call_count)
+            if batch.events:
+                self._on_events(batch)
+            jobs.on_poll()
+            self._outgoing.flush()
+        if self._scheduler.busy:
+            self._scheduler.turn()
+            self._outgoing.flush()
+        records = self.dispatcher.responses.drain()
+        if records:
+            self.front.deliver(records)
+
+    def drain(self) -> None:
+        """Close the HTTP/1.1 connections, which have no GOAWAY. The edge closes the HTTP/2 connections."""
+        if self._json is not None:
+            self._json.drain()
+
+    # ---- events of the edge
+
+    def _on_events(self, batch: Batch) -> None:
+        data, dispatcher = batch.data, self.dispatcher
+        for id, _, at, length, extra, kind, method, status in batch.events:
+            if kind == edge.MESSAGE:
+                dispatcher.on_message(id, data[at : at + length])
+            elif kind == edge.CALL:
+                end = at + length
+                dispatcher.on_call(id, method, data[at:end], status, data[end : end + extra])
+            elif kind == edge.BEGUN:
+                dispatcher.on_stream(id, method, status, data[at : at + extra])
+            elif kind == edge.BYTES:
+                self.json.event(id, kind, data[at : at + length])
+            elif kind == edge.CANCELLED:
+                dispatcher.on_cancelled(id, method)
+                self._notify_json(id, kind)
+            elif kind == edge.CLOSED:  # after a CANCELLED for each of its calls
+                dispatcher.certificates.closed(id)
+                dispatcher.backlogs.set_in_edge(id, 0)
+                self._notify_json(id, kind)
+                self._outgoing.close_client(id)
+                self._jobs.close(id)
+            elif kind in (edge.BLOCKED, edge.WRITABLE):
+                dispatcher.on_blocked(id, kind == edge.BLOCKED)
+                self._notify_json(id, kind)
+            elif kind == edge.UNREAD:
+                dispatcher.backlogs.set_in_edge(id, int.from_bytes(data[at : at + length], "little"))
+            elif kind == edge.HALF_CLOSED:
+                dispatcher.on_half_closed(id)
+                self._notify_json(id, kind)
+            elif kind == edge.UNKNOWN:
+                path = data[at : at + length].decode("utf-8", "replace")
+                dispatcher.responses.end(id, Code.UNIMPLEMENTED, unknown(path))
+            elif kind == edge.OPENED:
+                end = at + length
+                address, user = ip_address(data[at:end]), data[end : end + extra]
+                self._outgoing.open_client(id, address)
+                self._jobs.open(id, (b"user " + user if user else address).decode("latin-1"))
+                if status == edge.HTTP1:
+                    if method != edge.PLAIN:
+                        self.json.event(id, kind, b"")
+                elif method == edge.TLS_USER:
+                    dispatcher.certificates.opened(id, user)
+            elif kind == edge.REQUEST:
+                end = at + length
+                self.json.request(id, data[end : end + extra].decode("latin-1"), data[at:end])
+            elif kind == edge.TRACED and self._tracer is not None:
+                self._tracer.end(method, status, data[at : at + length])
+
+    def _notify_json(self, id: int, kind: int) -> None:
+        if self._json is not None:
+            self._json.event(id, kind, b"")
+
+    # ---- apply and watch
+
+    def hold(self) -> None:
+        """Send gRPC clients to other members until apply reports that this one should serve them."""
+        self.dispatcher.redirects = True
+        self.front.hold(True)
+
+    def _on_lost(self, process: str) -> None:
+        if process == "apply":
+            self.front.fail(CONNECTION_LOST.code, CONNECTION_LOST.text, bytes(wire.METHODS.keys() - {Method.WATCH}))
+            self.hold()
+        self.dispatcher.on_lost(process)
+        # Deliver at once: a restarted apply can assign another user to a token slot that the edge still uses.
+        self.front.deliver(self.dispatcher.responses.drain())
+
+    def _on_hanging(self, process: str) -> None:
+        self._hanging.add(process)
+        self._on_lost(process)
+
+    # ---- time
+
+    def _tick(self) -> None:
+        self._ticks += 1
+        if self._json is not None:
+            self._json.tick()
+        for process in self._outgoing.tick():
+            self._on_hanging(process)
+        if self._status_requested and self._ticks - self._status_requested > self._hang_ticks:
+            log.warn(f"the apply process has not responded for {HANG_SECONDS:.0f} s; failing its pending calls")
+            self._on_hanging("apply")
+        if self._ticks % COUNT_TICKS == 1:  # includes the first tick, so that all series exist from the start
+            self._write_counts()
+            self._check_edge()
+        self.dispatcher.tick(self._ticks)
+        if self._ticks % self._status_ticks == 0 or not self._is_settled:
+            if not self._status_requested:
+                self._status_requested = self._ticks
+                self.dispatcher.check_leader(self._on_status)
+            if self._tls_log is not None:
+                self._tls_log.check()
+        self.metrics.streams.set(self.dispatcher.stream_count)
+
+    def _check_edge(self) -> None:
+        stats = self.front.stats()
+        if self._limit_log is not None:
+            self._limit_log.check(stats, self._clock())
+        self.metrics.clients_dropped.add(stats["dropped"] - self._dropped)
+        refused = sum([count for name, count in stats.items() if name.startswith("over_")])
+        self.metrics.refused.add(refused - self._refused)
+        self._dropped, self._refused = stats["dropped"], refused
+        self.metrics.held_bytes.set(
+            stats["outbound"] + self.dispatcher.backlogs.json_bytes + self._outgoing.unsent_bytes
+        )
+
+    def _on_status(self, has_leader: bool) -> None:
+        self._status_requested = 0
+        self.front.hold(self.dispatcher.redirects)
+
+    def _write_counts(self) -> None:
+        counts = self._counter.changed_counts()
+        if counts is not None:
+            self._counts_file.write(counts)
+
+
+def ip_address(peer: bytes) -> bytes:
+    """The IP address in the edge's "address:port", which is empty for a Unix socket. An IPv4-mapped IPv6 address is
+    returned as plain IPv4."""
+    return peer.rpartition(b":")[0].strip(b"[]").removeprefix(b"::ffff:") or b"unix"
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH, NAME). Returns the exit code."""
+    name = argv[2]
+    process = Process(name)
+    config = NodeConfig.load(argv[0])
+    log.inherit(f"{config.name}/{name}")
+    metrics = GatewayMetrics(name)
+    metrics.open(f"{metrics_directory(config.run_dir)}/{name}")
+    limits = edge_limits(config, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    front = Edge(methods(), limits)
+    tls_log: certificates.TlsLog | None = None
+    if config.tls is not None and any(map(listeners.encrypted, config.listen_gateway)):
+        try:
+            certificates.load(front, config.tls)
+            tls_log = certificates.TlsLog(front, config.run_dir, name)
+        except edge.TlsError as tls_error:  # the files were valid at node startup, so a restart can succeed
+            return process.fatal(1, f"TLS: {tls_error}")
+    try:
+        first, several = name == config.gateways[0], config.gateway_processes > 1
+        listeners.open_all(front, config.listen_client, first=first, several=several)
+        listeners.open_all(front, config.listen_http, first=first, several=several, http_only=True)
+    except OSError as error:
+        setting = "listen-client-http-urls" if error.filename in config.listen_http else "listen-client-urls"
+        return process.fatal(
+            exit_for_setting(error), f"cannot listen on {error.filename} (--{setting}): {error.strerror}"
+        )
+    tracer: Tracer | None = None
+    if config.tracing is not None:
+        from cluster.gateway.tracing import Tracer  # 15 MB
+
+        tracer = Tracer(config.tracing)
+        front.trace(config.tracing.per_million)
+    link = GatewayLink(config, front, HOLD_CALLS_MIN)
+    counts_path = call_counts.path(metrics_directory(config.run_dir), name)
+    gateway = Gateway(
+        front,
+        link,
+        metrics,
+        message_max=limits.message_max,
+        metrics_path=metrics_socket_path(config.run_dir),
+        tick_seconds=config.heartbeat_ms / 1000,
+        election_ticks=config.election_ms // config.heartbeat_ms,
+        access=Access(config.cors, config.host_whitelist),
+        json_api=json_access.is_served(config),
+        tls_log=tls_log,
+        limit_log=LimitLog(limits),
+        tracer=tracer,
+        counts_file=call_counts.CountsFile(counts_path),
+        node_token=config.node_token.encode(),
+    )
+    gateway.hold()
+    process.freeze_heap()
+    while not process.stopping:
+        calls = link.wait(ms_max=gateway.wait_ms, relayed=gateway.has_sent_all, deferred_ticks=gateway.deferred_ticks)
+        gateway.count_relayed(calls)
+        gateway.turn()
+        metrics.last_turn.set_to_current_time()
+    gateway.drain()
+    gateway.dispatcher.stop()
+    deadline = time.monotonic() + GRACE_SECONDS
+    while front.drain(GRACE_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
+        link.wait(ms_max=min(gateway.wait_ms, RETRY_MS), relayed=False)
+        gateway.turn()
+    front.close()
+    if tracer is not None:
+        tracer.close()
+    if first:
+        listeners.close_all(config.listen_gateway)
+    return 0

@@ -1,0 +1,100 @@
+"""The interfaces between the HTTP protocols (HTTP/1.1, HTTP/2, WebSocket) and the code that handles a request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, Protocol
+
+from cluster.serving.pages import JSON
+
+Headers = list[tuple[str, str]]
+
+
+class Request(NamedTuple):
+    method: str
+    target: str  # path and query
+    headers: dict[str, str]  # lower-case names
+    secure: bool  # over TLS
+    connection: int  # the edge's connection id
+
+
+class RequestHandler(Protocol):
+    """Handles one request. `data` is called for each part of the body, then `end`. The handler can respond at any time.
+
+    endless: the response is an open-ended stream, and the request body can be one too.
+    """
+
+    endless: bool
+
+    def __len__(self) -> int:
+        """The number of body bytes that the handler has buffered."""
+        ...
+
+    def data(self, chunk: bytes) -> None: ...
+    def end(self) -> None:
+        """The body is complete."""
+        ...
+
+    def blocked(self, blocked: bool) -> None:
+        """The client has stopped or resumed reading the response."""
+        ...
+
+    def on_disconnect(self) -> None:
+        """The client has disconnected."""
+        ...
+
+
+class ResponseWriter(Protocol):
+    """Writes the response to a request. Calls after the response has ended or the client has disconnected are
+    ignored."""
+
+    def respond(
+        self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
+    ) -> None:
+        """Send a complete response. `rest` more bytes of its body follow through `write`."""
+        ...
+
+    def start(self, headers: Iterable[tuple[str, str]] = ()) -> None:
+        """Start a streaming response with status 200. Its chunks are lines of JSON."""
+        ...
+
+    def chunk(self, body: bytes, rest: int = 0) -> None:
+        """Send a line, of which `rest` more bytes follow through `write`."""
+        ...
+
+    def write(self, part: bytes) -> None: ...
+    def finish(self) -> None: ...
+    def switch(self, headers: Iterable[tuple[str, str]], handler: Callable[[RawConnection], RequestHandler]) -> None:
+        """Send status 101 and switch protocols: all further bytes go to `handler`. Call only after the request is
+        complete."""
+        ...
+
+
+class RawConnection(Protocol):
+    """A connection that has been upgraded from HTTP to another protocol."""
+
+    def write(self, data: bytes) -> None: ...
+    def close(self) -> None: ...
+
+
+Route = Callable[[Request, ResponseWriter], RequestHandler]
+
+
+class AfterBody:
+    """Discards the body and responds once it is complete, so that the connection can be reused."""
+
+    endless = False
+
+    def __init__(self, respond: Callable[[], None]) -> None:
+        self._respond = respond
+
+    def __len__(self) -> int:
+        return 0
+
+    def data(self, chunk: bytes) -> None: ...
+
+    def end(self) -> None:
+        self._respond()
+
+    def blocked(self, blocked: bool) -> None: ...
+    def on_disconnect(self) -> None: ...

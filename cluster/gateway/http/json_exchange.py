@@ -1,0 +1,309 @@
+"""One call or stream of the JSON API, from its request to its response. Each is a job (cluster/gateway/jobs.py).
+
+    the body ──▶ decoded in steps ──▶ the Dispatcher ──▶ json_output.py
+
+An error has the HTTP status that corresponds to its gRPC code, and etcd 3.6's body
+{"code":N,"message":"...","details":[]}. The text is repeated in "error", where clients written for etcd 3.5 and earlier
+read it. In a stream, the error is the last line and has the fields of both versions. Undocumented error texts follow
+etcd 3.5.1.
+
+As in etcd, a stream ignores all input after the first invalid message, but keeps sending responses. If the client
+disconnects, its stream ends and its read is cancelled. A write that was already dispatched still runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from http import HTTPStatus
+from itertools import islice
+
+from google.protobuf.message import Message
+
+from cluster.gateway.dispatcher import Dispatcher
+from cluster.gateway.http.handlers import ResponseWriter
+from cluster.gateway.http.json_headers import DEADLINE_EXCEEDED, Deadlines, Metadata
+from cluster.gateway.http.json_output import Lines, Output, memory_of
+from cluster.gateway.local_calls import LOCAL, STREAMS
+from kvorum import etcd_pb2 as pb
+from kvorum import wire
+from kvorum.errors import Code
+from kvorum.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
+from kvorum.wire import Method
+from native import edge
+
+STEP_VALUES = 256
+"""The values of a request that one step decodes."""
+STREAM_VALUES_MAX = 1_000
+"""A message of a stream is decoded at once. A meaningful one has about ten values."""
+NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}
+NUMBERS |= {local.path: number for number, local in LOCAL.items()}
+
+_STATUS: dict[int, int] = {
+    Code.OK: 200,
+    Code.CANCELLED: 499,
+    Code.UNKNOWN: 500,
+    Code.INVALID_ARGUMENT: 400,
+    Code.DEADLINE_EXCEEDED: 504,
+    Code.NOT_FOUND: 404,
+    Code.ALREADY_EXISTS: 409,
+    Code.PERMISSION_DENIED: 403,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.FAILED_PRECONDITION: 400,
+    Code.ABORTED: 409,
+    Code.OUT_OF_RANGE: 400,
+    Code.UNIMPLEMENTED: 501,
+    Code.INTERNAL: 500,
+    Code.UNAVAILABLE: 503,
+    Code.DATA_LOSS: 500,
+    Code.UNAUTHENTICATED: 401,
+}
+
+
+def status_of(code: int) -> int:
+    return _STATUS.get(code, 500)
+
+
+def error_text(code: int, text: str) -> bytes:
+    message = quoted(text)
+    return f'{{"error":{message},"code":{code},"message":{message},"details":[]}}'.encode()
+
+
+def error_line(code: int, text: str) -> bytes:
+    """Encode an error as the last line of a stream."""
+    status, message = status_of(code), quoted(text)
+    phrase = "" if status == 499 else HTTPStatus(status).phrase
+    old = f'"grpc_code":{code},"http_code":{status},"message":{message},"http_status":"{phrase}"'
+    return f'{{"error":{{{old},"code":{code},"details":[]}}}}\n'.encode()
+
+
+def _response_of(path: str) -> type[Message]:
+    """The response class of a method. Responses that contain only a header share HeaderResponse."""
+    name = path.rpartition("/")[2]
+    same = {"Observe": "Leader", "Compact": "Compaction", "Campaign": "Campaign"}.get(name, name)
+    found: type[Message] = getattr(pb, f"{same}Response", pb.HeaderResponse)
+    return found
+
+
+def _too_large(size: int, size_max: int) -> str:
+    return f"grpc: received message larger than max ({size} vs. {size_max})"
+
+
+class Context:
+    """What all calls use.
+
+    message_max: the size limit of a request as protobuf. Its JSON form, with base64 and field names, can be twice that.
+    """
+
+    def __init__(self, dispatcher: Dispatcher, message_max: int) -> None:
+        self.dispatcher = dispatcher
+        self.message_max, self.body_max = message_max, 2 * message_max
+        self.deadlines, self.lines = Deadlines(), Lines(dispatcher.backlogs)
+
+
+class _Exchange:
+    def __init__(self, context: Context, response: ResponseWriter, path: str, metadata: Metadata, id: int) -> None:
+        self._context, self._dispatcher, self._response = context, context.dispatcher, response
+        self._path, self._metadata, self.connection = path, metadata, id >> 32 << 32
+        self._method = NUMBERS[path]
+        self._kind = _response_of(path) if self._method in LOCAL else wire.METHODS[Method(self._method)].response
+        self._deadline = context.deadlines.add(self, metadata.ticks)
+        self.job = self._dispatcher.jobs.new(id, self._step)
+        self._output: Output | None = Output(
+            self._dispatcher.jobs, self.job, self.connection, context.lines, response, self._pause
+        )
+        self._id = 0  # at the dispatcher, until the last response
+        self._ended = False  # there will be no further response
+        self._held = 0  # the memory of a unary response
+
+    def _step(self) -> bool:
+        return self._output is not None and self._output.step()
+
+    def _pause(self, paused: bool) -> None:
+        if self._id:
+            self._dispatcher.on_blocked(self._id, paused)
+
+    def blocked(self, blocked: bool) -> None:
+        if self._output is not None:
+            self._output.set_blocked(blocked)
+
+    def on_disconnect(self) -> None:
+        self._cancel()
+        self._release()
+
+    def on_deadline(self) -> None:
+        self._cancel()
+        self._on_response(edge.END, Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
+
+    def _cancel(self) -> None:
+        id, self._id = self._id, 0
+        if id:
+            self._dispatcher.close_json_call(id)
+        self._end()
+
+    def _end(self) -> None:
+        self._id, self._ended = 0, True
+        self._context.deadlines.remove(self, self._deadline)
+
+    def _release(self) -> None:
+        if self._output is not None:
+            self._output.drop()
+            self._output = None  # it refers to this object
+            self.job.end()
+            self._hold(0)
+
+    def _hold(self, size: int) -> None:
+        self._dispatcher.backlogs.add_json(self.connection, size - self._held)
+        self._held = size
+
+    def _refuse(self, status: int, body: bytes) -> None:
+        self._end()
+        self._release()
+        self._response.respond(status, body)
+
+    def _on_response(self, kind: int, status: int, body: bytes) -> None:
+        """Handle a response of a stream."""
+        output = self._output
+        assert output is not None
+        if kind != edge.END and not status:
+            output.add_line(body, self._kind)
+        if kind == edge.SEND:
+            return
+        line = error_line(status, body.decode("utf-8", "replace")) if status else b""
+        if status and not output.streaming:
+            self._refuse(status_of(status), line)
+            return
+        self._end()
+        if not output.streaming:
+            self._response.start()
+        output.end(lambda: self._finish(line))
+
+    def _finish(self, line: bytes) -> None:
+        self._release()
+        self._response.chunk(line)
+        self._response.finish()
+
+
+class Unary(_Exchange):
+    """A call with a single request message and a unary or streaming response."""
+
+    endless = False
+
+    def __init__(self, context: Context, response: ResponseWriter, path: str, metadata: Metadata, id: int) -> None:
+        super().__init__(context, response, path, metadata, id)
+        self._body = bytearray()
+        self._decoding: tuple[Message, Iterator[None]] | None = None
+
+    def __len__(self) -> int:
+        return len(self._body)
+
+    def data(self, chunk: bytes) -> None:
+        if self._ended:
+            return
+        self._body += chunk
+        if len(self._body) > self._context.body_max:
+            self._fail(Code.RESOURCE_EXHAUSTED, _too_large(self._context.body_max + 1, self._context.body_max))
+
+    def end(self) -> None:
+        if not self._ended:
+            method = self._method
+            request = (LOCAL[method].request if method in LOCAL else wire.METHODS[Method(method)].request)()
+            self._decoding = request, filling(request, bytes(self._body))
+            self._body.clear()
+            self.job.wake()
+
+    def _step(self) -> bool:
+        if self._decoding is None:
+            return super()._step()
+        request, steps = self._decoding
+        try:
+            if len([*islice(steps, STEP_VALUES)]) == STEP_VALUES:
+                return True
+        except BadJson as error:
+            self._fail(Code.INVALID_ARGUMENT, str(error))
+            return False
+        self._decoding, payload = None, request.SerializeToString()
+        if len(payload) > self._context.message_max:
+            self._fail(Code.RESOURCE_EXHAUSTED, _too_large(len(payload), self._context.message_max))
+        else:
+            self._id = self._dispatcher.open_json_call(self._on_response, self.connection)
+            self._dispatcher.on_call(self._id, self._method, payload, self._metadata.flags, self._metadata.token)
+        return False
+
+    def _on_response(self, kind: int, status: int, body: bytes) -> None:
+        if self._path in STREAMS:
+            super()._on_response(kind, status, body)
+        elif kind == edge.PART:
+            self._hold(memory_of(status))
+        elif status:
+            self._fail(status, body.decode("utf-8", "replace"))
+        elif self._output is not None:
+            self._end()
+            self._hold(memory_of(len(body)))
+            self._output.add_body(body, self._kind)
+            self._output.end(self._release)
+
+    def _fail(self, code: int, text: str) -> None:
+        self._refuse(status_of(code), error_text(code, text))
+
+    def _end(self) -> None:
+        super()._end()
+        self._body.clear()
+        self._decoding = None
+
+
+class Stream(_Exchange):
+    """A bidirectional stream (Watch, LeaseKeepAlive). It starts at the first message, or at the end of an empty
+    body."""
+
+    endless = True
+
+    def __init__(self, context: Context, response: ResponseWriter, path: str, metadata: Metadata, id: int) -> None:
+        super().__init__(context, response, path, metadata, id)
+        self._splitter = JsonSplitter()
+        self._ignore_input = False
+
+    def __len__(self) -> int:
+        return len(self._splitter)
+
+    def data(self, chunk: bytes) -> None:
+        if self._ignore_input or self._ended:
+            return
+        kind, context = wire.METHODS[Method(self._method)].request, self._context
+        try:
+            for text in self._splitter.feed(chunk):
+                if text.count(b",") > STREAM_VALUES_MAX:
+                    raise BadJson("json: too many values")
+                payload = message_of(text, kind).SerializeToString()
+                if len(payload) > context.message_max:
+                    raise BadJson(_too_large(len(payload), context.message_max))
+                self._begin()
+                if self._id:
+                    self._dispatcher.on_message(self._id, payload)
+            if len(self._splitter) > context.body_max:
+                raise BadJson(_too_large(len(self._splitter), context.body_max))
+        except BadJson as error:
+            self._on_bad_input(str(error))
+
+    def end(self) -> None:
+        if len(self._splitter) and not self._ignore_input:
+            self._on_bad_input("unexpected EOF")
+        self._begin()
+        if self._id:
+            self._dispatcher.on_half_closed(self._id)
+
+    def _begin(self) -> None:
+        if not (self._id or self._ended):
+            self._id = self._dispatcher.open_json_call(self._on_response, self.connection)
+            self._dispatcher.on_stream(self._id, self._method, self._metadata.flags, self._metadata.token)
+
+    def _on_bad_input(self, text: str) -> None:
+        self._splitter = JsonSplitter()
+        self._ignore_input = True
+        if self._id:
+            self._dispatcher.on_half_closed(self._id)
+        elif not self._ended:
+            self._refuse(500, error_text(Code.UNKNOWN, text))
+
+    def _end(self) -> None:
+        super()._end()
+        self._splitter = JsonSplitter()

@@ -1,0 +1,205 @@
+"""Converts the response messages of a JSON call and writes them, a step at a time.
+
+    add ──▶ the call's queue ──▶ converted in slices (json_text.py) ──▶ written in pieces, while the client reads
+
+Streams with the same message in their queues, such as the watchers of one key, share it and its text. A message is
+converted completely before it is written, because its length comes first: a unary response has a Content-Length, and
+some clients take each chunk of a stream for one message.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from google.protobuf.message import Message
+
+from cluster.gateway.backlogs import Backlogs
+from cluster.gateway.http import json_text
+from cluster.gateway.http.handlers import ResponseWriter
+from cluster.gateway.jobs import Job, Jobs
+
+PIECE_BYTES = 32 << 10
+"""A call writes about this much, and then waits for the edge to report whether its client has taken it."""
+QUEUE_BYTES = 128 << 10
+"""A stream with more is paused until its queue is empty."""
+GRPC_HEADERS: Final = [("Grpc-Metadata-Content-Type", "application/grpc")]
+_OBJECT_BYTES: Final = 400
+
+
+def memory_of(size: int) -> int:
+    """The usual memory of a message of this size together with its text."""
+    return size * 5 // 2 + _OBJECT_BYTES
+
+
+class Text:
+    """A message, whose text is complete when `rest` is None. A line of a stream has a `payer`: the connection that
+    is charged for its memory."""
+
+    def __init__(self, message: bytes, kind: type[Message], payer: int | None) -> None:
+        self.memory, self.payer = memory_of(len(message)), payer
+        self.key = (message, kind) if payer is not None else None
+        self.rest: Iterator[bytes] | None = json_text.slices(message, kind, 0, len(message))
+        self._is_small = len(message) <= json_text.SLICE_BYTES
+        self.pieces: list[bytes] = []
+        self.size = 0
+        self.users: dict[int, int] = {}  # by connection: how often a line is queued
+        self._unjoined = bytearray(b'{"result":' if payer is not None else b"")
+
+    def convert(self) -> None:
+        """Take one step."""
+        assert self.rest is not None
+        text, unjoined = next(self.rest, None), self._unjoined
+        unjoined += text or b""
+        if text is None or self._is_small:
+            self.rest = None
+            unjoined += b"}\n" if self.key is not None else b""
+        while len(unjoined) >= PIECE_BYTES or (unjoined and self.rest is None):
+            self.pieces.append(bytes(unjoined[:PIECE_BYTES]))
+            self.size += len(self.pieces[-1])
+            del unjoined[:PIECE_BYTES]
+
+
+class Lines:
+    """The messages in the queues of all streams."""
+
+    def __init__(self, backlogs: Backlogs) -> None:
+        self._backlogs = backlogs
+        self._texts: dict[tuple[bytes, type[Message]], Text] = {}
+
+    def acquire(self, message: bytes, kind: type[Message], payer: int) -> Text:
+        text = self._texts.get((message, kind))
+        if text is None:
+            text = self._texts[message, kind] = Text(message, kind, payer)
+            self._backlogs.add_json(payer, text.memory)
+        text.users[payer] = text.users.get(payer, 0) + 1
+        return text
+
+    def release(self, text: Text, connection: int) -> None:
+        """When the payer is done with a line, a connection that is not pays for it."""
+        if text.key is None:
+            return
+        text.users[connection] -= 1
+        if text.users[connection]:
+            return
+        del text.users[connection]
+        if connection == text.payer:
+            self._backlogs.add_json(connection, -text.memory)
+            if text.users:
+                text.payer = payer = next(reversed(text.users))
+                self._backlogs.add_json(payer, text.memory)
+            else:
+                del self._texts[text.key]
+
+
+class Output:
+    """The response of one call. The call's `job` runs `step`.
+
+    on_pause: stops or resumes the source of a stream's messages.
+    """
+
+    def __init__(
+        self,
+        jobs: Jobs,
+        job: Job,
+        connection: int,
+        lines: Lines,
+        response: ResponseWriter,
+        on_pause: Callable[[bool], None],
+    ) -> None:
+        self._jobs, self._job, self._lines, self._response, self._on_pause = jobs, job, lines, response, on_pause
+        self._connection = connection
+        self._queue: deque[Text] = deque()
+        self._queued = 0  # the memory of the queue, shared or not
+        self._at = 0  # the next piece of the first text
+        self._poll = self._written = 0  # Jobs.polls at the last step, and the bytes written since that poll
+        self._blocked = self._paused = False
+        self._then: Callable[[], None] | None = None
+        self.streaming = False
+        """A streaming response has started."""
+
+    def add_body(self, message: bytes, kind: type[Message]) -> None:
+        """The only message of a unary response. The caller holds its memory."""
+        self._add(Text(message, kind, None))
+
+    def add_line(self, message: bytes, kind: type[Message]) -> None:
+        self.start()
+        self._add(self._lines.acquire(message, kind, self._connection))
+        if len(self._queue) > 1 and self._queued > QUEUE_BYTES:
+            self._pause(True)
+
+    def _add(self, text: Text) -> None:
+        self._queue.append(text)
+        self._queued += text.memory
+        if len(self._queue) == 1:
+            self._job.wake()
+
+    def start(self) -> None:
+        if not self.streaming:
+            self.streaming = True
+            self._response.start(GRPC_HEADERS)
+
+    def end(self, then: Callable[[], None]) -> None:
+        """Call `then` when all messages have been written."""
+        if self._queue:
+            self._then = then
+        else:
+            then()
+
+    def set_blocked(self, blocked: bool) -> None:
+        self._blocked = blocked
+        if blocked or not self._queue:
+            self._pause(blocked)
+        else:
+            self._job.wake()
+
+    def _pause(self, paused: bool) -> None:
+        if paused != self._paused:
+            self._paused = paused
+            self._on_pause(paused)
+
+    def drop(self) -> None:
+        self._then = None
+        while self._queue:
+            self._lines.release(self._queue.popleft(), self._connection)
+
+    def step(self) -> bool:
+        if self._poll != self._jobs.polls:
+            self._poll, self._written = self._jobs.polls, 0
+        queue, work = self._queue, 0
+        while queue and not self._blocked:
+            text = queue[0]
+            if self._written >= PIECE_BYTES:
+                self._jobs.after_poll(self._job)
+                break
+            if work >= json_text.SLICE_BYTES:
+                return True
+            if text.rest is not None:
+                text.convert()
+            if text.rest is not None:
+                return True
+            self._write(text)
+            work += text.memory
+        return False
+
+    def _write(self, text: Text) -> None:
+        piece = text.pieces[self._at]
+        if self._at:
+            self._response.write(piece)
+        elif self.streaming:
+            self._response.chunk(piece, text.size - len(piece))
+        else:
+            self._response.respond(200, piece, headers=GRPC_HEADERS, rest=text.size - len(piece))
+        self._written += len(piece)
+        self._at += 1
+        if self._at < len(text.pieces) or not self._queue:  # a write that fails drops the queue
+            return
+        self._lines.release(self._queue.popleft(), self._connection)
+        self._at, self._queued = 0, self._queued - text.memory
+        if not self._queue:
+            then, self._then = self._then, None
+            if then is not None:
+                then()
+            else:
+                self._pause(False)

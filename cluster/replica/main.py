@@ -1,0 +1,197 @@
+"""Entry point of the raft process: opens the log and sockets, runs cluster/replica/raftd.py, picks the exit code."""
+
+from __future__ import annotations
+
+import errno
+import math
+import random
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from cluster.config.node import NodeConfig
+from cluster.ipc.message_types import Applied, Attach, Fenced
+from cluster.raft.core import Config, Raft
+from cluster.raft.log import Log
+from cluster.replica.apply_feed import SLICE_BYTES
+from cluster.replica.listening import LISTEN_SECONDS, Listening
+from cluster.replica.member_changes import MemberRemoved
+from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
+from cluster.replica.peer_logs import PeerLogs
+from cluster.replica.raft_link import RaftLink
+from cluster.replica.raftd import MembersFound, Raftd
+from cluster.runtime import log as logger
+from cluster.runtime.exits import Exit, exit_for_setting
+from cluster.runtime.metrics import RaftMetrics, metrics_directory
+from cluster.runtime.process import Process, exit_for
+from cluster.startup.data_dir import UnusableDataDir, is_vacant
+from cluster.startup.join import BootstrapCheck
+from cluster.startup.own_log import OwnLog
+from storage.disk_space import WAL_RESERVE_BYTES
+from storage.log.configuration import Configuration, decode
+from storage.log.entry import Entry, EntryKind
+from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
+from storage.snapshot.damage import aside, reported
+
+
+def _first_attach(process: Process, link: RaftLink) -> Attach | None:
+    """Wait for the apply process, because only the store has the membership. Returns None if the process is
+    stopping."""
+    while not process.stopping:
+        link.wait(idle=True, disk=False)
+        for item in link.receive():
+            if isinstance(item, Attach):
+                return item
+            if isinstance(item, Applied):  # from a session with the previous raft process
+                link.reply(Fenced(0))
+    return None
+
+
+def build(
+    node: NodeConfig,
+    wal: WriteAheadLog,
+    found: Recovered,
+    link: RaftLink,
+    metrics: RaftMetrics,
+    peer_logs: PeerLogs,
+    attach: Attach,
+    epoch: int,
+    listened_seconds: float,
+) -> Raftd:
+    """Build Raftd from the recovered log and the attached store. The peer port has been open for `listened_seconds`.
+    Raises LogLost."""
+    _, applied, _, base, data = attach
+    configuration, _ = decode(data, joins=True)
+    first = found.prev[0] + 1
+    if applied < first - 1 and configuration.voters == (node.member_id,):
+        configuration = Configuration()  # it may be outdated, and a sole voter would follow no leader
+    log = Log(
+        wal,
+        prev=found.prev,
+        terms=found.terms,
+        last_index=found.last_index,
+        configuration=configuration,
+        configured_at=base,
+        changes=_changes(wal, max(first, applied + 1), found.last_index),
+    )
+    election_ticks = node.election_ms // node.heartbeat_ms
+    listen_ticks = math.ceil((LISTEN_SECONDS - listened_seconds) * 1000 / node.heartbeat_ms)
+    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=WAL_RESERVE_BYTES)
+    core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
+    raftd = Raftd(
+        core,
+        wal,
+        link,
+        metrics,
+        peer_logs,
+        membership=(base, data),
+        election_ticks=election_ticks,
+        session=epoch << 32,
+        catch_up_entries=node.snapshot_catchup_entries,
+        strict_reconfig=node.strict_reconfig_check,
+        members_unknown=applied < first - 1,
+        has_damaged_store=bool(reported(Path(node.store_dir))) or aside(Path(node.store_dir)).exists(),
+        tick_seconds=node.heartbeat_ms / 1000,
+        listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
+    )
+    raftd.handle(attach)
+    return raftd
+
+
+def _changes(wal: WriteAheadLog, first: int, last: int) -> list[Entry]:
+    """The entries of kind CONFIG that the store has not applied yet."""
+    found: list[Entry] = []
+    while first <= last:
+        entries = wal.read(first, last, SLICE_BYTES)
+        found += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
+        first = entries[-1].index + 1
+    return found
+
+
+def _is_new(found: Recovered) -> bool:
+    """Whether nothing has ever been written to this log."""
+    return not found.last_index and not found.hard_state.term
+
+
+def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log: OwnLog, peer_logs: PeerLogs) -> None:
+    """Raises LogLost if the rest of the data directory shows that the log was lost."""
+    check_log(found.prev[0] + 1, found.last_index, attach.applied, attach.snapshot, alone=False)
+    has_grown = not node.peers and len(peer_logs) > 0  # the only evidence: release 89e0005 has no log.json
+    if own_log.replaces_another or (_is_new(found) and has_grown):
+        raise LogLost(
+            f"member {node.member_id:x} has already been bootstrapped: {node.wal_dir} is empty, and {node.data_dir} "
+            f"knows another log of it. {REMEDY}"
+        )
+
+
+def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
+    """Refuse to run, and record the refusal if it came from a peer. Returns the exit code."""
+    if lost.by_peers:
+        try:
+            own_log.record_refusal(str(lost))
+        except UnusableDataDir as failed:
+            logger.error(str(failed))
+    return process.fatal(Exit.DAMAGED, str(lost))
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    process = Process("raft")
+    node, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    logger.inherit(f"{node.name}/raft")
+    metrics = RaftMetrics()
+    metrics.open(f"{metrics_directory(node.run_dir)}/raft")
+    try:
+        peer_logs = PeerLogs(node.data_dir)
+        wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
+        own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found))
+    except UnusableDataDir as refused:
+        return process.fatal(refused.code, str(refused))
+    except Damaged as damage:
+        return process.fatal(Exit.DAMAGED, str(damage))
+    except OSError as error:
+        code = exit_for(error)
+        if code == Exit.DISK_FAILED and error.errno != errno.EIO and is_vacant(node.wal_dir):
+            code = Exit.UNAVAILABLE  # its file system may not be mounted yet
+        return process.fatal(code, f"cannot open the log in {node.wal_dir}: {error}")
+    try:
+        link = RaftLink(node, metrics, wal.fileno())
+    except OSError as error:
+        return process.fatal(exit_for_setting(error), str(error))
+    opened = time.monotonic()
+    try:
+        attach = _first_attach(process, link)
+        if attach is None:
+            return 0
+        _check_data_dir(node, found, attach, own_log, peer_logs)
+        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, time.monotonic() - opened)
+    except LogLost as lost:
+        return process.fatal(Exit.DAMAGED, str(lost))
+    process.freeze_heap()
+    bootstrap_check, admitted = BootstrapCheck(node), False
+    try:
+        while not process.stopping:
+            if not admitted and raftd.participates:
+                admitted = True
+                own_log.record_admission()
+            link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
+            raftd.turn()
+            metrics.last_turn.set_to_current_time()
+            if raftd.waits_for_peers:
+                bootstrap_check.begin()
+                if bootstrap_check.conflict:
+                    return process.fatal(Exit.USAGE, bootstrap_check.conflict)
+    except NoSpace as full:
+        return process.fatal(Exit.NO_SPACE, f"no space left for the log in {node.wal_dir}: {full}")
+    except WalFailed as failed:
+        return process.fatal(Exit.DISK_FAILED, f"writing the log in {node.wal_dir} failed: {failed}")
+    except UnusableDataDir as failed_note:
+        return process.fatal(failed_note.code, str(failed_note))
+    except LogLost as lost:
+        return _refuse(process, own_log, lost)
+    except MembersFound as found_members:
+        logger.info(str(found_members))
+    except MemberRemoved as removed:
+        return process.fatal(Exit.REMOVED, str(removed))
+    wal.close()
+    return 0

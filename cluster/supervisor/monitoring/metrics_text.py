@@ -1,0 +1,216 @@
+"""/metrics: all metrics of a node, in Prometheus's text format.
+
+The values come from the processes' metric sets (cluster/runtime/metrics.py), from /proc, and from the supervisor
+itself.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+from prometheus_client import generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from cluster import version
+from cluster.config.node import NodeConfig
+from cluster.runtime import call_counts, crash_loops, health_checks, loaded_files, member_list, native_calls
+from cluster.runtime.metric_set import OWN, MetricSet
+from cluster.runtime.metrics import metric_sets, metrics_directory
+from cluster.runtime.usage import usage_of
+from cluster.supervisor.monitoring import call_metrics, tls
+from cluster.supervisor.monitoring.etcd_features import IdleMetrics, feature_gates
+
+
+class _Families(list[Metric], Collector):
+    def collect(self) -> Iterable[Metric]:
+        return self
+
+
+def served_sets(gateways: Sequence[str]) -> dict[str, MetricSet]:
+    """All metric sets that /metrics serves, by the name of their file."""
+    return metric_sets(gateways) | {health_checks.FILE: health_checks.HealthMetrics(), "idle": IdleMetrics()}
+
+
+class NodeMetrics:
+    """Collects the metrics on each scrape.
+
+    Args:
+      pids, restarts: return the pid and the restart count of each of the node's processes, by name.
+    """
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        pids: Callable[[], Mapping[str, int]],
+        restarts: Callable[[], Mapping[str, int]],
+    ) -> None:
+        self._config, self._pids, self._restarts = config, pids, restarts
+        self._directory = metrics_directory(config.run_dir)
+        self._metric_sets = served_sets(config.gateways)
+        self._own_id = f"{config.member_id:x}"
+
+    def text(self) -> bytes:
+        counts: call_counts.Counts = {}
+        for gateway in self._config.gateways:
+            call_counts.add(counts, call_counts.read(call_counts.path(self._directory, gateway)))
+        families = _Families()
+        for part in (self._from_metric_sets(), self._from_processes(), self._own(), call_metrics.families(counts)):
+            families += part
+        # The library appends _total to counter names. etcd's counters without it are declared untyped and fixed here.
+        text = generate_latest(families).replace(b" untyped\n", b" counter\n")
+        native = call_metrics.native_by_method(native_calls.read(self._directory))
+        return text + (call_metrics.by_method(counts) + native).encode()
+
+    def _from_metric_sets(self) -> Iterator[Metric]:
+        families: dict[str, Metric] = {}
+        for process, metrics in self._metric_sets.items():
+            cells = metrics.read(os.path.join(self._directory, process))
+            for series in metrics.series:
+                name, kind, help, _, bounds, at = series
+                labels = metrics.labels(series, cells)
+                if labels is None:
+                    continue
+                named = {label: self._own_id if value == OWN else value for label, value in labels}
+                if name not in families:
+                    plain = kind == "counter" and not name.endswith("_total")
+                    base = name.removesuffix("_total") if kind == "counter" else name
+                    families[name] = Metric(base, help, "unknown" if plain else kind)
+                family = families[name]
+                if kind != "histogram":
+                    family.add_sample(name, named, cells[at] if cells else 0.0)
+                    continue
+                count = 0.0
+                for i, bound in enumerate((*bounds, float("inf"))):
+                    count += cells[at + i] if cells else 0.0
+                    le = repr(bound) if bound < float("inf") else "+Inf"
+                    family.add_sample(f"{name}_bucket", {**named, "le": le}, count)
+                family.add_sample(f"{name}_count", named, count)
+                family.add_sample(f"{name}_sum", named, cells[at + len(bounds) + 1] if cells else 0.0)
+        yield from families.values()
+
+    def _from_processes(self) -> Iterator[Metric]:
+        pids = self._pids()
+        usage = {name: usage_of(pid) for name, pid in pids.items()}
+        up = GaugeMetricFamily("kvorum_process_up", "1 if the process is running, otherwise 0.", labels=["process"])
+        memory = GaugeMetricFamily(
+            "kvorum_process_resident_memory_bytes",
+            "Resident memory of the process in bytes, with shared pages divided among their users (PSS).",
+            labels=["process"],
+        )
+        cpu = CounterMetricFamily(
+            "kvorum_process_cpu_seconds",
+            "CPU time of the process since its last start, in seconds.",
+            labels=["process"],
+        )
+        for name, pid in pids.items():
+            up.add_metric([name], float(pid > 0))
+            memory.add_metric([name], usage[name]["memory"])
+            cpu.add_metric([name], usage[name]["cpu"])
+        yield from (up, memory, cpu)
+        total_memory = sum(each["memory"] for each in usage.values())
+        yield GaugeMetricFamily(
+            "process_resident_memory_bytes", "Resident memory of all processes of the node, in bytes.", total_memory
+        )
+        yield GaugeMetricFamily(
+            "process_virtual_memory_bytes",
+            "Virtual memory of all processes of the node, in bytes.",
+            sum(each["virtual"] for each in usage.values()),
+        )
+        yield GaugeMetricFamily(
+            "process_virtual_memory_max_bytes",
+            "Limit on the virtual memory of each process of the node, in bytes.",
+            usage["supervisor"]["virtual_max"],
+        )
+        total_cpu = sum(each["cpu"] + each["ended_cpu"] for each in usage.values())
+        yield CounterMetricFamily(
+            "process_cpu_seconds",
+            "CPU time of all processes of the node, including exited ones, in seconds.",
+            total_cpu,
+        )
+        fullest = max(usage.values(), key=lambda each: each["fds"] / max(each["fds_max"], 1.0))
+        for prefix, used, limit in (("process", "open_fds", "max_fds"), ("os", "fd_used", "fd_limit")):
+            text = "of the node's process that is closest to its limit"
+            yield GaugeMetricFamily(f"{prefix}_{used}", f"Open file descriptors {text}.", fullest["fds"])
+            yield GaugeMetricFamily(
+                f"{prefix}_{limit}", f"Maximum number of file descriptors {text}.", fullest["fds_max"]
+            )
+        yield GaugeMetricFamily(
+            "process_start_time_seconds",
+            "Start time of the node's supervisor, in seconds since the Unix epoch.",
+            usage["supervisor"]["start"],
+        )
+        named = GaugeMetricFamily(
+            "kvorum_member_start_time_seconds",
+            "Start time of the node, with its name. Of several names at one address, the latest has the highest value.",
+            labels=["name"],
+        )
+        named.add_metric([self._config.name], usage["supervisor"]["start"])
+        yield named
+
+    def _own(self) -> Iterator[Metric]:
+        restarts = CounterMetricFamily(
+            "kvorum_supervisor_restarts",
+            "Number of times that the supervisor has restarted the process.",
+            labels=["process"],
+        )
+        looping = GaugeMetricFamily(
+            "kvorum_process_crash_looping", "1 if the process is in a crash loop, otherwise 0.", labels=["process"]
+        )
+        crashing = crash_loops.read(self._config.run_dir)
+        for name, count in self._restarts().items():
+            restarts.add_metric([name], count)
+            looping.add_metric([name], float(name in crashing))
+        yield from (restarts, looping)
+        free = GaugeMetricFamily(
+            "kvorum_disk_free_bytes", "Free bytes on the file system that holds the directory.", labels=["directory"]
+        )
+        size = GaugeMetricFamily(
+            "kvorum_disk_size_bytes", "Size in bytes of the file system that holds the directory.", labels=["directory"]
+        )
+        data, wal = self._config.data_dir, self._config.wal_dir
+        disks = {"data": data} if os.stat(data).st_dev == os.stat(wal).st_dev else {"data": data, "wal": wal}
+        for directory, path in disks.items():
+            disk = shutil.disk_usage(path)
+            free.add_metric([directory], disk.free)
+            size.add_metric([directory], disk.total)
+        ends = GaugeMetricFamily(
+            "kvorum_certificate_ends_seconds",
+            "Earliest expiry among the certificates that are loaded from the file, in seconds since the Unix epoch.",
+            labels=["file"],
+        )
+        failed = GaugeMetricFamily(
+            "kvorum_reload_failed",
+            "1 if a file with certificates, keys or revocations cannot be loaded as it is now, otherwise 0.",
+            labels=["file"],
+        )
+        for one in loaded_files.merged([*loaded_files.read(self._config.run_dir), *tls.loaded(self._config)]):
+            failed.add_metric([one.path], float(bool(one.error)))
+            if one.ends is not None:
+                ends.add_metric([one.path], one.ends)
+        yield from (free, size, ends, failed)
+        members = GaugeMetricFamily(
+            "kvorum_cluster_member",
+            "1 for each member in this member's list, also if it is down. The role is voter or learner.",
+            labels=["server_id", "name", "role"],
+        )
+        for listed in member_list.read(self._config.run_dir):
+            members.add_metric([listed.id, listed.name, "learner" if listed.is_learner else "voter"], 1)
+        yield members
+        yield feature_gates(self._config)
+        quota = self._config.quota_backend_bytes
+        yield GaugeMetricFamily(
+            "etcd_server_quota_backend_bytes",
+            "Storage quota in bytes. Writes are rejected once the store reaches it.",
+            quota,
+        )
+        for name, label, value in (
+            ("etcd_server_id", "server_id", self._own_id),
+            ("etcd_server_version", "server_version", version.ETCD),
+            ("kvorum_version", "version", version.KVORUM),
+        ):
+            family = GaugeMetricFamily(name, "Always 1; the label holds the value.", labels=[label])
+            family.add_metric([value], 1)
+            yield family

@@ -1,0 +1,392 @@
+"""The supervisor: it starts and watches the processes of a node (`kvorum node`).
+
+    import what etcdutl has restored
+      ─▶ lock the data directory ─▶ check that it is this member's ─▶ claim the ports ─▶ run directory
+      ─▶ migrate data of an older release
+      ─▶ start the processes ─▶ ready
+             ▲ with a new epoch    │
+             └─────── restart ─────┘ ended
+
+It starts raft, apply, watch and the gateways, each as a process with an epoch that was never used before
+(cluster/startup/data_dir.py), and restarts those that end. If an exit code indicates that a restart cannot help
+(cluster/runtime/exits.py), it stops the whole node: after a failed fsync, for example, the same disk must not be used
+again. It also serves /metrics and /health, in threads (cluster/supervisor/monitoring/server.py). Clients' requests
+don't pass through it.
+
+It reports a process that keeps crashing (cluster/runtime/crash_loops.py). If the run directory or a file in it is
+removed, it stops all processes and starts them in a new one. If another node on the machine needs one of this node's
+default ports, the supervisor chooses another port and restarts the affected processes (cluster/startup/ports.py).
+
+To stop the node, it stops all gateways, then watch, apply and raft, and gives each time to finish its work.
+Safety doesn't depend on that: if the supervisor is killed, its processes are killed too, and no acknowledged write is
+lost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import resource
+import secrets
+import socket
+import time
+from collections.abc import Iterator, Mapping, Sequence
+
+from cluster.config import exposure, listeners
+from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
+from cluster.runtime import crash_loops, log, systemd
+from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
+from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
+from cluster.runtime.run_dir import RunDir
+from cluster.runtime.spawning import spawn
+from cluster.startup import migration, node_key, node_log
+from cluster.startup.data_dir import DataDir, UnusableDataDir
+from cluster.startup.ports import Ports
+from cluster.startup.renewal import Renewal
+from cluster.supervisor.forks import Fork, Forks, NoForkServer
+from cluster.supervisor.monitoring.server import MonitoringServer
+from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, RESTART, STEADY_SECONDS, CannotStart, ProcessManager
+from storage.failpoint import hit
+
+CHILDREN = {
+    "raft": "cluster.replica.main",
+    "apply": "cluster.apply.main",
+    "watch": "cluster.watch.main",
+    "gateway": "cluster.gateway.gatewayd",
+}
+"""The processes of a node and the modules they run, in the order in which they start. There may be several gateways."""
+
+GRACE_SECONDS = 5.0
+"""The time between SIGTERM and SIGKILL."""
+PREDECESSOR_SECONDS_MAX = 10.0
+"""How long to wait for the processes of a supervisor that was killed."""
+WATCH_SECONDS = 1.0
+"""How often the run directory, the crash loops and other nodes' requests for ports are checked."""
+_PORT_USERS = {
+    "listen-native-url": ("apply",),
+    "listen-watch-url": ("watch", "apply"),
+    "listen-broadcast-url": ("watch",),
+    "listen-metrics-urls": (),
+}
+"""The processes that listen on a movable port or advertise it."""
+
+
+class CannotMove(Exception):
+    """The node has lost its run directory or a port, and cannot get a new one."""
+
+
+def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str] = ()) -> int:
+    """Run the node until SIGTERM, SIGINT or a final exit code. Returns the process's exit code.
+
+    `notes` are warnings about settings that have no effect, to be logged.
+    """
+    try:
+        config = node_log.start(config, notes)
+    except OSError as error:
+        log.error(f"cannot write the log to {error.filename} (--log-outputs): {error.strerror}")
+        return exit_for_setting(error)
+    if config.quota_backend_bytes > QUOTA_BYTES_MAX:
+        quota = config.quota_backend_bytes
+        log.warn(f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes")
+    if config.max_request_bytes > REQUEST_BYTES_SUGGESTED:
+        size = config.max_request_bytes
+        log.warn(f"--max-request-bytes={size} exceeds the suggested maximum of {REQUEST_BYTES_SUGGESTED} bytes")
+    if not all(map(listeners.encrypted, config.listen_peers)) and (
+        config.peer_tls.certificate or config.peer_tls.unchecked
+    ):
+        log.warn(
+            "the other members send to this one WITHOUT encryption, because --listen-peer-urls has http://; "
+            "change it to https:// to use the configured certificate"
+        )
+    config = exposure.restrict(config)
+    if refusal := exposure.refusal(config):
+        log.error(refusal)
+        return Exit.USAGE
+    for warning in exposure.warnings(config):
+        log.warn(warning)
+    try:
+        if (ended := migration.import_restored(config, environment)) is not None:
+            return ended
+        data = DataDir.open(config)
+    except UnusableDataDir as unusable:
+        log.error(str(unusable))
+        return unusable.code
+    _await_predecessors(data)
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for all processes, as etcd does
+    with contextlib.closing(data), contextlib.closing(Ports()) as ports:
+        try:
+            _check_audit_log(config)
+            supervisor = Supervisor(data, ports, environment)
+        except OSError as error:
+            log.error(str(error))
+            return exit_for_setting(error)
+        try:
+            return supervisor.run()
+        finally:
+            supervisor.run_dir.remove()
+
+
+class Supervisor:
+    """Runs a node whose data directory is locked. Creates the run directory, which the caller removes. Raises
+    OSError."""
+
+    def __init__(self, data: DataDir, ports: Ports, environment: Mapping[str, str]) -> None:
+        self.config = config = ports.claim_all(data.config)._replace(node_token=secrets.token_hex(16))
+        self.data, self._ports = data, ports
+        logging = log.settings(config.log_level, config.log_format, config.log_outputs)
+        self._environment = {**environment, "KVORUM_NAME": config.name, **logging}
+        self._metric_sets = metric_sets(config.gateways)
+        self._names = [name for name in CHILDREN if name != "gateway"] + list(config.gateways)
+        self._manager = ProcessManager(self._names, self._start, self._on_exit, self._write_pids)
+        self._forks = Forks(list(CHILDREN.values()), self._environment)
+        self._manager.add_reader(self._forks.fileno(), self._forks.collect)
+        self._monitoring: MonitoringServer | None = None
+        self._awaited: list[int] = []  # the listeners of the monitoring server, until it is started
+        self._enter(RunDir.create(environment, config.data_dir))
+
+    def _enter(self, run_dir: RunDir) -> None:
+        """Switch to this run directory. Processes that start from now on use it."""
+        self.run_dir, self.config = run_dir, node_key.prepare(self.config._replace(run_dir=run_dir.path))
+        os.mkdir(metrics_directory(run_dir.path), 0o700)
+        self._node_json = os.path.join(run_dir.path, "node.json")
+        self.config.save(self._node_json)
+        self._crash_loops: list[str] = []
+        run_dir.missing()
+
+    def run(self) -> int:
+        self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
+        if self.config.tls is not None or self.config.peer_tls.certificate:
+            checked = self._run_first("cluster.startup.certificates")
+            if checked:
+                return checked
+        ended = migration.run(self.data, self._node_json, self._environment)
+        if ended is not None:
+            return ended
+        if self.config.force_new_cluster:
+            forced = self._run_first("cluster.startup.force_new_cluster")
+            if forced:
+                return forced
+        self._open_monitoring()
+        self._manager.repeat(self._watch)
+        report = self._report()
+        self._manager.repeat(lambda: next(report, None))
+        try:
+            code = self._manager.run()
+            if code == 0:
+                log.info("stopping")
+        except (UnusableDataDir, NoForkServer) as unusable:
+            log.error(str(unusable))
+            code = unusable.code
+        except CannotMove as failure:
+            log.error(str(failure))
+            code = 1  # retryable: a service manager recreates the base directory
+        systemd.notify("STOPPING=1")
+        self._stop_processes()
+        self._forks.close()
+        self._close_monitoring()
+        return code
+
+    def _stop_processes(self) -> None:
+        """Stop all processes in order. This takes at most 25 s, which is less than TimeoutStopSec in
+        ops/systemd/kvorum.service."""
+        gateways = self.config.gateways  # up to 64, which may share few cores
+        self._manager.stop(gateways, grace_seconds=GRACE_SECONDS * (1 + len(gateways[1:]) / 64))
+        self._manager.stop(["watch"], ["apply"], ["raft"], grace_seconds=GRACE_SECONDS)
+
+    def _watch(self) -> float:
+        now = time.monotonic()
+        lost = self.run_dir.lost(now)
+        if lost:
+            self._replace_run_dir(lost)
+        if wanted := self._ports.requested():
+            self._move_ports(wanted)
+        self._report_crash_loops(now)
+        return WATCH_SECONDS
+
+    def _replace_run_dir(self, lost: Sequence[str]) -> None:
+        """Restart the processes in a new run directory, because the entries `lost` are gone. Raises CannotMove."""
+        path = self.run_dir.location
+        what = f"{', '.join(lost)} in the run directory {path}" if os.path.isdir(path) else f"the run directory {path}"
+        log.error(f"{what} was removed: restarting the processes of this node in a new run directory")
+        self._stop_processes()
+        self._close_monitoring()
+        try:
+            new = RunDir.create(self._environment, self.config.data_dir)
+            self.run_dir.remove()
+            self._enter(new)
+            self._open_monitoring()
+        except OSError as error:
+            raise CannotMove(f"cannot move to a new run directory: {error}") from error
+
+    def _move_ports(self, settings: Sequence[str]) -> None:
+        """Give up the ports of `settings` for another node, and restart the processes that use them. Raises
+        CannotMove."""
+        users = {name for setting in settings for name in _PORT_USERS[setting]}
+        try:
+            for setting in settings:
+                self.config = self._ports.move(self.config, setting, "is needed by another node")
+            self.config.save(f"{self._node_json}.new")
+            os.rename(f"{self._node_json}.new", self._node_json)  # a process that has just started may be reading it
+            self._manager.stop(users & {"watch"}, users & {"apply"}, grace_seconds=GRACE_SECONDS)
+            self._close_monitoring()
+            self._open_monitoring()
+        except OSError as error:
+            raise CannotMove(f"cannot move to other ports: {error}") from error
+        self._ports.release()
+
+    def _report_crash_loops(self, now: float) -> None:
+        looping = [name for name, process in self._manager.processes.items() if process.in_crash_loop(now)]
+        if looping == self._crash_loops:
+            return
+        try:
+            crash_loops.write(self.config.run_dir, looping)
+        except OSError as error:
+            log.error(f"cannot record the crash loops ({', '.join(looping) or 'none'}) for /livez: {error}")
+            return
+        for name in self._names:
+            if name in looping and name not in self._crash_loops:
+                log.error(
+                    f"{name} keeps crashing: it has failed {CRASH_LOOP_FAILURES} times in a row, and /livez fails "
+                    f"until it runs for {STEADY_SECONDS:g} s"
+                )
+            elif name in self._crash_loops and name not in looping:
+                log.info(f"{name} has stopped crashing")
+        self._crash_loops = looping
+
+    def _run_first(self, module: str) -> int:
+        """Run a module to completion before the node's processes start. Returns its exit code."""
+        return spawn([module, self._node_json], environment=self._environment).wait()
+
+    def _open_monitoring(self) -> None:
+        """Listen now, and start the server when its first client connects."""
+        self._monitoring = MonitoringServer(self.config, self.pids, self.restarts)
+        self._awaited = [listener.fileno() for listener in self._monitoring.listeners]
+        for fd in self._awaited:
+            self._manager.add_reader(fd, self._start_monitoring)
+
+    def _start_monitoring(self) -> None:
+        if self._monitoring is not None and self._awaited:  # two listeners can be readable at once
+            self._ignore_listeners()
+            self._monitoring.start()
+
+    def _ignore_listeners(self) -> None:
+        while self._awaited:
+            self._manager.remove_reader(self._awaited.pop())
+
+    def _close_monitoring(self) -> None:
+        self._ignore_listeners()
+        if self._monitoring is not None:
+            self._monitoring.close()
+            self._monitoring = None
+
+    def pids(self) -> dict[str, int]:
+        """The processes of the node by name, 0 for one that isn't running."""
+        managed = self._manager.processes
+        own = {"supervisor": os.getpid(), "forkserver": self._forks.pid}
+        return own | {name: process.pid for name, process in managed.items()}
+
+    def restarts(self) -> dict[str, int]:
+        """How often each process was restarted."""
+        return {name: process.restarts for name, process in self._manager.processes.items()}
+
+    def _start(self, name: str) -> Fork:
+        try:
+            lock = self.data.lock_for(name)
+        except BlockingIOError:
+            raise CannotStart("its predecessor has not completely ended") from None
+        except OSError as error:
+            raise CannotStart(str(error)) from error
+        try:
+            epoch = self.data.next_epoch()
+            hit("supervisor.before_spawn")
+            module = CHILDREN["gateway" if name in self.config.gateways else name]
+            title = f"kvorum: {self.config.name}/{name}"
+            return self._forks.start(title, module, [self._node_json, str(epoch), name], lock)
+        except OSError as error:
+            if error.errno == errno.EIO:
+                raise UnusableDataDir(Exit.DISK_FAILED, f"writing to {self.config.data_dir} failed: {error}") from error
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise CannotStart(str(error)) from error
+            if not self._manager.processes["apply"].pid:
+                self.data.release_reserve()
+            raise CannotStart(f"{self.config.data_dir}: {error.strerror}") from error
+        finally:
+            os.close(lock)
+
+    def _on_exit(self, name: str, code: int) -> int:
+        self._metric_sets[name].reset_gauges(os.path.join(metrics_directory(self.config.run_dir), name))
+        if code in FINAL:
+            log.error(f"{name} {describe(code)}: this node stops")
+            return code
+        return RESTART
+
+    def _write_pids(self) -> None:
+        self.data.write_pids({**self.pids(), "run_dir": self.config.run_dir})
+
+    def _report(self) -> Iterator[float]:
+        """Report readiness to the log and to systemd. Then notify systemd's watchdog periodically, as long as no
+        process hangs. Yields the seconds until the next check.
+
+        cluster/apply/readiness.py decides whether the member is ready.
+        """
+        while not self._accepts_clients():
+            yield 0.05
+            self.run_dir.missing()  # records new files sooner than `_watch`
+        while not self._metric("apply", "kvorum_member_ready"):
+            yield 0.05
+            self.run_dir.missing()
+        log.info(f"member {self.config.member_id:x} serves on {self.config.listen_native}")
+        log.info("ready to serve client requests")  # etcd's message, which scripts wait for
+        systemd.notify("READY=1")
+        pause = systemd.watchdog_seconds() / 3
+        before: dict[str, float] = {}
+        while pause:
+            yield pause
+            turns = {name: self._metric(name, LAST_TURN) for name in self._names}
+            hanging = [name for name, turn in turns.items() if 0 < turn == before.get(name)]  # the clock may step
+            before = turns
+            if hanging:
+                log.error(f"{' and '.join(hanging)} made no progress for {pause:g} s")
+            else:
+                systemd.notify("WATCHDOG=1")
+
+    def _accepts_clients(self) -> bool:
+        urls = (self.config.listen_native, self.config.listen_watch, *self.config.listen_gateway)
+        return all(map(_accepts_connections, urls))
+
+    def _metric(self, process: str, name: str) -> float:
+        return self._metric_sets[process].value(os.path.join(metrics_directory(self.config.run_dir), process), name)
+
+
+def _await_predecessors(data: DataDir) -> None:
+    """If a supervisor is killed, its processes are killed too. They hold their locks and addresses until their last
+    thread has ended, which may be in an fsync."""
+    deadline = time.monotonic() + PREDECESSOR_SECONDS_MAX
+    for name in {*CHILDREN, *data.children()}:
+        while time.monotonic() < deadline:
+            try:
+                os.close(data.lock_for(name))
+                break
+            except BlockingIOError:
+                time.sleep(0.02)
+            except OSError:
+                break  # _start will get the same error, and report it
+
+
+def _check_audit_log(config: NodeConfig) -> None:
+    """Raises OSError if the audit log can't be written. A full disk is not an error: space may become free."""
+    try:
+        if config.audit_log:
+            os.close(os.open(config.audit_log, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600))
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise OSError(f"cannot write {config.audit_log} (--audit-log): {error.strerror}") from error
+
+
+def _accepts_connections(url: str) -> bool:
+    family, address = listeners.address(url)
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        probe.settimeout(0.2)
+        return probe.connect_ex(address) == 0

@@ -1,0 +1,68 @@
+"""Sets up the watch process (cluster/watch/watchd.py) and runs its loop."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+import zmq
+
+from cluster.config.identity import Node
+from cluster.config.node import NodeConfig
+from cluster.ipc.message_types import AuditLines
+from cluster.runtime import log
+from cluster.runtime.cpu_wait import CpuWait
+from cluster.runtime.exits import exit_for_setting
+from cluster.runtime.metrics import WatchMetrics, metrics_directory
+from cluster.runtime.process import Process
+from cluster.watch.link import WatchLink
+from cluster.watch.pacing import Pacer
+from cluster.watch.watchd import Watchd
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    process = Process("watch")
+    config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    log.inherit(f"{config.name}/watch")
+    metrics = WatchMetrics()
+    metrics.open(f"{metrics_directory(config.run_dir)}/watch")
+    try:
+        link = WatchLink(zmq.Context(), config, metrics)
+    except OSError as error:
+        return process.fatal(exit_for_setting(error), str(error))
+    audit = None
+    if config.audit_log:
+        from cluster.audit import Audit  # imported late: it costs 3 MB, and most nodes have no audit log
+
+        audit = Audit(
+            config.name,
+            config.audit_log_reads,
+            lambda lines: link.to_apply(AuditLines(lines.count("\n"), lines.encode(errors="backslashreplace"))),
+        )
+    watchd = Watchd(
+        link,
+        Node(config),
+        metrics,
+        epoch=epoch,
+        response_bytes_max=config.max_request_bytes + (512 << 10),
+        progress_ticks=max(1, config.watch_progress_ms // config.heartbeat_ms),
+        election_ticks=config.election_ms // config.heartbeat_ms,
+        work_clock=time.thread_time,
+        broadcast=config.advertise_broadcast,
+        audit=audit,
+        key_user=link.user,
+    )
+    process.freeze_heap()
+    process.wake_without_preempting()
+    pacer, cpu_wait, delivered = Pacer(), CpuWait(), 0  # the link has started ZeroMQ's threads, which count too
+    while not process.stopping:
+        link.wait(unused=watchd.unused, busy=watchd.busy)
+        delivered += watchd.turn()
+        metrics.last_turn.set_to_current_time()
+        if delivered and not watchd.has_jobs:  # a delivery can take several turns
+            delivered = 0
+            seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
+            if seconds and watchd.may_pause:
+                link.pause(seconds)
+    return 0
