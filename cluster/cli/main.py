@@ -405,8 +405,8 @@ def _restore(arguments: dict[str, Any]) -> int:
     from native import compile
 
     compile.prefer()
-    from cluster.cli import restore
-    from cluster.cli.restore_members import inherits_members
+    from cluster.cli.restore import from_snapshot as restore
+    from cluster.cli.restore.initial_members import inherits_members
     from kvorum.backup.store import is_bucket
 
     if arguments["initial_memory_map_size"] is not None:
@@ -416,10 +416,10 @@ def _restore(arguments: dict[str, Any]) -> int:
     options = restore.Options(**{name: given[name] for name in restore.Options._fields})
     source = arguments["file"]
     if is_bucket(source) or os.path.isdir(source):
-        from cluster.cli import restore_archive
+        from cluster.cli.restore import from_archive
 
-        flags = restore_archive.PointFlags(*(arguments[name] for name in restore_archive.PointFlags._fields))
-        return restore_archive.main(settings, source, arguments["age_identity"] or (), flags, options)
+        flags = from_archive.PointFlags(*(arguments[name] for name in from_archive.PointFlags._fields))
+        return from_archive.main(settings, source, arguments["age_identity"] or (), flags, options)
     for name in ("to_revision", "to_time", "to_point", "history", "age_identity"):
         if arguments[name] is not None and os.path.exists(source):
             raise ConfigError(f"--{name.replace('_', '-')} needs a backup archive, but {source} is a file")
@@ -430,7 +430,7 @@ def _verify(arguments: dict[str, Any]) -> int:
     from native import compile
 
     compile.prefer()
-    from cluster.cli.verify_archive import main as verify
+    from cluster.cli.restore.verify_archive import main as verify
 
     return verify(arguments["archive"], arguments["age_identity"] or (), arguments["temp_dir"])
 

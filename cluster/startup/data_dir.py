@@ -14,7 +14,7 @@
       wal/  store/       the log and the keyspace, which have checks of their own
       store.*            a received snapshot that is about to replace store/ (storage/snapshot/replacement.py)
       member.json.migrating   member.json, while migrated data replaces the old (storage/migrations/driver.py)
-      member.json.restoring   member.json, until a restore is complete (cluster/cli/restore_target.py)
+      member.json.restoring   member.json, until a restore is complete (cluster/cli/restore/target_dirs.py)
 
 Locks. The supervisor's lock keeps a second supervisor out. That is not enough after a supervisor was killed: its
 processes receive SIGKILL too, but one of them may be in an uninterruptible fsync, and would finish its write while its

@@ -6,10 +6,10 @@
 kvorum uses none of these names. So the import goes into the same directories, the node's settings stay as they
 are, and etcd's files are never changed.
 
-What `etcdutl snapshot restore` has written is imported without a command (cluster/cli/restore_etcdutl.py). A restore
-script may later replace only DATA-DIR/member, and the node must not then serve its earlier data as if that were the
-restored one. The snapshot can be the same, so the receipt DATA-DIR/etcdutl.json identifies the database that is known
-by its modification time. The receipt has that time as its content and as its own modification time. If those two
+What `etcdutl snapshot restore` has written is imported without a command (cluster/cli/restore/from_etcdutl.py). A
+restore script may later replace only DATA-DIR/member, and the node must not then serve its earlier data as if that were
+the restored one. The snapshot can be the same, so the receipt DATA-DIR/etcdutl.json identifies the database that is
+known by its modification time. The receipt has that time as its content and as its own modification time. If those two
 differ, the directory was copied without its times, which then show nothing.
 """
 

@@ -49,7 +49,7 @@ def import_restored(config: NodeConfig, environment: Mapping[str, str]) -> int |
         try:
             node_json = os.path.join(run_dir.path, "node.json")
             config.save(node_json)
-            process = spawn(["cluster.cli.restore_etcdutl", node_json], environment={**environment, **logging})
+            process = spawn(["cluster.cli.restore.from_etcdutl", node_json], environment={**environment, **logging})
             return _outcome(process, f"the import into {config.data_dir}")
         finally:
             run_dir.remove()

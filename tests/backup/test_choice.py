@@ -11,7 +11,8 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from cluster.cli import main, verify_archive
+from cluster.cli import main
+from cluster.cli.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import choice, layout, past, point

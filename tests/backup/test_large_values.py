@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli import restore_archive
-from cluster.cli.restore import Options
+from cluster.cli.restore import from_archive
+from cluster.cli.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import point
 from kvorum.backup.point import Target
@@ -41,7 +41,7 @@ def test_a_large_lease_ends_and_is_compacted(tmp_path: Path, monkeypatch: pytest
     point.read(
         original.archive(),
         Target(),
-        lambda reading: restore_archive.build(reading, store, tmp_path, Options()),
+        lambda reading: from_archive.build(reading, store, tmp_path, Options()),
         pytest.fail,
     )
     with closing(RocksEngine(store)) as engine:

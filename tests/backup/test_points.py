@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from google.protobuf.message import Message
 
-from cluster.cli import restore_archive, verify_archive
-from cluster.cli.restore import Options
+from cluster.cli.restore import from_archive, verify_archive
+from cluster.cli.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.backup import past, point
@@ -173,7 +173,7 @@ def trial(directory: Path, seed: int, monkeypatch: pytest.MonkeyPatch, seen: Cou
         check(original, Target(time=time + draw.choice([0, 0.5])), original.by_time[time], draw, seen)
     if seed % 6 == 0:
         reading = Reading(archive, archive.catalogue().chains[0], Target(), pytest.fail)
-        restore_archive.build(reading, directory / "store", directory, Options())
+        from_archive.build(reading, directory / "store", directory, Options())
         with closing(RocksEngine(directory / "store")) as engine:
             assert state_of(Keyspace(engine)) == newest
             assert Keyspace(engine).size_bytes <= swept(original.keyspace).size_bytes + 1000

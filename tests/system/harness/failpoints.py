@@ -20,7 +20,7 @@ RUN_BY = {
 """The process that runs the code of a file."""
 TESTED_ELSEWHERE = {
     "cluster/apply/snapshots/exporter.py": "test_snapshot.py",
-    "cluster/cli/restore_target.py": "test_restore_refusals.py",
+    "cluster/cli/restore/target_dirs.py": "test_restore_refusals.py",
     "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",
     "storage/engine/rocks_compactions.py": "tests/storage/test_blob_crash.py",
     "storage/snapshot/checkpoint.py": "test_catch_up.py",

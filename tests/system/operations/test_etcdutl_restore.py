@@ -12,9 +12,10 @@ import sys
 
 import pytest
 
-from cluster.cli import local, restore
-from cluster.cli.restore_etcdutl import import_restored
-from cluster.cli.restore_target import Occupied
+from cluster.cli import local
+from cluster.cli.restore import from_snapshot
+from cluster.cli.restore.from_etcdutl import import_restored
+from cluster.cli.restore.target_dirs import Occupied
 from cluster.config.node import resolve
 from cluster.startup import configuration, data_dir, etcd_data
 from cluster.startup.data_dir import DataDir, UnusableDataDir
@@ -149,7 +150,7 @@ def test_a_second_restore_is_not_mistaken_for_the_imported_one(data, original, t
 
 
 def test_an_explicit_restore_beside_etcdutls_takes_precedence(data, snapshot):
-    assert restore.main({"data-dir": str(data)}, str(snapshot), restore.Options()) == 0
+    assert from_snapshot.main({"data-dir": str(data)}, str(snapshot), from_snapshot.Options()) == 0
     recorded = json.loads((data / "member.json").read_text())["snapshot_id"]
     assert f"{start(data_dir=data).snapshot_id:x}" == recorded
     (data / "member.json").rename(data / data_dir.MEMBER_RESTORING)
@@ -171,7 +172,7 @@ def test_the_next_start_repeats_an_interrupted_import(data, tmp_path, points):
     before = etcds_files(data)
     resolve({"data-dir": str(data)}).save(str(tmp_path / "node.json"))
     for point in points:
-        command = [sys.executable, "-m", "cluster.cli.restore_etcdutl", tmp_path / "node.json"]
+        command = [sys.executable, "-m", "cluster.cli.restore.from_etcdutl", tmp_path / "node.json"]
         env = environment(KVORUM_FAILPOINT=f"{point}:panic")
         assert subprocess.run(command, env=env, cwd=ROOT, timeout=60, check=False).returncode == -signal.SIGKILL
     with Cluster(tmp_path / "cluster", 1, {"data-dir": str(data)}) as cluster:

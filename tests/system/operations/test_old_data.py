@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli import local, restore, restore_archive
+from cluster.cli import local
+from cluster.cli.restore import from_archive, from_snapshot
 from cluster.config.node import resolve
 from cluster.runtime.exits import Exit
 from kvorum.wire import Method
@@ -80,7 +81,12 @@ def test_stopped_member_with_a_separate_wal_and_store_keeps_its_data(tmp_path: P
 def test_snapshot_restores(tmp_path: Path, release: str) -> None:
     archives.unpack(release, "stopped", tmp_path / "old", whole_segments=False)
     with closing(Upgraded(tmp_path, 1)) as cluster:
-        assert restore.main(cluster.settings_of(0), str(tmp_path / "old/backup/snapshot.db"), restore.Options()) == 0
+        assert (
+            from_snapshot.main(
+                cluster.settings_of(0), str(tmp_path / "old/backup/snapshot.db"), from_snapshot.Options()
+            )
+            == 0
+        )
         with cluster:
             left_out = {"alarms": []} if release == FIRST else {}  # its snapshots have none
             assert contents.data(cluster, 0) == archives.expected(release, "stopped")["data"] | left_out
@@ -95,9 +101,9 @@ def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point:
     old, expected = tmp_path / "old", archives.expected(release, "backup")[point]
     archives.unpack(release, "backup", old)
     keys = [str(old / "key" / "identity.txt")] if kind == "encrypted" else []
-    flags = restore_archive.PointFlags(expected["revision"] if point == "middle" else None, None, None, None)
+    flags = from_archive.PointFlags(expected["revision"] if point == "middle" else None, None, None, None)
     with closing(Upgraded(tmp_path, 1)) as cluster:
-        assert restore_archive.main(cluster.settings_of(0), str(old / kind), keys, flags, restore.Options()) == 0
+        assert from_archive.main(cluster.settings_of(0), str(old / kind), keys, flags, from_snapshot.Options()) == 0
         with cluster:
             assert contents.data(cluster, 0) == expected
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli import main, restore
+from cluster.cli import main
+from cluster.cli.restore import from_snapshot
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
 from cluster.runtime.exits import Exit
@@ -26,7 +27,7 @@ from tests.conftest import environment
 from tests.storage.support import Store
 from tests.system.harness.cluster import ROOT
 
-DEFAULT = restore.Options()
+DEFAULT = from_snapshot.Options()
 
 
 @pytest.fixture(scope="module")
@@ -41,11 +42,15 @@ def snapshot(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def refusal(
-    capsys: pytest.CaptureFixture[str], target: Path, snapshot: Path, options: restore.Options = DEFAULT, **more: str
+    capsys: pytest.CaptureFixture[str],
+    target: Path,
+    snapshot: Path,
+    options: from_snapshot.Options = DEFAULT,
+    **more: str,
 ) -> tuple[int, str]:
     """The exit code and the reason. Nothing has changed."""
     before = sorted(target.parent.rglob("*"))
-    code = restore.main({"data-dir": str(target), **more}, str(snapshot), options)
+    code = from_snapshot.main({"data-dir": str(target), **more}, str(snapshot), options)
     assert sorted(target.parent.rglob("*")) == before
     return code, capsys.readouterr().err
 
@@ -58,9 +63,11 @@ def test_existing_directories_are_refused(tmp_path: Path, snapshot: Path, capsys
     assert (code, reason) == (Exit.USAGE, f'kvorum: wal-dir "{tmp_path}/full" exists and is not empty\n')
 
 
-@pytest.mark.parametrize("options", [restore.Options(bump_revision=5), restore.Options(mark_compacted=True)])
+@pytest.mark.parametrize(
+    "options", [from_snapshot.Options(bump_revision=5), from_snapshot.Options(mark_compacted=True)]
+)
 def test_a_bumped_revision_needs_the_mark(
-    tmp_path: Path, snapshot: Path, options: restore.Options, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, snapshot: Path, options: from_snapshot.Options, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code, reason = refusal(capsys, tmp_path / "new", snapshot, options)
     assert (code, "--mark-compacted required if --bump-revision > 0" in reason) == (Exit.USAGE, True)
@@ -81,7 +88,7 @@ def test_damaged_files_are_refused(tmp_path: Path, snapshot: Path, capsys: pytes
         (bytes(range(256)) * 64, True, "not a bbolt database"),
     ):
         bad.write_bytes(content)
-        code, told = refusal(capsys, tmp_path / "new", bad, restore.Options(skip_hash_check=skip))
+        code, told = refusal(capsys, tmp_path / "new", bad, from_snapshot.Options(skip_hash_check=skip))
         assert code == Exit.DAMAGED
         assert told.startswith(f"kvorum: {bad} is damaged: ")
         assert reason in told
@@ -108,7 +115,7 @@ def test_a_log_on_another_disk(tmp_path: Path, snapshot: Path) -> None:
     """And an empty directory may be there already. A node takes both."""
     (tmp_path / "data").mkdir()
     settings = {"data-dir": str(tmp_path / "data"), "wal-dir": str(tmp_path / "log" / "wal")}
-    assert restore.main(settings, str(snapshot), DEFAULT) == 0
+    assert from_snapshot.main(settings, str(snapshot), DEFAULT) == 0
     assert_complete(settings)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["data", "log"]
 
@@ -121,7 +128,7 @@ def test_existing_directories_are_filled_and_not_replaced(tmp_path: Path, snapsh
         (tmp_path / link).symlink_to(tmp_path / "disks" / name)
     before = {path: path.lstat().st_ino for path in [*tmp_path.iterdir(), *(tmp_path / "disks").rglob("*")]}
     settings = {"data-dir": str(tmp_path / "data"), "wal-dir": str(tmp_path / "log")}
-    assert restore.main(settings, str(snapshot), DEFAULT) == 0
+    assert from_snapshot.main(settings, str(snapshot), DEFAULT) == 0
     assert_complete(settings)
     assert {path: path.lstat().st_ino for path in before} == before
 
@@ -174,7 +181,7 @@ def test_a_node_starts_from_a_complete_restore_only(tmp_path: Path, snapshot: Pa
             return
         with pytest.raises(UnusableDataDir, match="was interrupted: repeat"):
             DataDir.open(resolve(settings))
-    assert restore.main(settings, str(snapshot), DEFAULT) == 0
+    assert from_snapshot.main(settings, str(snapshot), DEFAULT) == 0
     assert_complete(settings)
 
 
@@ -184,7 +191,7 @@ def test_a_repeated_restore_keeps_a_wal_that_another_member_has_begun(tmp_path: 
     journal, _ = WriteAheadLog.open(tmp_path / "log", cluster_id=1, member_id=2)
     journal.append(HardState(1, 2, 0), [Entry(1, 1, EntryKind.NORMAL, b"x")])
     journal.close()
-    assert restore.main(settings, str(snapshot), DEFAULT) == Exit.USAGE
+    assert from_snapshot.main(settings, str(snapshot), DEFAULT) == Exit.USAGE
     journal, found = WriteAheadLog.open(tmp_path / "log", cluster_id=1, member_id=2)
     journal.close()
     assert found.last_index == 1
@@ -238,7 +245,7 @@ def test_export_needs_the_members_own_wal(tmp_path: Path, snapshot: Path, capsys
     """Only the WAL shows whether the store lacks acknowledged writes."""
     for name in "ab":
         settings = {"data-dir": str(tmp_path / name), "wal-dir": str(tmp_path / f"{name}-wal")}
-        assert restore.main(settings | {"initial-cluster-token": name}, str(snapshot), DEFAULT) == 0
+        assert from_snapshot.main(settings | {"initial-cluster-token": name}, str(snapshot), DEFAULT) == 0
     (tmp_path / "a" / "wal").mkdir()
     for wal, code, message in (
         ("", Exit.USAGE, "give the node's --wal-dir"),
@@ -262,8 +269,8 @@ def test_a_moved_incomplete_restore_is_undone_in_its_new_place(tmp_path: Path, s
     kill_restore(snapshot, {"data-dir": str(old)}, "restore.before_rename")
     (old / "wal/spare.tmp").touch()  # the WAL leaves it if it is closed while it prepares a spare
     old.rename(new)
-    assert restore.main({"data-dir": str(old)}, str(snapshot), DEFAULT) == 0
+    assert from_snapshot.main({"data-dir": str(old)}, str(snapshot), DEFAULT) == 0
     wal = sorted((old / "wal").iterdir())
-    code = restore.main({"data-dir": str(new)}, str(snapshot), DEFAULT)
+    code = from_snapshot.main({"data-dir": str(new)}, str(snapshot), DEFAULT)
     assert sorted((old / "wal").iterdir()) == wal
     assert code == 0

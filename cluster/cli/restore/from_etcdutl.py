@@ -2,7 +2,7 @@
 (cluster/supervisor/supervisor.py).
 
 It is `kvorum snapshot restore` of member/snap/db, with the ids and members that etcdutl wrote. etcd's files are only
-read, so the next start can repeat an interrupted import (cluster/cli/restore_target.py).
+read, so the next start can repeat an interrupted import (cluster/cli/restore/target_dirs.py).
 
 The members must agree on a `snapshot_id`. Each has its own run of etcdutl, which does not lay out the file in the same
 way every time. So the id is a checksum of the imported entries, not of the file.
@@ -16,7 +16,7 @@ import struct
 import sys
 from pathlib import Path
 
-from cluster.cli import restore, restore_target
+from cluster.cli.restore import from_snapshot, target_dirs
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
@@ -53,14 +53,16 @@ def import_restored(config: NodeConfig) -> None:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # bbolt's lock
         except BlockingIOError:
-            raise restore_target.Occupied(f"{path} is in use by etcd or etcdutl. Stop it first") from None
+            raise target_dirs.Occupied(f"{path} is in use by etcd or etcdutl. Stop it first") from None
         snapshot_id = content_id(snapshot_file.database(file.fileno()))
         data_dir.check_not_interrupted(config.data_dir, but=snapshot_id)
-        with restore_target.restoring(config, snapshot_id):
-            found = restore.fill(Path(config.store_dir), snapshot_file.database(file.fileno()), restore.Options())
-            restore.create_log(config)
+        with target_dirs.restoring(config, snapshot_id):
+            found = from_snapshot.fill(
+                Path(config.store_dir), snapshot_file.database(file.fileno()), from_snapshot.Options()
+            )
+            from_snapshot.create_log(config)
     log.info(
-        f"imported {restore.summary(found)} as member {config.member_id:x} of cluster {config.cluster_id:x}. "
+        f"imported {from_snapshot.summary(found)} as member {config.member_id:x} of cluster {config.cluster_id:x}. "
         "etcd's files are unchanged, and are not used any more"
     )
 
@@ -74,7 +76,7 @@ def main(argv: list[str]) -> int:
         import_restored(config)
     except UnusableDataDir as unusable:
         code, cause = unusable.code, str(unusable)
-    except restore_target.Occupied as occupied:
+    except target_dirs.Occupied as occupied:
         code, cause = Exit.USAGE, str(occupied)
     except Damaged as damage:
         code, cause = Exit.DAMAGED, f"member/snap/db is damaged: {damage}"

@@ -2,7 +2,7 @@
 
     FILE ──sha256──▶ storage.snapshot.restore ──▶ DATA-DIR/store
                      a new log       ──▶ DATA-DIR/wal, or WAL-DIR
-                     member.json     ──▶ DATA-DIR, last (cluster/cli/restore_target.py)
+                     member.json     ──▶ DATA-DIR, last (cluster/cli/restore/target_dirs.py)
 
 All members are restored from the same file. They form a new cluster: their ids follow from the settings, as for members
 that start empty. Their Raft logs are empty, and begin after the placeholder entry that represents the snapshot
@@ -25,8 +25,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.cli import restore_target
-from cluster.cli.restore_members import stale_members
+from cluster.cli.restore import target_dirs
+from cluster.cli.restore.initial_members import stale_members
 from cluster.config import node
 from cluster.config.node import NodeConfig
 from cluster.runtime.exits import Exit
@@ -51,7 +51,7 @@ class Options(NamedTuple):
     bump_revision: int = 0
     mark_compacted: bool = False
     inherits_members: bool = False
-    """--initial-cluster is not given, so the members come from the node's settings (restore_members.py)."""
+    """--initial-cluster is not given, so the members come from the node's settings (initial_members.py)."""
 
 
 class Refused(Exception):
@@ -76,7 +76,7 @@ def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Ca
         created = create(config)
     except (Refused, UnusableDataDir) as refused:
         return _failed(str(refused), refused.code)
-    except restore_target.Occupied as occupied:
+    except target_dirs.Occupied as occupied:
         return _failed(str(occupied), Exit.USAGE)
     except Damaged as damage:
         return _failed(f"{snapshot} is damaged: {damage}", Exit.DAMAGED)
@@ -101,7 +101,7 @@ def _check(config: NodeConfig, options: Options) -> None:
     """Check the same preconditions as etcd, with the same messages."""
     if options.mark_compacted != (options.bump_revision > 0):
         raise Refused("--mark-compacted required if --bump-revision > 0")
-    restore_target.check(config)
+    target_dirs.check(config)
     if config.initial_cluster_error:
         raise Refused(config.initial_cluster_error)
 
@@ -115,7 +115,7 @@ def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         if DELETIONS in database.buckets and not options.mark_compacted:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
         snapshot_id = int.from_bytes(hashlib.sha256(digest + changed.encode()).digest()[:8], "big")
-        with restore_target.restoring(config, snapshot_id):
+        with target_dirs.restoring(config, snapshot_id):
             found = fill(Path(config.store_dir), database, options)
             create_log(config)
     return summary(found)

@@ -20,8 +20,8 @@ from dataclasses import asdict, dataclass, field
 from itertools import groupby, islice
 from pathlib import Path
 
-from cluster.cli import restore_archive
-from cluster.cli.restore import Options, Refused
+from cluster.cli.restore import from_archive
+from cluster.cli.restore.from_snapshot import Options, Refused
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum._bbolt import Damaged
@@ -65,7 +65,7 @@ def main(location: str, identities: Sequence[str], directory: str | None) -> int
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, _end)
     try:
-        with restore_archive.opened(location, identities) as archive:
+        with from_archive.opened(location, identities) as archive:
             report = verify(archive, directory)
     except Refused as refused:
         print(f"kvorum: {refused}", file=sys.stderr)
@@ -167,7 +167,7 @@ def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None,
     reading = Reading(archive, chain, Target(last.revision), lambda damage: report.fault(str(damage)))
     with tempfile.TemporaryDirectory(prefix="kvorum.verify-", dir=directory) as scratch:
         try:
-            restore_archive.build(reading, Path(scratch, "store"), Path(scratch), Options(), between=compare)
+            from_archive.build(reading, Path(scratch, "store"), Path(scratch), Options(), between=compare)
         except DamagedPiece as damage:
             report.fault(str(damage))
             return damage.last_good

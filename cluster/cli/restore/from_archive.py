@@ -3,10 +3,10 @@
     snapshot ──decrypt──▶ a file without a name in DATA-DIR ──storage.snapshot.restore──▶ DATA-DIR/store
     changes up to the point (kvorum/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
 
-The rest is as for a snapshot file (cluster/cli/restore.py), including the safety against crashes. The point is known
-only after the changes have been read, so `snapshot_id` is set last. It covers the history, the point and the flags, but
-not the chain, because all chains lead to the same data. Members that were restored to different points, for example
-while an agent was still writing, therefore ignore each other.
+The rest is as for a snapshot file (cluster/cli/restore/from_snapshot.py), including the safety against crashes. The
+point is known only after the changes have been read, so `snapshot_id` is set last. It covers the history, the point and
+the flags, but not the chain, because all chains lead to the same data. Members that were restored to different points,
+for example while an agent was still writing, therefore ignore each other.
 
 A bump is added to the highest revision in the archive, because clients may have seen any of them. That revision grows
 while an agent writes, so the point that is printed for the other members includes it.
@@ -25,8 +25,9 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.cli import restore, restore_target
-from cluster.cli.restore import Options, Refused
+from cluster.cli.restore import from_snapshot as restore
+from cluster.cli.restore import target_dirs
+from cluster.cli.restore.from_snapshot import Options, Refused
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.runtime.exits import Exit
@@ -111,7 +112,7 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
 
     base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
     store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
-    with restore_target.restoring(config, 0):
+    with target_dirs.restoring(config, 0):
         found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
         bump = found.revision - reading.point.revision
         checksum = hashlib.sha256(f"{history.id} {bump} ".encode() + fingerprint).digest()
