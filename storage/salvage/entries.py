@@ -23,10 +23,10 @@ from storage.engine.base import Batch
 from storage.keyspace import Keyspace
 from storage.log.entry import Entry, EntryKind
 from storage.proposal_format import PROPOSAL_HEAD
+from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
 from storage.salvage.latest import AUTH_ENABLED
 from storage.salvage.losses import AUTH, LEASES, Losses, Range, only
 from storage.state import methods
-from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 _EDITS_USERS = {
     row.parsed

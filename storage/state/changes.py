@@ -34,6 +34,7 @@ from storage.mvcc.overlay import Overlay
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import KEY_COST, Meter, Pieces, ResponseBody, Steps, completed, deferred
 from storage.mvcc.states import Entries, State
+from storage.requests.ops import Delete, Put
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
 from storage.state.auth import NODE, Auth
@@ -42,7 +43,6 @@ from storage.state.journal import Journal, JournalState
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
 from storage.state.operations import Operations, RequestCounts
-from storage.state.ops import Delete, Put
 from storage.state.results import Check, Token
 from storage.store_state import State as Applied
 

@@ -22,8 +22,8 @@ from storage.mvcc.reads import NO_LIMIT
 from storage.mvcc.selection import bounds_of, is_key_order
 from storage.mvcc.states import State
 from storage.proposal_format import RESULT_COSTS
+from storage.requests.ops import Delete, Get, Put
 from storage.state.changes import Changes
-from storage.state.ops import Delete, Get, Put
 
 
 class Estimate:

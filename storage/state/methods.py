@@ -11,9 +11,9 @@ A member calls `admit` when it receives a request. `parse` runs again when the e
 process, possibly of another version, wrote the entry. There it must give the same result on every member, so it ignores
 the limits, which are local configuration.
 
-storage.state.normalizer defines what a payload means, and the protobuf library parses only its output. Plain puts,
-deletions and transactions (storage.state.decoder) need neither. `admit` normalizes every other payload, so a new entry
-also has one meaning for members of earlier releases, whose parsers differ on unusual encodings. Pure.
+storage.requests.normalizer defines what a payload means, and the protobuf library parses only its output. Plain puts,
+deletions and transactions (storage.requests.decoder) need neither. `admit` normalizes every other payload, so a new
+entry also has one meaning for members of earlier releases, whose parsers differ on unusual encodings. Pure.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.mvcc.reads import Pieces, ResponseBody, Steps
-from storage.state import auth, decoder, queries, requests, validation, writes
+from storage.requests import decoder, validation
+from storage.requests.normalizer import normalize
+from storage.requests.ops import Delete, Op, Put, Txn
+from storage.state import auth, queries, requests, writes
 from storage.state.changes import Changes
-from storage.state.normalizer import normalize
-from storage.state.ops import Delete, Op, Put, Txn
 from storage.state.queries import ReadView, Store
 from storage.state.requests import Limits, Path, StoredSize
 
@@ -55,7 +56,7 @@ class StoreMethod:
 
     Args:
       request: the protobuf class of the request.
-      parsed: the class of storage.state.ops as which `parse` decodes and validates it, if there is one.
+      parsed: the class of storage.requests.ops as which `parse` decodes and validates it, if there is one.
       write: applies the request as part of a log entry.
       read: serves the request from the last commit.
       validate: raises the client's error if the request is invalid regardless of the stored data.
@@ -198,7 +199,7 @@ _TXN: Final = int(Method.TXN)
 
 
 def parse(method: int, payload: bytes, max_txn_ops: int | None = None) -> Any:
-    """Return the validated request: its message, or an operation of storage.state.ops. Without `max_txn_ops`, a
+    """Return the validated request: its message, or an operation of storage.requests.ops. Without `max_txn_ops`, a
     transaction can have any size."""
     return _parse(method, payload, max_txn_ops, True)[0]
 

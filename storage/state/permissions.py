@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from storage.requests.ops import Delete, Get, Put, Txn
 from storage.row_keys import exclusive_end
 from storage.state.auth import ROOT, Auth
-from storage.state.ops import Delete, Get, Put, Txn
 
 Range = tuple[bytes, bytes | None]
 """[start, end); an end of None means unbounded."""

@@ -19,11 +19,11 @@ from storage.mvcc.range_tombstones import RangeTombstones
 from storage.mvcc.reads import Meter, PageCounts, Pieces, Steps, range_steps
 from storage.mvcc.recent import RecentKeys, RecentState
 from storage.mvcc.states import LatestState, State
+from storage.requests.ops import Txn
 from storage.state import hashes, requests, txn
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth, Query
 from storage.state.operations import Operations
-from storage.state.ops import Txn
 
 _NO_REVISION: Final = 1 << 63
 

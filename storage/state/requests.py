@@ -1,6 +1,6 @@
 """Validation, routing and quota rules for requests, as far as they do not depend on the stored data.
 
-storage.state.methods maps each method to its rules. storage.state.validation checks ranges, puts, deletions and
+storage.state.methods maps each method to its rules. storage.requests.validation checks ranges, puts, deletions and
 transactions first. Pure.
 """
 
@@ -15,9 +15,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import BATCH_BYTES_MAX
 from storage import tags
 from storage.protobuf import int_field
+from storage.requests.ops import Delete, Get, Op, Put, Txn
 from storage.row_keys import exclusive_end
 from storage.state.leases import LEASE_BYTES, TTL_MAX
-from storage.state.ops import Delete, Get, Op, Put, Txn
 
 GATHERED_BYTES = 5 << 20
 """The gateway adds requests to a batch until it reaches 4 MiB, so the last request can exceed that."""

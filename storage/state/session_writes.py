@@ -17,10 +17,10 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import offsets, scanner
+from storage.requests.ops import Delete, Put, Txn
 from storage.state import client_sessions
 from storage.state.changes import Changes
 from storage.state.client_sessions import ClientSession
-from storage.state.ops import Delete, Put, Txn
 from storage.state.result_blocks import MASS_DELETION, NOT_KEPT
 from storage.state.results import RecordedError, Result, error_result
 

@@ -22,10 +22,10 @@ from storage import key_values, protobuf, row_keys, tags
 from storage.mvcc import limits
 from storage.mvcc.reads import KEY_COST, Meter, Pieces, Steps, check_revision, range_response, range_steps
 from storage.mvcc.states import Entries, State, View, total_size
+from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
 from storage.state.changes import Changes, meta_of
 from storage.state.costs import Estimate
 from storage.state.operations import Operations
-from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
 

@@ -47,6 +47,7 @@ from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.limits import Cost
 from storage.mvcc.range_tombstones import ONE_BY_ONE, RangeTombstones
 from storage.mvcc.reads import ResponseBody
+from storage.requests.ops import Delete, Op, Put, Txn
 from storage.state import fast_writes, methods
 from storage.state.alarms import Alarms
 from storage.state.auth import Auth
@@ -55,7 +56,6 @@ from storage.state.client_sessions import ClientSessions
 from storage.state.journal import JournalState
 from storage.state.leases import Leases
 from storage.state.methods import Access, StoreMethod
-from storage.state.ops import Delete, Op, Put, Txn
 from storage.state.permissions import Permissions, Rights, check
 from storage.state.requests import Path
 from storage.state.results import Outcome, Result, error_result

@@ -13,13 +13,13 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import protobuf, row_keys, tags
 from storage.mvcc.reads import ResponseBody
+from storage.requests.ops import Delete, Put, Txn
 from storage.state import auth, journal, permissions
 from storage.state import txn as transactions
 from storage.state.changes import Changes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.costs import Estimate
 from storage.state.leases import LessorId
-from storage.state.ops import Delete, Put, Txn
 from storage.state.results import Check, Token
 
 # ---- keys

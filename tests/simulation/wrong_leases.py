@@ -17,9 +17,9 @@ from kvorum import etcd_pb2 as pb
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace, WriteTxn
 from storage.log.entry import Entry
+from storage.requests.ops import Put
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.membership import Membership
-from storage.state.ops import Put
 from tests.simulation.world import World
 
 # ---- the lessor, which counts the time

@@ -16,8 +16,9 @@ import atheris
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage.state import decoder, methods, normalizer, requests, validation
-from storage.state.normalizer import normalize
+from storage.requests import decoder, normalizer, validation
+from storage.requests.normalizer import normalize
+from storage.state import methods, requests
 from tests.storage import parser_trial
 from tests.storage.encodings import Encoder
 from tests.storage.parser_trial import IN_LOG, METHOD_OF, SESSION, act_for, record, records

@@ -21,9 +21,9 @@ from storage.keyspace import Keyspace
 from storage.mvcc import limits, overlay
 from storage.mvcc.selection import bounds_of
 from storage.proposal_format import pack_proposal, time_record
+from storage.requests.normalizer import normalize
+from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
 from storage.state import methods, requests
-from storage.state.normalizer import normalize
-from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
 from tests.storage.encodings import is_repeated
 from tests.storage.fast_paths import Counted, NoFastPath
 from tests.storage.memory_engine import MemoryEngine

@@ -18,8 +18,9 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.protobuf import field
-from storage.state import auth, methods, normalizer
-from storage.state.normalizer import normalize
+from storage.requests import normalizer
+from storage.requests.normalizer import normalize
+from storage.state import auth, methods
 from storage.state.requests import Limits
 from tests.seeds import FUZZ_SECONDS, open_ended
 from tests.storage.encodings import WAYS, Encoder, padded

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from storage.state.normalizer import normalize
+from storage.requests.normalizer import normalize
 
 M = TypeVar("M", bound=Message)
 

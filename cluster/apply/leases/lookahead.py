@@ -20,7 +20,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.log.entry import Entry, EntryKind
 from storage.proposal_format import PROPOSAL_HEAD
-from storage.state.normalizer import normalize
+from storage.requests.normalizer import normalize
 
 _REQUESTS: Final[dict[int, Any]] = {
     Method.LEASE_GRANT: pb.LeaseGrantRequest,

@@ -43,10 +43,10 @@ from kvorum.wire import Kind, Method
 from native import offsets
 from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
+from storage.requests.normalizer import normalize
 from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
 from storage.state.methods import STORE_METHODS, Access, admit, cost
-from storage.state.normalizer import normalize
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import in_session
 

@@ -7,7 +7,7 @@ from typing import Final
 from cluster.apply.proposer.callers import LONG, RANGED, SHORT, Caller, Write
 from kvorum import wire
 from kvorum.wire import Method
-from storage.state.ops import Delete, Get, Op, Txn
+from storage.requests.ops import Delete, Get, Op, Txn
 
 SHORT_OPERATIONS = 16
 _REVOKE: Final = int(Method.LEASE_REVOKE)

@@ -7,8 +7,8 @@ The decoder reads any content, but only in a *plain* encoding, on which all pars
   - at most one request in an operation
 
 Every client's library writes that, and the canonical form is plain. For other bytes the decoder raises Malformed, and
-the caller tries again with the result of storage.state.normalizer. The request is not validated
-(storage.state.validation).
+the caller tries again with the result of storage.requests.normalizer. The request is not validated
+(storage.requests.validation).
 
 The tags are literals so that the compiler can inline them: the field number times 8, plus 2 for a length-delimited
 field. Pure.
@@ -19,8 +19,8 @@ from __future__ import annotations
 from typing import Final
 
 from kvorum import errors
-from storage.state.normalizer import DEPTH_MAX
-from storage.state.ops import Compare, Delete, Get, Op, Put, Txn
+from storage.requests.normalizer import DEPTH_MAX
+from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
 
 _INT64_MIN: Final = -(1 << 63)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage.state.ops import Delete, Get, Op, Put, Txn
+from storage.requests.ops import Delete, Get, Op, Put, Txn
 
 
 def validate(op: Op, ops_left: int | None) -> None:

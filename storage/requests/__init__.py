@@ -1,0 +1,1 @@
+"""What the bytes of a request mean, and whether it is valid. Nothing here reads the store."""
