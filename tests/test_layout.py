@@ -66,6 +66,9 @@ LAYERS = (
 )
 """The folders and top-level modules, lowest first. Each may import only those before it."""
 
+PROCESSES = ("cluster.replica", "cluster.apply", "cluster.watch", "cluster.gateway", "cluster.supervisor")
+"""The folders of the processes. What two of them need belongs in a lower layer."""
+
 PURE_MARK = re.compile(r"(?:^|[.)]\s+|\n)Pure[.:,]")
 """A sentence of the module's docstring that declares the module pure."""
 PURE_FOLDERS = ("cluster/raft", "kvorum/core", "storage")
@@ -182,6 +185,13 @@ def upward_imports(name: str, module: ast.Module) -> list[str]:
     return [each for each in imported(module) if (layer(each) or 0) > own]
 
 
+def imports_of_other_processes(name: str, module: ast.Module) -> list[str]:
+    """The imports of module `name` from the folder of a process that it does not belong to. Only the `kvorum` command
+    may have them: it starts the supervisor, and its offline tools read the files of the processes."""
+    others = [] if is_within(name, "cluster.cli") else [each for each in PROCESSES if not is_within(name, each)]
+    return [each for each in imported(module) if any(is_within(each, other) for other in others)]
+
+
 def import_cycle(trees: dict[str, ast.Module]) -> set[str]:
     """The modules of one import cycle, if there is any. Imports in functions and for type checking count too."""
     graph = {
@@ -262,6 +272,16 @@ def test_no_import_between_folders_runs_upward() -> None:
     unplaced = [name for name in map(module_name, paths) if layer(name) is None]
     assert unplaced == ["cluster.__init__", "storage.__init__"], "add the new folder or module to LAYERS"
     assert not faulty(paths, lambda path: upward_imports(module_name(path), tree(path)))
+
+
+def test_no_process_imports_the_folder_of_another() -> None:
+    assert all(modules(process.replace(".", "/")) for process in PROCESSES)
+    assert not faulty(modules("cluster"), lambda path: imports_of_other_processes(module_name(path), tree(path)))
+
+
+def test_every_package_of_the_server_says_what_it_is_for() -> None:
+    inits = sorted({path.with_name("__init__.py") for path in modules("cluster", "storage")})
+    assert not faulty(inits, lambda path: not path.exists() or not ast.get_docstring(tree(path)))
 
 
 def test_the_consensus_core_imports_nothing_else_of_cluster() -> None:
@@ -410,6 +430,19 @@ def test_the_rule_for_sockets_finds(source: str, found: list[str]) -> None:
 )
 def test_the_rule_for_test_files_finds(source: str, found: list[str]) -> None:
     assert imported_tests(ast.parse(source)) == found
+
+
+@pytest.mark.parametrize(
+    ("name", "source", "wrong"),
+    [
+        ("cluster.apply.membership", "from cluster.replica import peers", ["cluster.replica.peers"]),
+        ("cluster.gateway.http.http1", "def late():\n    import cluster.watch.ring", ["cluster.watch.ring"]),
+        ("cluster.gateway.http.http1", "from cluster.gateway import jobs\nfrom cluster.serving import pages", []),
+        ("cluster.cli.main", "from cluster.supervisor import supervisor", []),
+    ],
+)
+def test_the_rule_for_processes_finds(name: str, source: str, wrong: list[str]) -> None:
+    assert imports_of_other_processes(name, ast.parse(source)) == wrong
 
 
 def test_the_rule_for_cycles_finds() -> None:

@@ -1,0 +1,1 @@
+"""Issues, reads and writes certificates, for `kvorum cert`, auto-TLS and the deployment."""

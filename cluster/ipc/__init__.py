@@ -1,0 +1,1 @@
+"""What connects processes: their messages, shared formats and memory, and the ZeroMQ sockets."""

@@ -1,0 +1,1 @@
+"""The consensus core: Raft as a state machine without I/O. Start with core.py."""

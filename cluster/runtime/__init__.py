@@ -1,0 +1,1 @@
+"""What every process needs: logging, metrics, exit codes, child processes and the run directory."""

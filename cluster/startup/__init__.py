@@ -1,0 +1,1 @@
+"""Prepares a node for its start: the data directory, joining, migration, ports and certificates."""

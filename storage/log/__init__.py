@@ -1,0 +1,1 @@
+"""The Raft log on disk: the WAL, and the formats of its entries."""

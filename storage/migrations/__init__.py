@@ -1,0 +1,1 @@
+"""Converts the data directory of an earlier release to the present formats."""

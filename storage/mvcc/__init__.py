@@ -1,0 +1,1 @@
+"""Revisions of keys: reads at any revision, history and compaction."""

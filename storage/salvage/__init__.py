@@ -1,0 +1,1 @@
+"""Recovers what is still readable in a damaged data directory."""

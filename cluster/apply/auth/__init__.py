@@ -1,0 +1,1 @@
+"""Authenticates the clients of this member, and checks their permissions."""

@@ -1,0 +1,1 @@
+"""What all calls have in common: their clients, routes, responses and metrics."""

@@ -1,0 +1,1 @@
+"""Sends snapshots of the store to clients and members, and replaces the store with a fetched one."""

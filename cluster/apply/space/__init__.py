@@ -1,0 +1,1 @@
+"""Limits and reclaims disk space: the quota, compaction, defragmentation and flushes."""

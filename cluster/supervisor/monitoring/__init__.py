@@ -1,0 +1,1 @@
+"""The metrics port: /metrics, the health endpoints and the status page."""
