@@ -25,28 +25,44 @@ SAME = [
     *("tests/raft/test_message.py", "tests/raft/test_log.py", "tests/raft/test_paper.py"),
     *("tests/raft/test_regressions.py", "tests/raft/test_progress.py"),
     *("tests/storage/test_codec.py", "tests/storage/test_semantics.py", "tests/storage/test_model.py"),
-    *("tests/storage/test_leases.py", "tests/storage/test_key_cache.py", "tests/storage/test_reads.py"),
-    *("tests/storage/test_turns.py", "tests/storage/test_requests.py", "tests/storage/test_compaction.py"),
-    *("tests/apply/test_proposals.py", "tests/serving/test_outbox.py", "tests/ipc/test_messages.py"),
-    *("tests/apply/test_lease_timer.py", "tests/apply/test_keepalives.py", "tests/watch/test_range_index.py"),
+    *(
+        "tests/storage/state/test_leases.py",
+        "tests/storage/state/test_key_cache.py",
+        "tests/storage/mvcc/test_reads.py",
+    ),
+    *(
+        "tests/storage/state/test_turns.py",
+        "tests/storage/state/test_requests.py",
+        "tests/storage/mvcc/test_compaction.py",
+    ),
+    *("tests/apply/proposer/test_proposals.py", "tests/serving/test_outbox.py", "tests/ipc/test_messages.py"),
+    *(
+        "tests/apply/leases/test_lease_timer.py",
+        "tests/apply/leases/test_keepalives.py",
+        "tests/watch/test_range_index.py",
+    ),
     *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
-    *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/native/test_disk_failures.py"),
+    *("tests/native/test_fast_path.py", "tests/storage/log/test_journal.py", "tests/native/test_disk_failures.py"),
 ]
 SLOW = [
     *("tests/raft/test_core.py", "tests/raft/test_message.py", "tests/raft/test_log.py"),
-    *("tests/storage/test_leases.py", "tests/storage/test_reads.py", "tests/storage/test_compaction.py"),
-    *("tests/storage/test_journal.py", "tests/storage/test_key_cache.py", "tests/watch/test_range_index.py"),
+    *(
+        "tests/storage/state/test_leases.py",
+        "tests/storage/mvcc/test_reads.py",
+        "tests/storage/mvcc/test_compaction.py",
+    ),
+    *("tests/storage/log/test_journal.py", "tests/storage/state/test_key_cache.py", "tests/watch/test_range_index.py"),
     *("tests/storage/test_model.py", "tests/native/test_disk_failures.py"),
 ]
 """The files of SAME that run compiled only in `make soak`."""
-SOURCE_ONLY = "tests/storage/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
+SOURCE_ONLY = "tests/storage/mvcc/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
 """It replaces functions, which compiled code calls directly."""
 
 DIGEST = """
 import random, sys
 from tests.storage.random_logs import a_log, digest, replayed
 from storage.keyspace import Keyspace
-from tests.storage.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 import storage.state.write_txn
 for seed in range(5):
     keyspace = Keyspace(MemoryEngine())

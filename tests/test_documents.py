@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import manual
+from tests.support import manual
 
 pytestmark = pytest.mark.xdist_group("documents")  # one process reads each file once
 ROOT = Path(__file__).parents[1]

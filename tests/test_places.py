@@ -24,7 +24,7 @@ from storage.keyspace import Result
 from storage.proposal_format import pack_proposal
 from storage.state.methods import BY_REQUEST_TYPE, STORE_METHODS, Access, StoreMethod, cost
 from tests.apply.harness import attached, proposals
-from tests.storage.support import Store
+from tests.support.stores import Store
 
 ROOT = Path(__file__).parents[1]
 CLIENT = "\n".join(path.read_text() for path in (ROOT / "kvorum/core").glob("*.py"))

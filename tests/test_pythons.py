@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import pythons
+from tests.support import pythons
 
 
 @pytest.mark.parametrize(

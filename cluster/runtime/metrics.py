@@ -2,7 +2,7 @@
 
 Names, types, labels, buckets and meanings are etcd's where etcd has the metric, even the odd ones (gauges that end in
 _total); kvorum's own begin with `kvorum_`. Processes write once per batch, never once per request.
-tests/monitoring/etcd_metrics.txt lists etcd's metrics, with a reason for each one that kvorum omits.
+tests/supervisor/monitoring/etcd_metrics.txt lists etcd's metrics, with a reason for each one that kvorum omits.
 """
 
 from __future__ import annotations

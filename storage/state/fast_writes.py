@@ -4,8 +4,8 @@
 
 The fast path covers plain puts (native/src/fast_path/scanner.h) of cached keys without a lease. It rejects nothing, and
 produces the same rows, costs and responses as the general path (storage.state.writes), so it does not matter which path
-a member's cache selects. tests/storage/test_parsers.py compares the two. Throughout, `at` is the index of a record in
-the scanner's array (native.offsets). Pure.
+a member's cache selects. tests/storage/requests/test_parsers.py compares the two. Throughout, `at` is the index of a
+record in the scanner's array (native.offsets). Pure.
 """
 
 from __future__ import annotations

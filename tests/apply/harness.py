@@ -21,7 +21,7 @@ from storage.protobuf import varint
 from storage.state.membership import first
 from tests.apply.exports import Export
 from tests.apply.options import apply_options
-from tests.storage.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 
 ELECTION, TIMEOUT = 10, 70
 MEMBERS = first(pb.Member(ID=id, peerURLs=[f"http://m{id}:2380"]) for id in (1, 2, 3))

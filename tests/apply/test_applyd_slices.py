@@ -12,7 +12,7 @@ from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from storage.disk_space import FLUSH_FREE_BYTES
 from tests.apply.harness import ELECTION, ApplydHarness, attached, get, proposals, put
-from tests.storage.memory_engine import LossyEngine
+from tests.support.memory_engine import LossyEngine
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""What the apply process notes for the audit log. The lines have their tests in tests/runtime/test_audit.py."""
+"""What the apply process notes for the audit log. The lines have their tests in tests/test_audit.py."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from kvorum.wire import Kind, Method
 from storage.engine.base import Batch
 from storage.proposal_format import PROPOSAL_HEAD, pack_proposal
 from tests.apply.harness import ApplydHarness, get, proposals, put
-from tests.storage.support import entry
+from tests.support.stores import entry
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage.mvcc import limits, reads
 from tests.apply.harness import TIMEOUT, ApplydHarness, proposals
-from tests.storage.support import METHOD_OF, put_op, range_op
+from tests.support.stores import METHOD_OF, put_op, range_op
 
 HEAVY_SECONDS = 0.1
 

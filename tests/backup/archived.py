@@ -19,8 +19,8 @@ from storage.keyspace import Keyspace
 from storage.mvcc import limits
 from storage.mvcc.reads import run_steps
 from storage.snapshot import export
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import batch, finished
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import batch, finished
 
 START = 1_800_000_000
 

@@ -20,8 +20,8 @@ from typing import Any
 
 import pytest
 
-from tests import conda
 from tests.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, error
+from tests.support import conda
 
 PREFIX = Path(__file__).parents[2] / "build/seaweedfs"
 

@@ -9,9 +9,9 @@ import pytest
 
 from kvorum.backup import past, point
 from storage.snapshot import export
-from tests.storage.support import Store
 from tests.storage.trial import scale_down
 from tests.support.filled_stores import random_writes
+from tests.support.stores import Store
 
 
 @pytest.fixture

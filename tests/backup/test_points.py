@@ -23,9 +23,9 @@ from storage.mvcc.reads import run_steps
 from storage.snapshot import replay, restore
 from storage.snapshot.export import DELETIONS
 from tests.backup.archived import Archived, State, state_of
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.requests_at_random import mixed
 from tests.storage.trial import scale_down, swept
+from tests.support.memory_engine import MemoryEngine
+from tests.support.requests_at_random import mixed
 
 REQUESTS, POINTS = 120, 8
 COMMON = (

@@ -9,8 +9,8 @@ from kvorum.backup.snapshot_scan import SnapshotScan
 from storage import proposal_format
 from storage.keyspace import Keyspace
 from storage.snapshot import export
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import batch
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import batch
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.locks import await_queue
 from tests.bindings.programs import LANGUAGES
-from tests.bindings.relay import Relay
 from tests.seeds import fixed_or_new
+from tests.support.relay import Relay
 
 TTL = 2
 STATES = ("held", "cancelled", "timed out", "abandoned", "lost in an outage", "released in an outage", "slow link")

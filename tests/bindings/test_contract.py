@@ -17,7 +17,7 @@ from tests.bindings.driver import Failed, Handle
 from tests.bindings.faults import isolated, member
 from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
-from tests.bindings.relay import Relay
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 
 TTL, LONG_TTL = 3, 600

@@ -10,8 +10,8 @@ from tests.bindings.driver import Handle
 from tests.bindings.faults import member, network_of
 from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
-from tests.bindings.relay import Relay
 from tests.conftest import slowness
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 
 SILENCE_SECONDS = 3

@@ -1,4 +1,4 @@
-"""The place of a time among marks that can be wrong. tests/storage/test_times.py compares it with a model."""
+"""The place of a time among marks that can be wrong. tests/storage/state/test_times.py compares it with a model."""
 
 from __future__ import annotations
 

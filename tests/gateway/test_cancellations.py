@@ -17,7 +17,7 @@ from native import edge
 from tests.gateway import real_edge
 from tests.gateway.busy import busy, gets
 from tests.gateway.harness import CALL, World
-from tests.http.jsonclient import Client
+from tests.gateway.http.jsonclient import Client
 from tests.native.edges import WAIT
 
 RANGE = wire.METHODS[Method.RANGE].path

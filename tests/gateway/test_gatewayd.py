@@ -26,7 +26,7 @@ from native import edge
 from native.edge import Batch
 from tests.gateway.busy import busy, gets
 from tests.gateway.harness import CALL, Said, World, local
-from tests.http.jsonclient import Client
+from tests.gateway.http.jsonclient import Client
 
 
 def test_plain_calls_and_their_answers_are_passed_on_unchanged(world: World) -> None:

@@ -17,8 +17,8 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Poller, Router
 from tests.conftest import PortBlock
-from tests.native.talks import Place, is_closed, until
-from tests.system.harness.zmtp import GREETING, frame, is_dropped, ready
+from tests.support.talks import Place, is_closed, until
+from tests.support.zmtp import GREETING, frame, is_dropped, ready
 
 ASKS = pb.HelloRequest(protocol=wire.PROTOCOL, watches=True).SerializeToString()
 HELLO = wire.encode(Method.HELLO, Kind.CALL, 0, 1, ASKS)

@@ -14,7 +14,7 @@ from cluster.config.node import resolve
 from cluster.ipc import sockets
 from native.poller import Dealer, Poller
 from tests.conftest import PortBlock
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 
 NO_TLS = resolve({}).peer_tls
 

@@ -16,8 +16,8 @@ from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.runtime.metrics import WatchMetrics
 from native.poller import Poller
 from tests.conftest import PortBlock
-from tests.native.talks import is_closed
-from tests.system.harness import zmtp
+from tests.support import zmtp
+from tests.support.talks import is_closed
 
 TOPIC, OTHER = b"t" * 16, b"o" * 16
 CONNECTIONS_MAX = 12

@@ -15,7 +15,7 @@ from kvorum.results import WatchResponse
 from kvorum.wire import Method
 from storage.state.methods import admit
 from storage.state.requests import Limits
-from tests.storage import support
+from tests.support import stores
 
 DEFAULTS = Limits()
 LATE_SECONDS = 4.0
@@ -37,7 +37,7 @@ class Cluster(Store):
 
     def __init__(self, id: int, clock: Clock, limits: Limits = DEFAULTS, *, expires: bool = True) -> None:
         self.name, self.id, self.limits = f"cluster {id}", id, limits
-        self.store = support.Store()
+        self.store = stores.Store()
         self.before: Callable[[Method], None] = lambda method: None
         """Runs before each call, and may raise an error: then the call is not done."""
         self.after: Callable[[Method], None] = lambda method: None

@@ -16,7 +16,7 @@ from kvorum.wire import Method
 from storage.state.requests import Limits
 from tests.migration.memory import Clock, Cluster
 from tests.seeds import fixed_or_new
-from tests.storage.support import delete_op, put_op
+from tests.support.stores import delete_op, put_op
 
 
 class Killed(BaseException):

@@ -17,7 +17,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
-from tests.etcds import etcd
+from tests.support.etcds import etcd
 
 RENEWALS = [pb.LeaseKeepAliveRequest(ID=id) for id in range(10**18, 10**18 + 40)]
 

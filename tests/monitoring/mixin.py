@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.system.realclients import go_programs, installs
+from tests.support import installs
+from tests.system.realclients import go_programs
 
 DASHBOARD, ALERTS = "go.etcd.io/etcd/v3@v3.5.21", "go.etcd.io/etcd/v3@v3.6.0"
 """The newest versions of which the proxy has the module, and of the dashboard the newest that needs no library."""

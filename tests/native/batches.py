@@ -7,8 +7,8 @@ import random
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind
-from tests.storage.requests_at_random import Dice
-from tests.storage.support import METHOD_OF
+from tests.support.requests_at_random import Dice
+from tests.support.stores import METHOD_OF
 
 
 def usual_txn(dice: Dice) -> pb.TxnRequest:

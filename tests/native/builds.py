@@ -12,7 +12,7 @@ from pathlib import Path
 import cffi
 
 from native.build import C_FILES, ROOT
-from tests.system.realclients import installs
+from tests.support import installs
 
 
 def kept(name: str, recipe: str, make: Callable[[Path], None], compiler: str = "gcc") -> Path:

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from native.edge import Edge
+from tests.support.memory_folder import in_memory
 
 from .edges import Answering, Peer, stepped
-from .memory import in_memory
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import zmq
 from zmq.utils import z85
 
 from native.poller import Router
-from tests.native.talks import Context, Lone, Place, libzmq
+from tests.support.talks import Context, Lone, Place, libzmq
 
 SERVER, CLIENT, STRANGER = (zmq.curve_keypair() for _ in range(3))
 

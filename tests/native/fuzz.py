@@ -23,7 +23,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.build import C_FILES, EDGE_SOURCES, INCLUDE_DIRS, ZMTP_SOURCES
 from tests.native.wal_marks import remove_last_mark
-from tests.system.harness.zmtp import COMMAND, GREETING, MORE, frame, openings, ready
+from tests.support.zmtp import COMMAND, GREETING, MORE, frame, openings, ready
 
 from .batches import some_batch
 from .edges import connections

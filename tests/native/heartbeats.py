@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.system.harness.zmtp import COMMAND, frame
+from tests.support.zmtp import COMMAND, frame
 
 PONG = frame(b"\4PONG", COMMAND)
 HANDSHAKE_BYTES = 64 + 43

@@ -22,9 +22,9 @@ import pytest
 
 from native import edge
 from native.edge import Edge, Limits
+from tests.support.talks import is_closed
 
 from .edges import CALM, SILENT, WAIT, Answering, Peer, closed_for, frame, framed, listen, others_are_served, stepped
-from .talks import is_closed
 
 IDLE_SECONDS = 1.1
 """Longer than EDGE_IDLE_MS: a connection without a call counts as idle then."""

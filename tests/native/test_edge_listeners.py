@@ -11,9 +11,9 @@ import pytest
 from native import edge
 from native.edge import Limits
 from tests.native.tls_edges import channel, prepare
+from tests.support.tls_files import TlsFiles
 
 from .edges import WAIT, Service, listen, service
-from .tls_files import TlsFiles
 
 
 def opened(running: Service) -> list[tuple[int, bytes, bytes]]:

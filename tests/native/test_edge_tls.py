@@ -24,9 +24,9 @@ from native import edge
 from native.edge import Edge, Limits, TlsError, record
 from tests import skips
 from tests.native.tls_edges import channel, prepare
+from tests.support.tls_files import TlsFiles
 
 from .edges import METHODS, WAIT, Peer, Service, listen, service, stepped
-from .tls_files import TlsFiles
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from native import edge
 from native.edge import Edge, Limits, record
 from native.poller import Dealer, Poller
 from native.relay import Relay
+from tests.support.talks import LONG, Place, until
 
 from .edges import METHODS, Answering, Peer, framed, records
-from .talks import LONG, Place, until
 
 FEW = 4
 INTERNAL = 1 << 31

@@ -1,5 +1,5 @@
-"""The scanner splits a batch as kvorum.wire does, and recognizes the plain puts. tests/storage/test_parsers.py compares
-it with the other parsers on unusual encodings."""
+"""The scanner splits a batch as kvorum.wire does, and recognizes the plain puts. tests/storage/requests/test_parsers.py
+compares it with the other parsers on unusual encodings."""
 
 from __future__ import annotations
 

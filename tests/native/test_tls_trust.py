@@ -16,8 +16,8 @@ from cluster.config import etcd_file, peer_tls
 from native.poller import Dealer, Router, TlsConfig
 from native.tls_socket import TlsServer
 from tests.conftest import PortBlock
-from tests.native.talks import Lone, Place, until
 from tests.native.tls_cases import Case, cases, issue, revocations
+from tests.support.talks import Lone, Place, until
 
 SECONDS = 60
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from native.build import C_FILES, FLAGS, INCLUDE_DIRS, ROOT
-from tests import conda
 from tests.native import builds
+from tests.support import conda
 
 SOURCES = [ROOT / path for path in C_FILES.values() if path.suffix == ".c"]
 INCLUDES = [f"-I{ROOT / folder}" for folder in INCLUDE_DIRS]

@@ -16,8 +16,8 @@ import zmq
 
 from native.poller import Dealer, Poller, Router
 from tests.conftest import PortBlock
-from tests.native.talks import LONG, Context, Lone, Place, heard, is_cut_off, libzmq, until
-from tests.system.harness.zmtp import GREETING, MORE, frame, ready
+from tests.support.talks import LONG, Context, Lone, Place, heard, is_cut_off, libzmq, until
+from tests.support.zmtp import GREETING, MORE, frame, ready
 
 SIZES = (0, 1, 255, 256, 65_535, 65_536, 1 << 20, 8 << 20)
 

@@ -14,8 +14,8 @@ from zmq.utils import z85
 
 from native.poller import CHUNK_BYTES, Dealer, Router
 from tests.conftest import PortBlock
-from tests.native.talks import Context, Lone, Place, libzmq, until
-from tests.system.harness.zmtp import GREETING, frame, ready
+from tests.support.talks import Context, Lone, Place, libzmq, until
+from tests.support.zmtp import GREETING, frame, ready
 
 HEADER = struct.Struct("<IBBHQ")
 SERVER, CLIENT = zmq.curve_keypair(), zmq.curve_keypair()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.native.talks import Place, is_cut_off, until
-from tests.system.harness.zmtp import GREETING, frame, ready
+from tests.support.talks import Place, is_cut_off, until
+from tests.support.zmtp import GREETING, frame, ready
 
 
 @pytest.fixture

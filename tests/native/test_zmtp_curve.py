@@ -17,8 +17,8 @@ from kvorum.wire import Kind
 from native.poller import Router
 from tests.conftest import PortBlock
 from tests.native.curve_ends import CLIENT, SERVER, STRANGER, caller, listener
-from tests.native.talks import Context, Lone, Place, heard, is_cut_off, libzmq, until
-from tests.system.harness.zmtp import COMMAND, GREETING, MORE, frame, ready
+from tests.support.talks import Context, Lone, Place, heard, is_cut_off, libzmq, until
+from tests.support.zmtp import COMMAND, GREETING, MORE, frame, ready
 
 CURVE = GREETING.replace(b"NULL\0", b"CURVE")
 

@@ -14,8 +14,8 @@ import pytest
 
 from native.poller import Dealer, Poller, Router, TlsConfig
 from tests.conftest import PortBlock, environment
-from tests.native.talks import Lone, Place, until
-from tests.native.tls_files import TlsFiles
+from tests.support.talks import Lone, Place, until
+from tests.support.tls_files import TlsFiles
 
 
 def resources() -> tuple[int, int]:

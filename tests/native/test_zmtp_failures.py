@@ -13,8 +13,8 @@ import pytest
 
 from native.poller import Dealer
 from tests.conftest import PortBlock
-from tests.native.talks import Lone, Place, until
-from tests.system.harness.zmtp import GREETING, ready
+from tests.support.talks import Lone, Place, until
+from tests.support.zmtp import GREETING, ready
 
 SO_ATTACH_FILTER, BPF_RETURN = 26, 6
 

@@ -11,8 +11,8 @@ import pytest
 from native.poller import Router
 from tests.conftest import PortBlock
 from tests.native.heartbeats import HANDSHAKE_BYTES, PONG, ping
-from tests.native.talks import Lone, Place, heard, is_closed, is_cut_off, until
-from tests.system.harness.zmtp import GREETING, frame, ready
+from tests.support.talks import Lone, Place, heard, is_closed, is_cut_off, until
+from tests.support.zmtp import GREETING, frame, ready
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ import pytest
 
 from native.poller import Dealer
 from tests.conftest import PortBlock
-from tests.native.talks import Lone, Place, heard, is_closed, until
-from tests.system.harness.zmtp import COMMAND, GREETING, frame, openings, ready
+from tests.support.talks import Lone, Place, heard, is_closed, until
+from tests.support.zmtp import COMMAND, GREETING, frame, openings, ready
 
 PING = b"\x04PING\0\0"
 HANDSHAKE_SECONDS = 5

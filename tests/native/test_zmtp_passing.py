@@ -14,8 +14,8 @@ from native.poller import STATE_BYTES, Router
 from tests.conftest import PortBlock
 from tests.native.curve_ends import CLIENT, SERVER, caller, listener
 from tests.native.heartbeats import HANDSHAKE_BYTES, PONG, ping
-from tests.native.talks import Context, Lone, Place, heard, is_closed, is_cut_off, libzmq, until
-from tests.system.harness.zmtp import COMMAND, GREETING, LONG, MORE, frame, ready
+from tests.support.talks import Context, Lone, Place, heard, is_closed, is_cut_off, libzmq, until
+from tests.support.zmtp import COMMAND, GREETING, LONG, MORE, frame, ready
 
 FIRST = GREETING + ready() + frame(b"first")
 

@@ -6,7 +6,7 @@ import errno
 from pathlib import Path
 
 from native.poller import Dealer
-from tests.native.talks import Lone, Place
+from tests.support.talks import Lone, Place
 
 
 def test_few_large_messages_fill_the_queue_of_a_router(tmp_path: Path) -> None:

@@ -15,8 +15,8 @@ from native.poller import Dealer, Poller, TlsConfig
 from tests.conftest import PortBlock
 from tests.native import curve_ends as curve
 from tests.native import tls_ends as tls
-from tests.native.talks import Context, Lone, Place, until
-from tests.native.tls_files import TlsFiles
+from tests.support.talks import Context, Lone, Place, until
+from tests.support.tls_files import TlsFiles
 
 
 class _MallocInfo(ctypes.Structure):

@@ -14,10 +14,10 @@ import pytest
 
 from native.poller import Dealer, TlsConfig
 from tests.conftest import PortBlock
-from tests.native.talks import Lone, Place, is_closed, until
 from tests.native.tls_ends import caller, listener, mutual
-from tests.native.tls_files import TlsFiles
-from tests.system.harness.zmtp import GREETING, frame, ready
+from tests.support.talks import Lone, Place, is_closed, until
+from tests.support.tls_files import TlsFiles
+from tests.support.zmtp import GREETING, frame, ready
 
 
 @pytest.fixture(scope="module")

@@ -8,9 +8,9 @@ from pathlib import Path
 import grpc
 
 from native.edge import Edge
+from tests.support.tls_files import TlsFiles
 
 from .edges import Service
-from .tls_files import TlsFiles
 
 
 def prepare(

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from native.poller import Dealer, Router, TlsConfig
-from tests.native.talks import Lone, Place
-from tests.native.tls_files import TlsFiles
+from tests.support.talks import Lone, Place
+from tests.support.tls_files import TlsFiles
 
 
 def mutual(files: TlsFiles) -> TlsConfig:

@@ -13,7 +13,7 @@ from cluster.raft.message import NUMBER_MAX, DropReason, MalformedMessage, Messa
 from cluster.raft.validation import TERMS_MAX, validate_message
 from storage.log.entry import Entry, HardState
 from storage.proposal_format import pack_proposal
-from tests.raft.raftd_harness import ELECTION, RaftdHarness
+from tests.replica.raftd_harness import ELECTION, RaftdHarness
 
 LOG = (1, 1, 2)
 

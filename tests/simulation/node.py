@@ -50,8 +50,8 @@ from tests.simulation.pipes import Actor, Conversation, Killed
 from tests.simulation.pubsub import Publisher
 from tests.simulation.snapshots import Fetcher, applied
 from tests.simulation.world import MILLISECOND, SECOND, World
-from tests.storage.memory_engine import LossyEngine
-from tests.storage.support import singles
+from tests.support.memory_engine import LossyEngine
+from tests.support.stores import singles
 
 ELECTION_TICKS = 10
 RESPONSE_BYTES_MAX = 500

@@ -15,7 +15,7 @@ from storage.engine.rocks_errors import StoreDamaged
 from storage.state import membership
 from storage.state.membership import Contents
 from tests.simulation.world import MILLISECOND, SECOND
-from tests.storage.memory_engine import LossyEngine
+from tests.support.memory_engine import LossyEngine
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node

@@ -23,8 +23,8 @@ from storage.keyspace import Keyspace, Result, Scan, WriteTxn
 from storage.snapshot import export
 from storage.snapshot.restore import restore
 from tests.simulation.world import MILLISECOND, World
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import finished
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import finished
 
 SAMPLE_INTERVAL, SAMPLE_ODDS = 200 * MILLISECOND, 0.03
 """A store with unfinished background work is checked so often, and in this share of the states in between."""

@@ -17,8 +17,8 @@ from tests.simulation.clients import METHOD_OF
 from tests.simulation.node import Store
 from tests.simulation.run import Run
 from tests.simulation.world import MILLISECOND, SECOND
-from tests.storage.memory_engine import MemoryValues
-from tests.storage.support import put_op, range_op
+from tests.support.memory_engine import MemoryValues
+from tests.support.stores import put_op, range_op
 
 KEYS, SLICE_ROWS, TURN_ROWS, WORKERS = 640, 64, 100, 40
 ROW_SECONDS = scheduler.TURN_SECONDS / TURN_ROWS

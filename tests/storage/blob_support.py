@@ -15,7 +15,7 @@ from storage.engine import blob_garbage
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
-from tests.storage.support import entry
+from tests.support.stores import entry
 
 VALUE_BYTES = 10_000
 ALLOWANCE = 2 << 20

@@ -10,8 +10,8 @@ import pytest
 from storage.engine.base import Engine
 from storage.engine.rocks import RocksEngine
 from storage.engine.write_buffer import WriteBuffer
-from tests.storage.memory_engine import LossyEngine, MemoryEngine
-from tests.storage.support import Store
+from tests.support.memory_engine import LossyEngine, MemoryEngine
+from tests.support.stores import Store
 
 
 @pytest.fixture(params=["memory", "lossy", "rocks", "buffered"])

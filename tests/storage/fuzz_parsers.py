@@ -22,7 +22,7 @@ from storage.state import methods, requests
 from tests.storage import parser_trial
 from tests.storage.encodings import Encoder
 from tests.storage.parser_trial import IN_LOG, METHOD_OF, SESSION, act_for, record, records
-from tests.storage.requests_at_random import KEYS, Dice
+from tests.support.requests_at_random import KEYS, Dice
 
 WORK = Path(__file__).parents[2] / "build" / "fuzz" / "parsers"
 METHODS = list(IN_LOG)

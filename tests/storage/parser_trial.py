@@ -26,9 +26,9 @@ from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
 from storage.state import methods, requests
 from tests.storage.encodings import is_repeated
 from tests.storage.fast_paths import Counted, NoFastPath
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.requests_at_random import Dice
-from tests.storage.support import complete, contents
+from tests.support.memory_engine import MemoryEngine
+from tests.support.requests_at_random import Dice
+from tests.support.stores import complete, contents
 
 IN_LOG = {method: row.request for method, row in methods.STORE_METHODS.items() if row.write or not row.read}
 """The message of every method that can be in a log entry."""

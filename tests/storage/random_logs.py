@@ -8,9 +8,9 @@ import random
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace, Result
 from tests.storage.model import Model
-from tests.storage.requests_at_random import Dice
-from tests.storage.support import complete, entry
 from tests.storage.trial import modelled
+from tests.support.requests_at_random import Dice
+from tests.support.stores import complete, entry
 
 ENTRIES = 300
 

@@ -24,8 +24,8 @@ from storage.proposal_format import pack_proposal
 from storage.state import client_sessions, result_blocks
 from storage.state.results import RecordedError
 from storage.state.session_writes import NO_SESSION, in_session
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import METHOD_OF, Store, complete, contents, delete_op, exists, put_op, range_op
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import METHOD_OF, Store, complete, contents, delete_op, exists, put_op, range_op
 
 STEPS = 150
 IDLE_PERIODS = 2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from storage import proposal_format, row_keys
-from tests.storage.support import batch
+from tests.support.stores import batch
 
 VALUE = random.Random(1).randbytes(4096)
 

@@ -14,10 +14,10 @@ from google.protobuf import json_format
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
-from tests import etcds
 from tests.storage.comparable import bare, tamed
-from tests.storage.requests_at_random import Dice
-from tests.storage.support import METHOD_OF, Store
+from tests.support import etcds
+from tests.support.requests_at_random import Dice
+from tests.support.stores import METHOD_OF, Store
 
 pytestmark = pytest.mark.long
 

@@ -14,9 +14,9 @@ from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.keyspace import Keyspace, Scan
 from storage.state.leases import key_of_lease
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import Store, contents, finished
 from tests.storage.trial import cursor, restored, swept
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import Store, contents, finished
 
 KEYS = [b"k%d" % number for number in range(6)]
 STEP = 4

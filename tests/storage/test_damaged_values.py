@@ -12,8 +12,8 @@ from storage import row_keys
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
 from storage.mvcc import range_tombstones
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import Store, contents, delete_op, entry, put_op
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import Store, contents, delete_op, entry, put_op
 
 KEYS = [b"a", b"b", b"c", b"d"]
 

@@ -17,9 +17,9 @@ import storage.mvcc.range_tombstones
 import storage.state.cleaning
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
-from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.random_logs import a_log, digest, replayed
-from tests.storage.support import contents
+from tests.support.memory_engine import LossyEngine, MemoryEngine
+from tests.support.stores import contents
 
 
 def few_are_many(seed: int, monkeypatch: pytest.MonkeyPatch, step: int = 1) -> None:

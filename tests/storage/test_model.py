@@ -17,8 +17,8 @@ from storage.engine.base import Engine
 from storage.engine.rocks import RocksEngine
 from storage.engine.write_buffer import WriteBuffer
 from tests.seeds import new_seeds, open_ended
-from tests.storage.memory_engine import MemoryEngine
 from tests.storage.trial import RARE, Trial
+from tests.support.memory_engine import MemoryEngine
 
 ENGINES: list[Callable[[Path], Engine]] = [
     lambda path: MemoryEngine(),

@@ -19,8 +19,8 @@ from storage.engine.rocks_options import store_options
 from storage.keyspace import Keyspace
 from storage.mvcc import key_counts, limits, listing
 from storage.mvcc.recent import RecentKeys
-from tests.storage.support import METHOD_OF, batch, complete, delete_op, finished, put_op, range_op
 from tests.storage.trial import swept
+from tests.support.stores import METHOD_OF, batch, complete, delete_op, finished, put_op, range_op
 
 MARK = limits.MARK + proposal_format.time_record(1000, proposal_format.RESULT_COSTS)
 KEYS = [b"d/m%03d" % number for number in range(20)]

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from tests.storage.support import Store, delete_op, exists, put_op, range_op, txn_op
+from tests.support.stores import Store, delete_op, exists, put_op, range_op, txn_op
 
 Range, Compare = pb.RangeRequest, pb.Compare
 

@@ -41,10 +41,10 @@ from storage.keyspace import Change, Keyspace, Result, Scan
 from storage.mvcc.reads import run_steps
 from storage.snapshot import export, restore
 from storage.state import methods
-from tests.storage.memory_engine import LossyEngine, MemoryEngine
 from tests.storage.model import Model
-from tests.storage.requests_at_random import mixed
-from tests.storage.support import METHOD_OF, answer, batch, complete, contents, finished, singles
+from tests.support.memory_engine import LossyEngine, MemoryEngine
+from tests.support.requests_at_random import mixed
+from tests.support.stores import METHOD_OF, answer, batch, complete, contents, finished, singles
 
 TURNS = 60
 TERM = 3

@@ -6,7 +6,7 @@ import random
 
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
-from tests.storage.support import Store
+from tests.support.stores import Store
 
 
 def opened(data: bytes) -> Database:

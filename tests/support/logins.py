@@ -14,8 +14,8 @@ from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
 from storage.engine.base import Batch
 from tests.apply.harness import ApplydHarness, proposals
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import Store, range_op, txn_op
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import Store, range_op, txn_op
 
 HASH = b"$2a$04$YKSFP0iRTrJKpfRkqrB/8.grykW9y9eSG92Ks0Y40IN/a/K.uGngq"
 SECRET = b"of this node"

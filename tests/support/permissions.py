@@ -7,7 +7,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
-from tests.storage.support import delete_op, put_op, range_op, txn_op
+from tests.support.stores import delete_op, put_op, range_op, txn_op
 
 READ, WRITE, READWRITE = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
 

@@ -16,7 +16,7 @@ from kvorum.undo.plan import BasePlan
 from kvorum.undo.planning import Target
 from kvorum.wire import METHODS, Method
 from storage.state import methods, requests
-from tests.storage.support import Store
+from tests.support.stores import Store
 
 T = TypeVar("T")
 Keys = dict[bytes, pb.KeyValue]

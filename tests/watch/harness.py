@@ -20,8 +20,8 @@ from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from storage.protobuf import varint
-from tests.storage.memory_engine import MemoryEngine
-from tests.storage.support import singles
+from tests.support.memory_engine import MemoryEngine
+from tests.support.stores import singles
 
 
 class Node:

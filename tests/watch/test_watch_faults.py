@@ -19,7 +19,7 @@ from kvorum.core.watch import Watch
 from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
 from storage.state import auth
-from tests.storage.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 from tests.watch.broadcast_world import BroadcastWorld, Subscriber
 from tests.watch.harness import World
 

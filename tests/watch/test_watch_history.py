@@ -16,7 +16,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
-from tests.storage.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 from tests.watch.harness import World
 
 PROGRESS = wire.encode(

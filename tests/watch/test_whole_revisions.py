@@ -7,7 +7,7 @@ import pytest
 import storage.mvcc.history
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.storage.support import delete_op, put_op
+from tests.support.stores import delete_op, put_op
 from tests.watch.harness import World
 
 NOPUT, NODELETE = pb.WatchCreateRequest.NOPUT, pb.WatchCreateRequest.NODELETE

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from tests.etcds import etcd
+from tests.support.etcds import etcd
 from tests.system.harness.cluster import Cluster, eventually
 
 SECONDS = 60.0

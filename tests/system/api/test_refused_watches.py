@@ -23,7 +23,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
-from tests import etcds
+from tests.support import etcds
 from tests.system.harness.cluster import ELECTION_MS, HEARTBEAT_MS, Cluster
 
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1

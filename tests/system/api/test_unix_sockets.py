@@ -13,7 +13,7 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from tests import skips
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_json
 

@@ -18,8 +18,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests import etcds
 from tests.conftest import slowness
+from tests.support import etcds
 from tests.support.ctl import argument
 from tests.system.harness.cluster import ROOT, Cluster
 from tests.system.harness.commands import (

@@ -12,7 +12,7 @@ import kvorum.aio
 from kvorum import errors
 from kvorum.recipes import Lock, LockLost
 from kvorum.recipes import aio as aio_recipes
-from tests.bindings.relay import Relay
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 
 WAIT, TTL = 60.0, 600

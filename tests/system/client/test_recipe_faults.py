@@ -18,8 +18,8 @@ import kvorum.aio
 from kvorum import errors, txn
 from kvorum.recipes import Barrier, DoubleBarrier, Election, Lock, Service, View
 from kvorum.recipes import aio as aio_recipes
-from tests.bindings.relay import Relay
 from tests.conftest import environment, slowness
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 
 WAIT, TTL = 60.0, 600

@@ -19,9 +19,9 @@ import kvorum
 import kvorum.aio
 from kvorum import txn
 from kvorum.undo import Conflict
-from tests import manual
 from tests.backup.archived import Archived
 from tests.releases import trees
+from tests.support import manual
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
 

@@ -29,9 +29,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native.poller import Dealer
 from storage.snapshot.replacement import Incoming
-from tests.native.talks import Lone
-from tests.native.tls_files import TlsFiles
-from tests.system.harness import zmtp
+from tests.support import zmtp
+from tests.support.talks import Lone
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.resources import expect_flat
 from tests.system.harness.verdict import retry

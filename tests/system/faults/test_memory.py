@@ -20,7 +20,7 @@ from cluster.serving import budget
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from tests.system.harness import zmtp
+from tests.support import zmtp
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import RSS_BYTES_MAX, rss_bytes, undisturbed
 

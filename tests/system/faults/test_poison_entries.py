@@ -12,7 +12,7 @@ from kvorum import Client, errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import slowness
-from tests.storage.support import delete_op, put_op, range_op
+from tests.support.stores import delete_op, put_op, range_op
 from tests.system.harness.cluster import Cluster, eventually
 
 MEMORY_BYTES = 500 << 20

@@ -31,7 +31,7 @@ from native import segments
 from storage import row_keys
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
-from tests.storage.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 from tests.system.harness.cluster import PROCESSES, REAL_SEGMENTS, ROOT, Cluster, alive, clean_environment, eventually
 from tests.system.harness.failpoints import FailpointCluster
 from tests.system.harness.kills import kill_cluster

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 
 WAIT = 30.0
 OK = 0, ""

@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests import etcds
 from tests.conftest import environment, slowness
+from tests.support import etcds
 from tests.support.ctl import ctl
 from tests.system.harness.cluster import ROOT
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import yaml
 
 import kvorum
+from tests.support.installs import kept
 from tests.system.harness.machines import admit
-from tests.system.realclients.installs import kept
 
 ROOT = Path(__file__).parents[3]
 

@@ -22,10 +22,10 @@ TESTED_ELSEWHERE = {
     "cluster/apply/snapshots/exporter.py": "test_snapshot.py",
     "cluster/cli/restore/target_dirs.py": "test_restore_refusals.py",
     "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",
-    "storage/engine/rocks_compactions.py": "tests/storage/test_blob_crash.py",
+    "storage/engine/rocks_compactions.py": "tests/storage/engine/test_blob_crash.py",
     "storage/snapshot/checkpoint.py": "test_catch_up.py",
     "storage/snapshot/replacement.py": "test_catch_up.py",
-    "storage/snapshot/store_dir.py": "tests/storage/test_store_dir.py",
+    "storage/snapshot/store_dir.py": "tests/storage/snapshot/test_store_dir.py",
     "storage/migrations/driver.py": "test_old_data.py",
 }
 

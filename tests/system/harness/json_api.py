@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.cli import local
-from tests.etcds import etcd
+from tests.support.etcds import etcd
 from tests.system.harness.cluster import Cluster, eventually
 
 WAIT = 30.0

@@ -22,9 +22,9 @@ from tests import skips
 from tests.conftest import slowness
 from tests.releases.trees import PACKAGED
 from tests.soak import results
+from tests.support.installs import kept
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.network import Network
-from tests.system.realclients.installs import kept
 
 PACKAGES = "systemd,systemd-sysv,python3.11,iproute2,openssh-server,python3,sudo"
 DEBIAN = ["--variant=minbase", f"--include={PACKAGES}", "bookworm"]

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kvorum import etcd_pb2 as pb
-from tests.etcds import binary, etcd
+from tests.support.etcds import binary, etcd
 from tests.system.harness.commands import etcdctl_json
 
 

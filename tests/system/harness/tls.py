@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from http.client import HTTPSConnection
 from pathlib import Path
 
-from tests import etcds
-from tests.native.tls_files import TlsFiles
+from tests.support import etcds
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
 
 WAIT = 30.0

@@ -12,7 +12,7 @@ from cluster.replica.peer_logs import PeerLogs
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import eventually

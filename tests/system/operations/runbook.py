@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cluster.runtime.exits import Exit
-from tests import manual
 from tests.conftest import environment, slowness
-from tests.etcds import binary
+from tests.support import manual
+from tests.support.etcds import binary
 
 NET = f"127.{os.getpid() % 200 + 10}.{os.getpid() // 200 % 250}."
 """The first bytes of the machines' addresses. No other test listens there, so the ports can be those of the runbook."""

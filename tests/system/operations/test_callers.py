@@ -12,10 +12,10 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
-from tests.native.tls_files import TlsFiles
 from tests.releases import trees
 from tests.support.ctl import ctl
 from tests.support.curve_cluster import CurveCluster
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.certificate_client import Client as CertificateClient
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.tls import mutual

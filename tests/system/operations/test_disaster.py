@@ -30,10 +30,10 @@ from kvorum.backup.store import open_store
 from kvorum.results import KVMetadata
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
-from tests import manual
 from tests.backup.archived import state_of
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
 from tests.conftest import environment, slowness
+from tests.support import manual
 from tests.system.harness.cluster import eventually
 from tests.system.operations.runbook import PROGRAMS, Machine
 

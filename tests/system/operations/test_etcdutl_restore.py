@@ -24,8 +24,8 @@ from kvorum.wire import Method
 from storage.snapshot import export
 from tests.conftest import environment
 from tests.etcd_build import program
-from tests.etcds import binary, etcd
-from tests.storage.support import Store
+from tests.support.etcds import binary, etcd
+from tests.support.stores import Store
 from tests.system.harness.cluster import ROOT, Cluster
 
 WAL = f"{0:016x}-{0:016x}.wal"

@@ -26,9 +26,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.conftest import environment, slowness
-from tests.etcds import binary, etcd
-from tests.manual import commands
-from tests.native.tls_files import TlsFiles
+from tests.support.etcds import binary, etcd
+from tests.support.manual import commands
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_json, kvorumctl_process
 

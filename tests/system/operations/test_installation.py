@@ -25,10 +25,16 @@ from tests.system.harness.cluster import ROOT, eventually
 pytestmark = [pytest.mark.soak, pytest.mark.long]
 
 USERS_OF_DEPENDENCIES = [
-    *("tests/apply/test_jwt_tokens.py", "tests/apply/test_passwords.py", "tests/config/test_discovery.py"),
-    *("tests/config/test_sources.py", "tests/gateway/test_tracing.py", "tests/http", "tests/ipc"),
+    *("tests/apply/auth/test_jwt_tokens.py", "tests/apply/auth/test_passwords.py", "tests/config/test_discovery.py"),
+    *(
+        "tests/config/test_sources.py",
+        "tests/gateway/test_tracing.py",
+        "tests/gateway/http",
+        "tests/ipc",
+        "tests/replica",
+    ),
     *("tests/client/test_ctl.py", "tests/client/test_sync.py", "tests/client/test_aio.py", "tests/client/test_wire.py"),
-    *("tests/native/test_fast_path.py", "tests/storage/test_journal.py", "tests/storage/test_semantics.py"),
+    *("tests/native/test_fast_path.py", "tests/storage/log/test_journal.py", "tests/storage/test_semantics.py"),
     *("tests/system/operations/test_health.py", "tests/system/operations/test_tracing.py", "tests/test_packages.py"),
     *("tests/backup/test_encryption.py", "tests/backup/test_s3.py"),
 ]

@@ -1,4 +1,4 @@
-"""kvorum on the newest Python that all its dependencies have wheels for (tests/pythons.py).
+"""kvorum on the newest Python that all its dependencies have wheels for (tests/support/pythons.py).
 
 One installation, compiled without optimization to save time, serves both tests. The summary names the interpreter.
 """
@@ -14,14 +14,22 @@ from typing import NamedTuple
 
 import pytest
 
-from tests import pythons
 from tests.conftest import environment
+from tests.support import pythons
 from tests.system.harness.cluster import ROOT, Cluster
 
 pytestmark = [pytest.mark.soak, pytest.mark.long]
 
 SAMPLE = [
-    *("tests/config", "tests/http", "tests/runtime", "tests/migration/test_tls.py", "tests/monitoring/test_tls.py"),
+    *(
+        "tests/config",
+        "tests/gateway/http",
+        "tests/runtime",
+        "tests/startup",
+        "tests/supervisor",
+        "tests/cli",
+        "tests/migration/test_tls.py",
+    ),
     *(f"tests/client/test_{name}.py" for name in ("aio", "ctl", "sync")),
     *("tests/system/security/test_metrics_tls.py", "tests/system/operations/test_tracing.py"),
 ]

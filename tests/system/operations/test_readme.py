@@ -7,8 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests import manual
 from tests.conftest import environment, slowness
+from tests.support import manual
 from tests.system.harness.cluster import Cluster
 
 

@@ -27,7 +27,7 @@ from kvorum import txn
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.conftest import environment
-from tests.etcds import etcd
+from tests.support.etcds import etcd
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import etcdctl
 

@@ -15,7 +15,7 @@ from cluster.startup.join import PRESENCE_SECONDS
 from kvorum import etcd_pb2 as pb
 from storage.snapshot import export
 from storage.state import membership
-from tests.storage.support import Store
+from tests.support.stores import Store
 from tests.system.harness.cluster import Cluster, eventually
 
 

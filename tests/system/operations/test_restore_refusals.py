@@ -24,7 +24,7 @@ from storage.log.entry import Entry, EntryKind, HardState
 from storage.log.wal import WriteAheadLog
 from storage.snapshot import export
 from tests.conftest import environment
-from tests.storage.support import Store
+from tests.support.stores import Store
 from tests.system.harness.cluster import ROOT
 
 DEFAULT = from_snapshot.Options()

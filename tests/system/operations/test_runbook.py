@@ -19,10 +19,10 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests import manual
 from tests.conftest import environment, slowness
-from tests.etcds import etcd
-from tests.manual import commands, steps
+from tests.support import manual
+from tests.support.etcds import etcd
+from tests.support.manual import commands, steps
 from tests.system.harness.cluster import eventually
 from tests.system.operations.runbook import PROGRAMS, Machine
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import etcds, manual
+from tests.support import etcds, manual
 from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted, built_package
 

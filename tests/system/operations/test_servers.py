@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import manual
-from tests.manual import commands, steps
+from tests.support import manual
+from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.machines import Machine, booted, built_package
 

@@ -29,7 +29,7 @@ from cluster.gateway.snapshot_streams import BLOB_BYTES
 from kvorum import aio, errors, txn
 from kvorum import etcd_pb2 as pb
 from tests.conftest import environment
-from tests.etcds import binary
+from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster, alive, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json, kvorumctl_process
 from tests.system.harness.disk import fill, small_disk

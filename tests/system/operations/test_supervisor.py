@@ -25,7 +25,7 @@ import pytest
 from cluster.runtime.exits import Exit
 from tests.conftest import PortBlock, slowness
 from tests.conftest import environment as clean_environment
-from tests.native.memory import in_memory
+from tests.support.memory_folder import in_memory
 from tests.system.harness.cluster import alive, eventually
 
 ROOT = Path(__file__).parents[3]

@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 from tests import skips
+from tests.support import installs
 from tests.system.harness.cluster import ROOT
-from tests.system.realclients import installs
 
 SOURCE = Path(__file__).parent / "goclient"
 MODULES = {"3.5": SOURCE, "3.7": ROOT / "ops" / "bench" / "etcd"}

@@ -20,8 +20,9 @@ from typing import Any
 from urllib.parse import urlencode
 
 from tests.conftest import PortBlock, slowness
+from tests.support import installs
 from tests.system.harness.cluster import eventually
-from tests.system.realclients import go_programs, installs
+from tests.system.realclients import go_programs
 
 SOURCE = Path(__file__).parent / "apiserver"
 TOKEN = "a-token"

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.etcds import Etcd
-from tests.etcds import etcd as etcd_of
+from tests.support.etcds import Etcd
+from tests.support.etcds import etcd as etcd_of
 from tests.system.harness.cluster import ELECTION_MS, HEARTBEAT_MS, Cluster
 
 NODES = 3

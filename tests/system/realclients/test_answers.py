@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from tests.storage.support import delete_op, exists, put_op, range_op, txn_op
+from tests.support.stores import delete_op, exists, put_op, range_op, txn_op
 from tests.system.harness.refusals import LARGEST, METHODS, ROWS
 from tests.system.realclients.pairs import NODES, Pair
 

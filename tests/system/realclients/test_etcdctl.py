@@ -20,7 +20,7 @@ import pytest
 
 from tests import skips
 from tests.conftest import environment
-from tests.etcds import binary
+from tests.support.etcds import binary
 from tests.system.realclients.etcdctl import DEBIAN, Ctl, Step, no
 from tests.system.realclients.pairs import Pair, pair
 

@@ -13,7 +13,7 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from tests.storage.comparable import tamed_for_all
-from tests.storage.requests_at_random import Dice
+from tests.support.requests_at_random import Dice
 from tests.system.realclients.calls import Members
 from tests.system.realclients.pairs import NODES, Pair
 

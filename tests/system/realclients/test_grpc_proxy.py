@@ -13,7 +13,7 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
 from tests.conftest import OUTLIVING, PortBlock, environment, slowness
-from tests.etcds import binary
+from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl
 

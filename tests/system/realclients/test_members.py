@@ -7,7 +7,7 @@ kvorum intentionally differs in these cases, which are left out here:
 
 - A learner can be added while a voter is unreachable, because it may have to replace that voter.
 - A voter can be added while another is unreachable, if the reachable ones are a quorum afterwards. etcd 3.7 does the
-  same, but 3.5 refuses. tests/raft/test_peers.py has the cases.
+  same, but 3.5 refuses. tests/replica/test_peers.py has the cases.
 - A peer URL has a host and a port.
 - After `member update`, a learner is still a learner. etcd 3.5 lists it as a voter.
 - MemberUpdate refuses malformed URLs. etcd 3.5 takes them, and all of its members crash.
@@ -28,7 +28,7 @@ import pytest
 from cluster.cli import local
 from cluster.runtime.exits import Exit
 from tests import skips
-from tests.etcds import Etcd, binary
+from tests.support.etcds import Etcd, binary
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command
 from tests.system.harness.json_api import Asker

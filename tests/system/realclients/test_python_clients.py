@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import environment
-from tests.native.tls_files import TlsFiles
+from tests.support import installs
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.commands import etcdctl
 from tests.system.harness.tls import etcd, kvorum
-from tests.system.realclients import installs
 from tests.system.realclients.pairs import pair
 from tests.system.realclients.requirements import NEEDS
 

@@ -23,9 +23,9 @@ from typing import NamedTuple
 import pytest
 
 from tests.conftest import environment, slowness
-from tests.etcds import binary
+from tests.support import installs
+from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster
-from tests.system.realclients import installs
 from tests.system.realclients.pairs import NODES, etcd
 from tests.system.realclients.requirements import NEEDS
 

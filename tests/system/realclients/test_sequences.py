@@ -26,7 +26,7 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from tests.seeds import new_seeds, open_ended
 from tests.storage.comparable import tamed_for_all
-from tests.storage.requests_at_random import LEASES, Dice
+from tests.support.requests_at_random import LEASES, Dice
 from tests.system.realclients.calls import Members, WatchStream, events_of
 from tests.system.realclients.pairs import pair
 

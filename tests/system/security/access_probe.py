@@ -28,7 +28,7 @@ import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from tests.system.harness import zmtp
+from tests.support import zmtp
 from tests.system.harness.cluster import eventually
 
 PEER_PORT, WAIT = 2380, 20.0

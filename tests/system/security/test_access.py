@@ -16,9 +16,10 @@ from typing import NamedTuple
 import pytest
 from cryptography.x509 import ExtendedKeyUsageOID
 
-from tests import etcd_build, etcds, skips
+from tests import etcd_build, skips
 from tests.conftest import environment
-from tests.native.tls_files import TlsFiles
+from tests.support import etcds
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import ROOT
 
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]

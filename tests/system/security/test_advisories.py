@@ -5,7 +5,7 @@ Others have their tests elsewhere:
 
     handshakes, HTTP/2, certificates, weak ciphers        tests/native/test_edge_hostile.py, test_edge_tls.py
     CVE-2020-15106, -15112: broken logs                   tests/native/test_wal_bytes.py
-    CVE-2018-1099: DNS rebinding against the JSON API     tests/http/test_pages.py (--host-whitelist)
+    CVE-2018-1099: DNS rebinding against the JSON API     tests/gateway/http/test_pages.py (--host-whitelist)
 
 Not here: CVE-2020-15114, CVE-2020-15136, GHSA-h8g9-6gvh-5mrc and GHSA-j86v-2vjr-fg8f are about `etcd gateway`, which
 kvorum doesn't have. CVE-2020-15115: like etcd, kvorum takes short passwords.
@@ -25,7 +25,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import KvorumError
 from kvorum.wire import METHODS, Method
 from tests.conftest import slowness
-from tests.storage.support import put_op, range_op, txn_op
+from tests.support.stores import put_op, range_op, txn_op
 from tests.system.harness.cluster import Cluster
 from tests.system.security.refusals import refusal
 

@@ -1,5 +1,5 @@
-"""Users and permissions on a real cluster. The rules have their tests in tests/storage/test_permissions.py,
-tests/apply/test_logins.py and tests/watch/test_guard.py; etcd's commands in realclients/test_etcdctl.py."""
+"""Users and permissions on a real cluster. The rules have their tests in tests/storage/state/test_permissions.py,
+tests/apply/auth/test_logins.py and tests/watch/test_guard.py; etcd's commands in realclients/test_etcdctl.py."""
 
 from __future__ import annotations
 

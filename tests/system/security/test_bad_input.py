@@ -29,7 +29,7 @@ from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from tests.conftest import slowness
-from tests.system.harness import zmtp
+from tests.support import zmtp
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import undisturbed
 

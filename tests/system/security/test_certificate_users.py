@@ -1,5 +1,6 @@
 """Clients whose certificates name their users. The same calls must have the same results at kvorum and at a real etcd
-3.5.1 with the same files. The rules have their tests in tests/gateway/test_gatewayd.py and tests/apply/test_logins.py.
+3.5.1 with the same files. The rules have their tests in tests/gateway/test_gatewayd.py and
+tests/apply/auth/test_logins.py.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from google.protobuf.message import Message
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.certificate_client import OK, Client
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.tls import etcd, kvorum, mutual

@@ -17,9 +17,9 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from tests.conftest import environment
+from tests.support import zmtp
 from tests.support.curve_cluster import PORTS, CurveCluster
 from tests.system.api.passed import create_watch, passed_socket, say_hello
-from tests.system.harness import zmtp
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import eventually
 from tests.system.harness.commands import kvorumctl_command

@@ -19,8 +19,8 @@ import pytest
 from cluster.cli import local
 from cluster.runtime.exits import Exit
 from tests.conftest import PortBlock, environment
-from tests.etcds import binary, etcd
-from tests.native.tls_files import TlsFiles
+from tests.support.etcds import binary, etcd
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.tls import WAIT, connect, http, mutual
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import kvorum
 from cluster.cli import local
-from tests.native.tls_files import TlsFiles
 from tests.support.recording_relay import Relay
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.verdict import retry

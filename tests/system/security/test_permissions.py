@@ -1,5 +1,5 @@
 """What users may do, asked of a real node by a kvorum client and by an etcd client. The cases are those of the tests
-that run the parts alone (tests/storage/test_permissions.py, tests/apply/test_logins.py)."""
+that run the parts alone (tests/storage/state/test_permissions.py, tests/apply/auth/test_logins.py)."""
 
 from __future__ import annotations
 

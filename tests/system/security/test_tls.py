@@ -20,7 +20,7 @@ import pytest
 from cluster.runtime.exits import Exit
 from tests import skips
 from tests.conftest import environment
-from tests.native.tls_files import TlsFiles
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
 from tests.system.harness.tls import WAIT, connect, etcd, http, kvorum, mutual

@@ -11,8 +11,9 @@ import pytest
 
 from tests import etcd_build
 from tests.conftest import PortBlock
-from tests.native import tls_cases, tls_files
+from tests.native import tls_cases
 from tests.native.tls_cases import cases
+from tests.support import tls_files
 from tests.system.harness.cluster import eventually
 
 pytestmark = pytest.mark.soak

@@ -22,10 +22,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from tests.conftest import slowness
-from tests.native.tls_files import TlsFiles
+from tests.support import zmtp
 from tests.support.curve_cluster import CurveCluster
 from tests.support.recording_relay import Relay
-from tests.system.harness import zmtp
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
 
 KEY, VALUE = b"where/the/treasure/is", b"under the old tree"

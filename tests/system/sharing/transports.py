@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from kvorum import etcd_pb2 as pb
 from kvorum import json_codec, wire
 from kvorum.wire import Kind, Method
-from tests.system.harness import zmtp
+from tests.support import zmtp
 
 READ_BYTES = 4 << 20
 

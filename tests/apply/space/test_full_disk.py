@@ -1,0 +1,174 @@
+"""The apply process keeps the space that the recovery from a full disk needs, and recovers by itself."""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import replace
+
+import pytest
+
+from cluster.apply.space.reserve_file import ReserveFile
+from cluster.ipc.transport import ClientFrame
+from kvorum import wire
+from kvorum.errors import Code
+from kvorum.wire import Kind, Method
+from storage.disk_space import DISK_RESERVE_BYTES, RESERVE_FILE_BYTES, REWRITE_BYTES_MAX
+from storage.engine.blob_garbage import BlobBytes
+from storage.engine.rocks_errors import StoreDamaged
+from tests.apply.harness import ApplydHarness, proposals, put
+from tests.support.memory_engine import MemoryEngine
+
+MIB = 1 << 20
+DEFRAGMENT = wire.encode(Method.DEFRAGMENT, Kind.CALL, 0, 1, b"")
+
+
+class Disk(MemoryEngine):
+    """An engine with files of a given size, on a disk with a reserve."""
+
+    file_bytes = RESERVE_FILE_BYTES
+
+    def __init__(self, files: int, free: int) -> None:
+        super().__init__()
+        self.files, self.free, self.held = files, free, True
+        self.defragmentations = self.rewriting = self.blobs = 0
+        self.failure: OSError | None = None
+
+    def size_bytes(self) -> int:
+        return self.files
+
+    def blob_bytes(self) -> BlobBytes:
+        return BlobBytes(self.blobs, self.blobs)
+
+    def begin_defragment(self) -> None:
+        self.defragmentations += 1
+
+    def defragmented(self) -> bool:
+        if self.failure is not None:
+            raise self.failure
+        return True
+
+    def hold(self) -> None:
+        self.held, self.free = True, self.free - RESERVE_FILE_BYTES
+
+    def release(self) -> None:
+        self.held, self.free = False, self.free + RESERVE_FILE_BYTES
+
+
+def member(disk: Disk, data: int) -> ApplydHarness:
+    harness = ApplydHarness(
+        engine=disk, disk_free_bytes=lambda: disk.free, rewriting_bytes=lambda: disk.rewriting, reserve=disk
+    )
+    resize(harness, data)
+    harness.attach()
+    harness.catch_up()
+    harness.tick(1)
+    return harness
+
+
+def resize(harness: ApplydHarness, data: int) -> None:
+    harness.keyspace.state = replace(harness.keyspace.state, size=data)
+
+
+@pytest.mark.parametrize(("files", "rewrite"), [(300 * MIB, 150 * MIB), (9 * REWRITE_BYTES_MAX, REWRITE_BYTES_MAX)])
+@pytest.mark.parametrize("spare", [0, MIB])
+def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int, spare: int) -> None:
+    harness = member(Disk(files, DISK_RESERVE_BYTES + rewrite + spare), files // 2)
+    assert harness.apply.metrics.disk_headroom_bytes.value == spare
+    harness.turn(ClientFrame(b"c", put(1, b"a")))
+    assert len(proposals(harness)) == bool(spare)
+    assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])
+
+
+@pytest.mark.parametrize(("blobs", "rewrite"), [(30, 150), (90, 225), (100, 250), (120, 225), (290, 150)])
+@pytest.mark.parametrize("spare", [0, MIB])
+def test_writes_leave_more_room_if_the_store_can_consist_of_long_keys(blobs: int, rewrite: int, spare: int) -> None:
+    disk = Disk(300 * MIB, DISK_RESERVE_BYTES + rewrite * MIB + spare)
+    disk.blobs = blobs * MIB
+    harness = member(disk, (300 + blobs) * MIB // 2)
+    harness.turn(ClientFrame(b"c", put(1, b"a")))
+    assert len(proposals(harness)) == bool(spare)
+
+
+@pytest.mark.parametrize(("free", "accepted"), [(DISK_RESERVE_BYTES + MIB, 1), (DISK_RESERVE_BYTES, 0)])
+def test_a_running_rewrite_may_use_its_room_but_not_that_for_flushes(free: int, accepted: int) -> None:
+    disk = Disk(300 * MIB, free)
+    disk.rewriting = 200 * MIB
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", put(1, b"a")))
+    assert len(proposals(harness)) == accepted
+
+
+@pytest.mark.parametrize(
+    ("free", "left", "defragmentations", "held"),
+    [
+        (200 * MIB, 90 * MIB, 1, True),
+        (200 * MIB, 145 * MIB, 0, True),  # too little was deleted
+        (900 * MIB, 0, 0, True),  # the disk is not full
+        (0, 20 * MIB, 1, False),
+        (0, 100 * MIB, 0, True),  # the rest would not fit
+    ],
+)
+def test_a_full_disk_is_defragmented_once_when_that_helps(
+    free: int, left: int, defragmentations: int, held: bool
+) -> None:
+    disk = Disk(300 * MIB, free)
+    harness = member(disk, 150 * MIB)
+    resize(harness, left)
+    harness.tick(10)
+    assert (disk.defragmentations, disk.held) == (defragmentations, held)
+
+
+def test_a_full_disk_with_large_values_recovers_when_half_of_them_are_deleted() -> None:
+    """They are stored once, so the free space is less than twice the rest."""
+    disk = Disk(1010 * MIB, 500 * MIB)
+    disk.blobs = 1000 * MIB
+    harness = member(disk, 1000 * MIB)
+    harness.tick(10)
+    assert disk.defragmentations == 0
+    resize(harness, 500 * MIB)
+    harness.tick(10)
+    assert disk.defragmentations == 1
+
+
+def test_a_caller_gets_the_reserve_and_it_is_taken_back_when_there_is_room() -> None:
+    disk = Disk(300 * MIB, 0)
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(10)
+    assert (harness.answers(), disk.held) == ({1: (Code.OK, b"")}, False)
+    disk.files, disk.free = 0, 300 * MIB
+    harness.tick(1)
+    assert disk.held
+
+
+@pytest.mark.parametrize("asked", [False, True])
+def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_first_after_opening(asked: bool) -> None:
+    disk = Disk(300 * MIB, 200 * MIB)
+    disk.failure = OSError(errno.ENOSPC, "full")
+    harness = member(disk, 150 * MIB if asked else 0)
+    if asked:
+        harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(10)
+    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, asked)
+    assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL] * asked
+
+
+def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:
+    disk = Disk(0, 900 * MIB)
+    disk.failure = StoreDamaged("000008.sst")
+    harness = member(disk, 0)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    with pytest.raises(StoreDamaged):
+        harness.tick(2)
+
+
+@pytest.mark.parametrize(("segment", "size"), [("", RESERVE_FILE_BYTES), (str(MIB), MIB)])
+def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path, monkeypatch, segment, size) -> None:
+    monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", segment)
+    ReserveFile(str(tmp_path)).hold()
+    assert size <= (tmp_path / "reserve").stat().st_blocks * 512 < 2 * size
+    reserve = ReserveFile(str(tmp_path))
+    assert reserve.held
+    reserve.release()
+    assert not reserve.held
+    assert not list(tmp_path.iterdir())

@@ -1,0 +1,86 @@
+"""What the raft process's link reports about callers that are not its peers, and about lost connections."""
+
+from __future__ import annotations
+
+import select
+import socket
+import struct
+import time
+
+import pytest
+
+from cluster.ipc.message_types import FromOutsider, Members, PeerLost
+from cluster.ipc.peer_protocol import PONG, WANTS_CLOCKS
+from cluster.ipc.shared_clock import SharedClock
+from cluster.replica.peer_codec import Ping, encode_pong
+from kvorum import etcd_pb2 as pb
+from storage.log.configuration import Configuration, encode
+from tests.replica.peer_port import FLOOR, INTRODUCTION, MEMBERS, PEER, UNKNOWN, Port, port
+from tests.system.harness.cluster import eventually
+
+__all__ = ["port"]  # fixtures
+
+
+@pytest.mark.parametrize(
+    ("port", "what", "sender", "same_history", "reported"),
+    [
+        (0, INTRODUCTION, UNKNOWN, True, True),
+        (0, FLOOR, UNKNOWN, False, True),
+        (0, INTRODUCTION, UNKNOWN, False, False),
+        (0, FLOOR, PEER, False, False),
+        (5, FLOOR, UNKNOWN, True, True),
+        (5, FLOOR, UNKNOWN, False, False),
+    ],
+    indirect=["port"],
+    ids=["grown", "restored and grown", "not begun", "a peer's mistake", "restored twice", "the replaced cluster"],
+)
+def test_outsider_is_reported(port: Port, what: int, sender: int, same_history: bool, reported: bool) -> None:
+    assert port.deliver(what, sender, same_history=same_history) == [FromOutsider(sender)] * reported
+
+
+@pytest.mark.parametrize("urls", [["http://m:1"], [], ["m"], None], ids=["valid", "no URL", "bad URL", "no protobuf"])
+def test_membership_that_cannot_be_read_is_dropped(port: Port, urls: list[str] | None) -> None:
+    who = b"\xff" if urls is None else pb.Membership(members=[pb.Member(ID=PEER, peerURLs=urls)]).SerializeToString()
+    data = encode(Configuration((PEER,)), who)
+    assert port.deliver(MEMBERS, PEER, body=data) == [Members(PEER, 9, data)] * (urls == ["http://m:1"])
+
+
+@pytest.mark.parametrize("ahead", [3600, 0], ids=["clocks", "release 0.2.0"])
+def test_a_pong_sets_the_clock_that_apply_reads(port: Port, ahead: int) -> None:
+    sent, wall = time.monotonic_ns(), time.time_ns() + ahead * 10**9
+    body = struct.pack("<qq", wall, wall) if ahead else b""
+    assert port.deliver(PONG, PEER, body=body, number=sent | WANTS_CLOCKS) == []
+    assert SharedClock(port.config.run_dir).now() - time.time() == pytest.approx(ahead, abs=60)
+
+
+def test_an_earlier_release_gets_a_pong_without_clocks() -> None:
+    assert encode_pong(Ping(PEER, 9), 1, 1) == (PONG, struct.pack("<Q", 9), b"")
+
+
+def test_connection_counts_before_its_first_message(port: Port) -> None:
+    assert port.link.connections() == 0
+    port.caller.connect(port.config.listen_peers[0])
+    eventually(lambda: not port.poll() and port.link.connections() == 1)
+    port.caller.close()
+    eventually(lambda: not port.poll() and port.link.connections() == 0)
+
+
+def test_a_closed_port_counts_only_once_the_peers_own_connection_has_ended(port: Port) -> None:
+    """Nobody listens at the peer's port. While it is heard, that is a failure of a proxy or a firewall."""
+    assert port.next_loss().refusals > 0
+    assert port.deliver(FLOOR, PEER)
+    assert port.next_loss() == PeerLost(PEER, 0)
+    port.caller.close()
+    eventually(lambda: port.next_loss().refusals)
+
+
+def test_a_connection_that_is_accepted_and_dropped_is_no_refusal(port: Port) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        port.link.connect({PEER: f"http://127.0.0.1:{proxy.getsockname()[1]}"}, {})
+        dropped = 0
+        while dropped < 4:
+            port.link.wait(idle=False, disk=False)
+            assert not [item for item in port.link.receive() if isinstance(item, PeerLost)]
+            if select.select([proxy], [], [], 0.005)[0]:
+                proxy.accept()[0].close()
+                dropped += 1
