@@ -4,4 +4,6 @@
                   └──────────────── each byte is charged to a connection ───┴──▶ Budget
 
 A gateway is one connection here. Its clients have their own shares of time and memory.
+
+pages.py has what the gateway and the metrics port share to serve HTTP.
 """
