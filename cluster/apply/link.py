@@ -22,6 +22,7 @@ from native.call_tracker import CallTracker
 from storage.state.requests import Limits
 
 _now: Final = time.monotonic
+WATCH_BACKLOG_BYTES = 512 << 10
 SLOW_BY_DESIGN: Final = (
     *(wire.Method.SNAPSHOT, wire.Method.DEFRAGMENT, wire.Method.COMPACT),
     *(wire.Method.HASH, wire.Method.HASH_KV),
@@ -52,6 +53,9 @@ class ApplyLink:
         self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
         self._watch_identity = b""
+        self._from_watch: list[list[bytes]] = []  # arrived before the last wait
+        self._sent_to_watch = False  # something can be queued
+        self._watch_reads = False  # it has sent a message since it last failed to read
         self._passer = passing.Passer(own.poller, self._clients, node.ipc("passing"))
         self._visible = VisibleRevision(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
@@ -63,7 +67,21 @@ class ApplyLink:
 
     def wait(self, *, idle: bool, retry: bool) -> None:
         """Wait until a message arrives or the next tick is due, and with `retry` at most RETRY_MS."""
-        self._sockets.wait(idle=idle, ms_max=RETRY_MS if retry else 1 << 30)
+        if self._watch_reads and self._sent_to_watch:
+            self._flush_to_watch()
+        self._sockets.wait(idle=idle and not self._from_watch, ms_max=RETRY_MS if retry else 1 << 30)
+
+    def _flush_to_watch(self) -> None:
+        """A socket holds about 200 KiB, and is refilled only between turns. A busy process writes more than that in a
+        turn, so watchers would fall ever further behind. It therefore waits for as long as the watch process reads."""
+        poller = self._sockets.poller
+        queued = poller.queued_bytes(self._watch, self._watch_identity)
+        self._sent_to_watch = queued > 0
+        while queued > WATCH_BACKLOG_BYTES and self._watch_reads:
+            arrived = self._sockets.serve(self._watch, RETRY_MS)
+            self._from_watch += arrived
+            before, queued = queued, poller.queued_bytes(self._watch, self._watch_identity)
+            self._watch_reads = queued < before or bool(arrived)
 
     def receive(self) -> Iterator[Tick | ClientFrame | Message]:
         raft_ticked = False
@@ -71,8 +89,9 @@ class ApplyLink:
             message = message_of(frames, 0)
             raft_ticked |= isinstance(message, Status)
             yield message
-        for frames in self._sockets.receive(self._watch):
-            self._watch_identity = frames[0]
+        from_watch, self._from_watch = self._from_watch + self._sockets.receive(self._watch), []
+        for frames in from_watch:
+            self._watch_identity, self._watch_reads = frames[0], True
             yield message_of(frames, 1)
         size = 0
         for client in self._sockets.receive_clients(self._clients):
@@ -118,6 +137,7 @@ class ApplyLink:
 
     def to_watch(self, message: Message) -> None:
         self._sockets.send_local(self._watch, message, self._watch_identity)
+        self._sent_to_watch = True
 
     def set_visible_revision(self, revision: int) -> None:
         self._visible.set(revision)

@@ -165,6 +165,11 @@ class Sockets:
         """Wait for these sockets only."""
         self._wait(sum([1 << socket for socket in sockets]), ms)
 
+    def serve(self, socket: int, ms: int) -> list[list[bytes]]:
+        """Send what this socket has queued, until messages arrive or `ms` have passed. Returns the messages."""
+        self._readable = self._wait(1 << socket, ms)
+        return self.receive(socket)
+
     def receive(self, socket: int) -> list[list[bytes]]:
         """All messages that the last wait has read."""
         found: list[list[bytes]] = []

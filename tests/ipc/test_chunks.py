@@ -52,7 +52,7 @@ def test_who_gets_chunks(tmp_path: Path, ports: PortBlock, hello: bytes, is_gate
             link.wait(idle=True, retry=True)
             for item in link.receive():
                 if isinstance(item, ClientFrame):
-                    assert link.reply(item.identity, [response]) == []
+                    assert link.send(item.identity, response)
             if client.poll(0):
                 received.append(client.recv())
     chunks = Chunks(1 << 20)
