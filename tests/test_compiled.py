@@ -55,8 +55,11 @@ SLOW = [
     *("tests/storage/test_model.py", "tests/native/test_disk_failures.py"),
 ]
 """The files of SAME that run compiled only in `make soak`."""
-SOURCE_ONLY = "tests/storage/mvcc/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would"
-"""It replaces functions, which compiled code calls directly."""
+SOURCE_ONLY = [
+    "--deselect=tests/storage/mvcc/test_compaction.py::test_looking_up_what_was_replaced_finds_what_a_scan_would",
+    "--deselect=tests/serving/test_outbox.py::test_open_record_is_encoded_when_its_frame_is_made",
+]
+"""They replace functions, which compiled code calls directly, or derive a class from a compiled one."""
 
 DIGEST = """
 import random, sys
@@ -80,7 +83,7 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.sample("quick")
 @pytest.mark.parametrize("files", [[file for file in SAME if file not in SLOW], SLOW], ids=["quick", "slow"])
 def test_the_same_tests_pass(files: list[str]) -> None:
-    done = run("-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", "--deselect", SOURCE_ONLY, *files)
+    done = run("-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", *SOURCE_ONLY, *files)
     assert done.returncode == 0, done.stdout[-5000:]
     assert " passed" in done.stdout
 

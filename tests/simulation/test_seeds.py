@@ -21,7 +21,7 @@ from tests.simulation.faults import Faults
 from tests.simulation.plan import Focus
 from tests.simulation.run import Report, Run
 
-FIRST = (121, 110, 155, 230, 210, 221, 200, 115, 240, 235, 201, 127, 133, 138, 124, 106, 166, 176, 359, 119)
+FIRST = (355, 121, 110, 155, 230, 210, 221, 200, 115, 240, 235, 201, 127, 133, 138, 124, 106, 166, 176, 359, 119)
 """Seeds that together reach all rare states. They run first. An outdated entry only makes the test slower."""
 SEEDS = range(100, 400)
 GENERAL_STATES = (

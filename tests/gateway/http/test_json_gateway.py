@@ -12,6 +12,7 @@ from cluster.gateway.http import http1
 from cluster.gateway.http.json_exchange import status_of
 from cluster.gateway.http.json_gateway import PATHS
 from cluster.ipc.message_types import Tick
+from cluster.ipc.shared_records import ACCEPTS_SHARED
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -152,7 +153,7 @@ def chunk(line: bytes) -> bytes:
 def test_a_watch_to_the_byte(world: World, client: Client) -> None:
     client.post("/v3/watch", b'{"create_request":{"key":"Zm9v"}}{"progress_request":{}}')
     opened, *messages = world.link.watch
-    assert opened.payload == b"", "what is told to many at once would not come here"
+    assert opened.payload == ACCEPTS_SHARED
     assert [pb.WatchRequest.FromString(one.payload).WhichOneof("request_union") for one in messages] == [
         "create_request",
         "progress_request",
