@@ -29,7 +29,7 @@ class Row(NamedTuple):
 
 
 ONE_CONNECTION = ("native", "grpc")
-"""JSON has a connection for each call, and each connection has its own turn and its own share of memory."""
+"""JSON has a connection for each call."""
 INTERLEAVED = ("grpc",)
 """Only HTTP/2 interleaves a large response with others, and has flow control for each stream."""
 
@@ -41,7 +41,7 @@ TABLE = {
     "import-beside-put": Row(partial(_import, light=writers.PUT)),
     "import-beside-3-kb": Row(partial(_import, light=writers.PUT_OF_3_KB)),
     "sorting-beside-put": Row(partial(_sorting, light=writers.PUT)),
-    "sorting-beside-range": Row(partial(_sorting, light=writers.CHEAP_RANGE), ONE_CONNECTION),
+    "sorting-beside-range": Row(partial(_sorting, light=writers.CHEAP_RANGE)),
     "untaken-branch": Row(partial(writers.keeps_up, make=writers.untaken_list)),
     "past-revision": Row(partial(writers.keeps_up, make=writers.past_range)),
     # F1: a short call does not wait for a long one, and no heavy client starves or has another refused.

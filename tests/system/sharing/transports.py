@@ -44,10 +44,10 @@ class Transport(Protocol):
     async def close(self) -> None: ...
 
 
-async def _open(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _open(port: int, source: str = "127.0.0.1") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """By default, asyncio reads 256 KiB in a turn of its loop. A watcher would then fall behind the writers in the same
     loop, however fast the member is."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=READ_BYTES)
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=READ_BYTES, local_addr=(source, 0))
     writer.transport.max_size = READ_BYTES
     return reader, writer
 
@@ -230,10 +230,14 @@ _PATHS = {
 
 
 class Json:
-    """HTTP/1.1, with a connection for each call in flight. Idle connections are used again."""
+    """HTTP/1.1, with a connection for each call in flight. Idle connections are used again.
+
+    A member can tell that connections belong to one client only by their address, so each client has its own."""
+
+    _sources = itertools.cycle(f"127.0.0.{number}" for number in range(2, 255))
 
     def __init__(self, ports: Ports) -> None:
-        self._port = ports.gateway
+        self._port, self._source = ports.gateway, next(self._sources)
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self._writers: list[asyncio.StreamWriter] = []
 
@@ -272,7 +276,7 @@ class Json:
         if self._idle:
             reader, writer = self._idle.pop()
         else:
-            reader, writer = await _open(self._port)
+            reader, writer = await _open(self._port, self._source)
             self._writers.append(writer)
         body, reusable = json_codec.text_of(request).encode(), False
         head = f"POST /v3/{_PATHS[method]} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
