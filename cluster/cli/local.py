@@ -2,31 +2,41 @@
 
     without --base-port        gateway 2379, 22379, 32379 ... (as in etcd's own local cluster), and from there
                                + 1 peer, + 2 native, + 3 watch, + 4 broadcast, + 5 metrics
-    with --base-port P         node i (from 0): P + 20 i, and the same steps
+    with --base-port P         node i (from 0): P + 20 i, and the same steps; 0 chooses free ports
 
 Each node is a `kvorum node` process with a data directory below DIR. This process does for the nodes what systemd does
 on a server: it restarts a node that was killed. A node stays down if it was asked to stop, or if its exit code
-indicates that a restart cannot help; the others keep running.
+indicates that a restart cannot help; the others keep running. cluster/cli/local_control.py serves tests.
 """
 
 from __future__ import annotations
 
 import os
 import subprocess
+import tempfile
 from collections.abc import Mapping
+from contextlib import ExitStack
+from pathlib import Path
 from typing import NamedTuple
 
+from cluster.cli import local_ports
+from cluster.cli.local_control import Control
 from cluster.config.settings import GATEWAY_PORT, ConfigError
 from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
 from cluster.runtime.spawning import spawn
 from cluster.supervisor.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager
+from kvorum import wire
+from storage.log.wal import TEST_VARIABLE
 
 NODES_MAX = 6
 """Without --base-port the gateway of node 7 would be at port 72379, which doesn't exist."""
 
 GRACE_SECONDS = 20.0
 """Time between SIGTERM and SIGKILL: longer than a node needs to stop, even if it must kill all its processes."""
+
+TEMPORARY_SEGMENT_BYTES = wire.BATCH_BYTES_MAX + (1 << 20)
+"""The WAL segments in a temporary directory. They hold the largest entry that the default settings allow."""
 
 STEP_GATEWAY, STEP_PEER, STEP_NATIVE, STEP_WATCH, STEP_BROADCAST, STEP_METRICS = range(6)
 
@@ -47,7 +57,7 @@ def layout(nodes: int, data_dir: str, base_port: int | None = None) -> list[Loca
     if base_port is None:
         first = [GATEWAY_PORT + (i + 1) * 10_000 if i else GATEWAY_PORT for i in range(nodes)]
     else:
-        first = [base_port + 20 * i for i in range(nodes)]
+        first = [base_port + local_ports.PORTS_APART * i for i in range(nodes)]
     if nodes < 1 or (base_port is None and nodes > NODES_MAX):
         raise ConfigError(f"--nodes {nodes}: expected 1 to {NODES_MAX}, or more with --base-port")
     if min(first) < 1 or max(first) + STEP_METRICS > 65535:
@@ -73,14 +83,30 @@ def arguments(nodes: list[LocalNode], node: LocalNode, settings: Mapping[str, st
     return ["node", *(f"--{name}={text}" for name, text in {**own, **settings}.items())]
 
 
-def run(nodes: list[LocalNode], settings: Mapping[str, str]) -> int:
-    """Run the nodes until SIGTERM or SIGINT (0), or until none is left (the exit code of the last one)."""
+def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapping[str, str], control: bool) -> int:
+    """Raises ConfigError."""
+    layout(count, "", local_ports.FIRST if base_port == 0 else base_port)  # before anything is created
+    # ETCD_* variables describe a single member, so they cannot apply to all nodes.
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("ETCD_")}
+    with ExitStack() as held:
+        try:
+            if data_dir is None:
+                data_dir = held.enter_context(tempfile.TemporaryDirectory(prefix="kvorum.local-"))
+                if "max-request-bytes" not in settings and not any(name.startswith("KVORUM_") for name in environment):
+                    environment[TEST_VARIABLE] = str(TEMPORARY_SEGMENT_BYTES)
+            if base_port == 0:
+                base_port = local_ports.base_port(count, Path(data_dir), held)
+        except OSError as error:
+            raise ConfigError(f"--data-dir: {error}") from error
+        return _run(layout(count, data_dir, base_port), settings, environment, control)
+
+
+def _run(nodes: list[LocalNode], settings: Mapping[str, str], environment: dict[str, str], control: bool) -> int:
+    """Run the nodes until SIGTERM or SIGINT (0). Without `control`, also until none is left (the last exit code)."""
     by_name = {node.name: node for node in nodes}
     last = 0
 
     def start(name: str) -> subprocess.Popen[bytes]:
-        # ETCD_* variables describe a single member, so they cannot apply to all nodes.
-        environment = {name: text for name, text in os.environ.items() if not name.startswith("ETCD_")}
         try:
             return spawn(["cluster.cli.main", *arguments(nodes, by_name[name], settings)], environment=environment)
         except OSError as error:
@@ -97,12 +123,22 @@ def run(nodes: list[LocalNode], settings: Mapping[str, str]) -> int:
     manager = ProcessManager(by_name, start, on_exit, lambda: None)
     log.setup("local", settings.get("log-level", "info"), settings.get("log-format", "console"))
     print(table(nodes), flush=True)
-    manager.run()
+    health_ports = {node.name: node.port + STEP_METRICS for node in nodes}
+    manager.repeat(Control(manager, health_ports, _variables(nodes), GRACE_SECONDS, reads_commands=control).poll)
+    try:
+        manager.run(ends_when_empty=not control)
+    except BrokenPipeError:  # the program that reads the endpoints has gone
+        manager.stopping = True
     if manager.stopping:
         log.info("stopping")
         last = 0
     manager.stop(by_name, grace_seconds=GRACE_SECONDS)
     return last
+
+
+def _variables(nodes: list[LocalNode]) -> str:
+    etcds = ",".join(f"127.0.0.1:{node.port + STEP_GATEWAY}" for node in nodes)
+    return f"ETCDCTL_ENDPOINTS={etcds}\nKVORUMCTL_ENDPOINTS={','.join(node.url(STEP_NATIVE) for node in nodes)}"
 
 
 def table(nodes: list[LocalNode]) -> str:

@@ -1,7 +1,7 @@
 """The `kvorum` command: run a node, run a local cluster, and the offline tools.
 
     kvorum node --name n1 --data-dir /var/lib/kvorum --initial-cluster n1=http://10.0.0.1:2380,...
-    kvorum local --nodes 3 --data-dir DIR [--base-port P]
+    kvorum local --nodes 3 [--data-dir DIR] [--base-port P] [--control]
     kvorum wal verify|dump DIR
     kvorum export DATA-DIR FILE [--wal-dir DIR] [--salvage]
     kvorum snapshot restore FILE|ARCHIVE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
@@ -114,13 +114,21 @@ def _parser() -> argparse.ArgumentParser:
     )
     local.add_argument("--nodes", type=int, default=3, metavar="N", help="number of nodes (default: 3)")
     local.add_argument(
-        "--data-dir", required=True, metavar="DIR", help="parent directory of the nodes' data directories"
+        "--data-dir",
+        metavar="DIR",
+        help="parent directory of the nodes' data directories (default: a temporary one, which is removed at the end)",
     )
     local.add_argument(
         "--base-port",
         type=int,
         metavar="P",
-        help="first port of the first node; each further node starts 20 ports higher (default: 2379, 22379, ...)",
+        help="first port of the first node; each further node starts 20 ports higher; 0 chooses free ports "
+        "(default: 2379, 22379, ...)",
+    )
+    local.add_argument(
+        "--control",
+        action="store_true",
+        help="read the commands `stop NAME` and `start NAME` from standard input, and stop the cluster at its end",
     )
     _add_settings(local, _LOCAL_SETTINGS)
     local.set_defaults(run=_local)
@@ -376,16 +384,13 @@ def _node(arguments: dict[str, object]) -> int:
     return supervisor.run(config, os.environ, notes)
 
 
-def _local(arguments: dict[str, object]) -> int:
+def _local(arguments: dict[str, Any]) -> int:
     from cluster.cli import local
     from cluster.supervisor.process_manager import reset_signals
 
     reset_signals()
-    nodes, base = arguments["nodes"], arguments["base_port"]
-    assert isinstance(nodes, int)
-    assert base is None or isinstance(base, int)
-    layout = local.layout(nodes, str(arguments["data_dir"]), base)
-    return local.run(layout, _settings(arguments))
+    settings = _settings(arguments)
+    return local.main(arguments["nodes"], arguments["data_dir"], arguments["base_port"], settings, arguments["control"])
 
 
 def _wal(arguments: dict[str, object]) -> int:

@@ -134,8 +134,9 @@ class ProcessManager:
         """Call `callback` now, and again after as many seconds as it returns, until it returns None."""
         self._timers[callback] = 0.0
 
-    def run(self) -> int:
-        """Run until SIGTERM or SIGINT (0), until on_exit returns a code, or until no process is left (0).
+    def run(self, *, ends_when_empty: bool = True) -> int:
+        """Run until SIGTERM or SIGINT (0), until on_exit returns a code, or until no process is left (0) if it
+        `ends_when_empty`.
 
         Processes may still be running on return: call `stop` next.
         """
@@ -146,7 +147,8 @@ class ProcessManager:
             if code is not None:
                 return code
             self._start_due(now)
-            if all(each.process is None and each.start_at is None for each in self.processes.values()):
+            is_empty = all(each.process is None and each.start_at is None for each in self.processes.values())
+            if is_empty and ends_when_empty:
                 return 0
             self._wait(now)
         return 0

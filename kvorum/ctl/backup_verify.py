@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import signal
 import subprocess
 import sys
-import sysconfig
 import tempfile
 from typing import Any
 
 import click
 
+from kvorum._program import find_server
 from kvorum.ctl.backup_options import identity_option
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Command, Settings, with_settings
@@ -45,8 +43,7 @@ def verify(settings: Settings, archive: str, age_identity: tuple[str, ...], temp
 
 
 def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
-    path = os.pathsep.join([os.path.dirname(sys.argv[0]), sysconfig.get_path("scripts"), *os.get_exec_path()])
-    program = shutil.which("kvorum", path=path.lstrip(os.pathsep))
+    program = find_server()
     if program is None:
         raise Failure(Exit.ERROR, "backup verify needs the `kvorum` command: install the package kvorum-server")
     previous = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))

@@ -15,8 +15,12 @@ PRESENT = "present"
 """The folder with the lists of the working tree."""
 LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
-CHANGED_DEFAULTS = {"key max-concurrent-streams = '10000'": "key max-concurrent-streams = '0'"}
-"""Limits that were lifted on purpose, which breaks no program: the recorded line, and the one that replaces it."""
+LIFTED = {
+    "key max-concurrent-streams = '10000'": "key max-concurrent-streams = '0'",
+    "kvorum local --data-dir": "kvorum local",
+}
+"""Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces
+it."""
 
 _CALLABLE = re.compile(r"([\w.:]+)\((.*)\)( async)?")
 
@@ -31,7 +35,7 @@ def folders() -> list[str]:
 
 
 def recorded(folder: str, name: str) -> set[str]:
-    return {CHANGED_DEFAULTS.get(line, line) for line in path(folder, name).read_text().splitlines()}
+    return {LIFTED.get(line, line) for line in path(folder, name).read_text().splitlines()}
 
 
 def made_private() -> list[str]:

@@ -54,7 +54,6 @@ def kvorum(*arguments: str, **environment: str) -> subprocess.CompletedProcess[s
         (["local", "--nodes", "0", "--data-dir", "x"], "--nodes 0: expected 1 to 6"),
         (["local", "--nodes", "7", "--data-dir", "x"], "--nodes 7: expected 1 to 6, or more with --base-port"),
         (["local", "--nodes", "3", "--data-dir", "x", "--base-port", "65500"], "don't fit between 1 and 65535"),
-        (["local"], "required: --data-dir"),
         (["wal", "verify", "/no/such/directory"], "No such file or directory"),
     ],
 )

@@ -1,0 +1,101 @@
+"""What `kvorum local` tells the program that has started it, and the commands of `--control`.
+
+standard output   the endpoints, as two variables, once all nodes are ready; then a line for each command
+standard input    `stop NAME` and `start NAME`; its end stops the cluster, so none outlives its test
+"""
+
+from __future__ import annotations
+
+import http.client
+import os
+import select
+from collections.abc import Mapping
+
+from cluster.supervisor.process_manager import ProcessManager
+
+POLL_SECONDS = 0.02
+PROBE_SECONDS = 1.0
+COMMAND_BYTES_MAX = 4096
+
+
+class Control:
+    """`poll` is a timer of the manager.
+
+    Args:
+      health_ports: by the nodes' names.
+      announcement: printed when all nodes are ready.
+    """
+
+    def __init__(
+        self,
+        manager: ProcessManager,
+        health_ports: Mapping[str, int],
+        announcement: str,
+        grace_seconds: float,
+        *,
+        reads_commands: bool,
+    ) -> None:
+        self._manager, self._ports, self._grace_seconds = manager, health_ports, grace_seconds
+        self._reads_commands = reads_commands
+        self._awaited, self._report = list(health_ports), announcement
+        self._input = b""
+        self._has_ended = False
+
+    def poll(self) -> float | None:
+        if self._reads_commands:
+            self._read()
+        if self._report:
+            self._report_if_ready()
+        if self._has_ended and (self._report or not self._input):
+            self._manager.stopping = True
+        elif not self._report and b"\n" in self._input:
+            line, _, self._input = self._input.partition(b"\n")
+            self._report = self._perform(line.decode(errors="replace").split())
+            self._report_if_ready()
+        return POLL_SECONDS if self._report or self._reads_commands else None
+
+    def _read(self) -> None:
+        if not self._has_ended and len(self._input) < COMMAND_BYTES_MAX and select.select([0], [], [], 0)[0]:
+            received = os.read(0, COMMAND_BYTES_MAX)
+            self._has_ended = not received
+            self._input += received
+        if self._input and b"\n" not in self._input and (self._has_ended or len(self._input) >= COMMAND_BYTES_MAX):
+            self._input += b"\n"
+
+    def _report_if_ready(self) -> None:
+        """Without a majority no node becomes ready, so none is awaited."""
+        running = [name for name, each in self._manager.processes.items() if each.start_at is not None]
+        failed = [name for name in self._awaited if name not in running]
+        if failed:
+            self._report = f"error: {failed[0]} has stopped"
+        elif 2 * len(running) > len(self._ports):
+            self._awaited = [name for name in self._awaited if not _is_ready(self._ports[name])]
+            if self._awaited:
+                return
+        print(self._report, flush=True)
+        self._awaited, self._report = [], ""
+
+    def _perform(self, words: list[str]) -> str:
+        """Returns what to print when the awaited nodes are ready."""
+        processes = self._manager.processes
+        if len(words) != 2 or words[0] not in ("stop", "start") or words[1] not in processes:
+            return f"error: expected `stop NAME` or `start NAME`, with one of {', '.join(processes)}"
+        verb, name = words
+        if verb == "stop":
+            processes[name].start_at = None
+            self._manager.stop([name], grace_seconds=self._grace_seconds)
+        elif processes[name].start_at is None:
+            processes[name].start_at = 0.0
+        self._awaited = [name for name, each in processes.items() if each.start_at is not None]
+        return "ok"
+
+
+def _is_ready(port: int) -> bool:
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PROBE_SECONDS)
+    try:
+        connection.request("GET", "/readyz")
+        return connection.getresponse().status == http.client.OK
+    except (OSError, http.client.HTTPException):
+        return False
+    finally:
+        connection.close()

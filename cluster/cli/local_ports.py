@@ -1,0 +1,60 @@
+"""Chooses the ports of `kvorum local --base-port 0`.
+
+Nodes know each other's ports before they start, and keep them over restarts, so the kernel cannot assign them. They are
+drawn from below the kernel's range for outgoing connections. Each node has a block of PORTS_APART ports, and its
+launcher holds the block's last one. So launchers that start at the same time never choose the same block.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+from contextlib import ExitStack
+from pathlib import Path
+
+from cluster.config.settings import ConfigError
+
+PORTS_APART = 20
+PORTS_USED = 6
+FIRST, END = 10_000, 32_760
+ATTEMPTS = 200
+FILE = "base-port"
+"""In the cluster's directory. The members' data has their peer URLs, so a later start needs the same ports."""
+
+
+def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
+    """The first port of the cluster in `directory`, reserved until `held` closes. Raises ConfigError and OSError."""
+    saved = directory / FILE
+    if saved.exists():
+        text = saved.read_text(errors="replace").strip()
+        if not text.isdecimal() or not FIRST <= int(text) < END:
+            raise ConfigError(f"{saved}: expected a port from {FIRST} to {END - 1}")
+        if not _reserve(int(text), nodes, held):
+            raise ConfigError(
+                f"--base-port 0: the cluster in {directory} needs the ports from {text}, which are in use"
+            )
+        return int(text)
+    if (directory / "node1").exists():
+        raise ConfigError(f"--base-port 0: the cluster in {directory} was created with other ports; give those")
+    candidates = range(FIRST, END - PORTS_APART * nodes, PORTS_APART)
+    for base in random.sample(candidates, min(ATTEMPTS, len(candidates))):
+        if _reserve(base, nodes, held):
+            directory.mkdir(parents=True, exist_ok=True)
+            partial = saved.with_suffix(".new")
+            partial.write_text(f"{base}\n")
+            partial.replace(saved)  # before any node has data
+            return base
+    raise ConfigError(f"--base-port 0: no free ports for {nodes} nodes between {FIRST} and {END}")
+
+
+def _reserve(base: int, nodes: int, held: ExitStack) -> bool:
+    with ExitStack() as blocks:
+        try:
+            for first in range(base, base + PORTS_APART * nodes, PORTS_APART):
+                blocks.enter_context(socket.create_server(("127.0.0.1", first + PORTS_APART - 1)))
+                for port in range(first, first + PORTS_USED):
+                    socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            return False
+        held.push(blocks.pop_all())
+    return True
