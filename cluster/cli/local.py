@@ -26,17 +26,12 @@ from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
 from cluster.runtime.spawning import spawn
 from cluster.supervisor.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager
-from kvorum import wire
-from storage.log.wal import TEST_VARIABLE
 
 NODES_MAX = 6
 """Without --base-port the gateway of node 7 would be at port 72379, which doesn't exist."""
 
 GRACE_SECONDS = 20.0
 """Time between SIGTERM and SIGKILL: longer than a node needs to stop, even if it must kill all its processes."""
-
-TEMPORARY_SEGMENT_BYTES = wire.BATCH_BYTES_MAX + (1 << 20)
-"""The WAL segments in a temporary directory. They hold the largest entry that the default settings allow."""
 
 STEP_GATEWAY, STEP_PEER, STEP_NATIVE, STEP_WATCH, STEP_BROADCAST, STEP_METRICS = range(6)
 
@@ -93,12 +88,20 @@ def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapp
             if data_dir is None:
                 data_dir = held.enter_context(tempfile.TemporaryDirectory(prefix="kvorum.local-"))
                 if "max-request-bytes" not in settings and not any(name.startswith("KVORUM_") for name in environment):
-                    environment[TEST_VARIABLE] = str(TEMPORARY_SEGMENT_BYTES)
+                    environment |= _small_files()
             if base_port == 0:
                 base_port = local_ports.base_port(count, Path(data_dir), held)
         except OSError as error:
             raise ConfigError(f"--data-dir: {error}") from error
         return _run(layout(count, data_dir, base_port), settings, environment, control)
+
+
+def _small_files() -> dict[str, str]:
+    """The environment for WAL segments that just hold the largest entry of the default settings."""
+    from kvorum import wire  # imported late: `make up` uses this module before it has installed the libraries
+    from storage.log.wal import TEST_VARIABLE
+
+    return {TEST_VARIABLE: str(wire.BATCH_BYTES_MAX + (1 << 20))}
 
 
 def _run(nodes: list[LocalNode], settings: Mapping[str, str], environment: dict[str, str], control: bool) -> int:
