@@ -45,7 +45,9 @@ def is_served(client: Lone, server: Lone, question: bytes = b"question") -> bool
 
 
 def refusals(client: Lone, server: Lone) -> tuple[str, str]:
-    """What the client and the server say about their failed connection. Nothing of the client has arrived."""
+    """What the client and the server say about their failed connection. Nothing of the client has arrived.
+
+    Create the server first, or the client may report that nothing listens."""
     assert client.send(b"secret") == 0
     said = ["", ""]
 
@@ -133,10 +135,10 @@ def test_no_plain_text_is_on_the_wire(place: Place, files: TlsFiles, ports: Port
 def test_a_certificate_of_another_ca_is_refused(place: Place, files: TlsFiles, strangers: TlsFiles) -> None:
     """Each side checks the other's."""
     ours, theirs = mutual(files), mutual(strangers)
-    client, server = refusals(caller(place, theirs), listener(place, ours))
+    client, server = refusals(server=listener(place, ours), client=caller(place, theirs))
     assert "unable to get local issuer certificate" in client or "self-signed" in client
     assert server.startswith("127.0.0.1: ")
-    server = refusals(caller(place, theirs._replace(ca=files.ca_file)), listener(place, ours))[1]
+    server = refusals(server=listener(place, ours), client=caller(place, theirs._replace(ca=files.ca_file)))[1]
     assert "unable to get local issuer certificate" in server
 
 
@@ -147,13 +149,16 @@ def test_an_expired_certificate_is_refused(place: Place, files: TlsFiles) -> Non
     leaf.cert_chain_pems[0].write_to_path(certificate)
     leaf.private_key_pem.write_to_path(key)
     old = TlsConfig(str(certificate), str(key), files.ca_file)
-    assert refusals(caller(place, old), listener(place, mutual(files)))[1] == "127.0.0.1: certificate has expired"
+    assert (
+        refusals(server=listener(place, mutual(files)), client=caller(place, old))[1]
+        == "127.0.0.1: certificate has expired"
+    )
 
 
 def test_a_caller_accepts_only_a_certificate_for_the_called_host(place: Place, files: TlsFiles) -> None:
     certificate, key = files.issue("127.0.0.2", "other.example", name="elsewhere")
     tls = TlsConfig(certificate, key, files.ca_file)
-    assert "IP address mismatch" in refusals(caller(place, mutual(files)), listener(place, tls))[0]
+    assert "IP address mismatch" in refusals(server=listener(place, tls), client=caller(place, mutual(files)))[0]
 
 
 def test_only_the_allowed_names_are_let_in(place: Place, files: TlsFiles) -> None:
@@ -207,7 +212,7 @@ def test_one_side_without_tls_is_noticed(place: Place, files: TlsFiles) -> None:
     assert first_refusal(listener(place, mutual(files)), caller(place, None)) == (
         "127.0.0.1: wrong version number (does it use TLS?)"
     )
-    client, server = refusals(caller(place, mutual(files)), listener(place, None))
+    client, server = refusals(server=listener(place, None), client=caller(place, mutual(files)))
     assert client == "wrong version number (does it use TLS?)"
     assert server == "127.0.0.1: it uses TLS, but this side does not"
 

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.sharing.stage import MANY, OWN, Stage
-from tests.system.sharing.transports import Transport
+from tests.system.sharing.transports import Failed, Transport
 
 Call = tuple[Method, Message]
 
@@ -42,6 +42,16 @@ def past_range(revision: int) -> Call:
     return Method.TXN, pb.TxnRequest(success=[_PUT, {"request_range": _THREE_KEYS.range(revision=revision)}])
 
 
+async def _until_accepted(client: Transport, call: Call) -> Message:
+    """A write that has waited for the request timeout is refused. On a busy machine, a whole import takes longer."""
+    while True:
+        try:
+            return await client.call(*call)
+        except Failed as error:
+            if "too many requests" not in str(error):
+                raise
+
+
 async def overtakes(stage: Stage, heavy: Call, count: int, light: Call, ahead_max: int) -> None:
     """One client sends `count` heavy writes at once, and another its light write again and again. At most `ahead_max`
     heavy writes may be applied between two light ones.
@@ -50,7 +60,7 @@ async def overtakes(stage: Stage, heavy: Call, count: int, light: Call, ahead_ma
     heavy writes. In a queue that is served in order, they cover nearly all."""
     loader, other = await stage.connect(), await stage.connect()
     revisions = [(await other.call(*light)).header.revision]
-    load = [stage.start(loader.call(*heavy)) for _ in range(count)]
+    load = [stage.start(_until_accepted(loader, heavy)) for _ in range(count)]
 
     async def repeat() -> None:
         last = False
