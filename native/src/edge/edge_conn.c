@@ -152,7 +152,7 @@ static bool is_idle(const struct edge_connection *k) {
 }
 
 /* All places are taken. Of the connections that were looked at least recently, the first idle one is closed for the new
- * one. A stranger can begin a call on each connection, and never end it. So if there is none, one goes whose address has the
+ * one. Any client can begin a call on each connection, and never end it. So if there is none, one goes whose address has the
  * most places, and more than the new one's would have; and if that is the new one's own, one that is not known, but only
  * where there are users. Returns false if none was found. */
 static bool make_room(struct edge *e, uint16_t address) {

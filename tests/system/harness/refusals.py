@@ -110,7 +110,7 @@ ROWS: dict[str, tuple[Any, tuple[int, str]]] = {
     "a hash of the future": (pb.HashKVRequest(revision=1 << 40), FUTURE),
     # leadership
     "leadership for nobody": (pb.MoveLeaderRequest(), BAD_TRANSFEREE),
-    "leadership for a stranger": (pb.MoveLeaderRequest(targetID=12345), BAD_TRANSFEREE),
+    "leadership for a non-member": (pb.MoveLeaderRequest(targetID=12345), BAD_TRANSFEREE),
 }  # fmt: skip
 METHODS = {
     Put: Method.PUT, Range: Method.RANGE, Delete: Method.DELETE_RANGE, Txn: Method.TXN,

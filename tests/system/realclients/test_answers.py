@@ -419,7 +419,7 @@ WRONG_IN_3_5_1 = {
     "a txn that writes and reads what was compacted": "done by the other members, all the same",
     "a txn that writes and reads the future": "the same",
     "leadership for nobody": "asked of the leader below",
-    "leadership for a stranger": "the same",
+    "leadership for a non-member": "the same",
 }
 
 
