@@ -10,7 +10,7 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs wheel deb deploy clean
+.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs dist deb image wheel deploy clean
 .PHONY: quick-build available-bindings collect test-tools soak-tools lint-python lint-ansible
 
 help:
@@ -23,8 +23,10 @@ help:
 	@echo "make soak    the long tests, in the parts that have not passed on this commit; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
-	@echo "make wheel   packages for Python: the client, and a node with all that it needs, into build/packages/"
-	@echo "make deb     a Debian package for servers, into build/packages/"
+	@echo "make dist    an archive that runs on any current Linux, into build/packages/"
+	@echo "make deb     the same as a Debian package"
+	@echo "make image   the same as a container image"
+	@echo "make wheel   packages for Python: the client, and a node with all that it needs"
 	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; ARGS=--check shows the plan"
 	@echo "make lint    only ruff, mypy and ansible-lint"
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
@@ -116,7 +118,7 @@ bench: binding-tools
 	@ops/bindings.sh bench
 	$(PYTHON) -m ops.bench $(SECTIONS)
 
-wheel deb:
+dist deb image wheel:
 	@ops/package.sh $@
 
 # make exports the variables of its command line, such as REMOVE and ROTATE, and ops/deploy.sh reads them.

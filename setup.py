@@ -85,6 +85,7 @@ EXTRAS = {
         "h2>=4.1",
         "hypothesis>=6.100",
         "packaging>=24",
+        "pyelftools>=0.31",
         "pytest>=8.2",
         "pytest-timeout>=2.3",
         "pytest-xdist>=3.6",
@@ -95,7 +96,7 @@ EXTRAS = {
         "types-setuptools",
     ],
 }
-TOOLS = ["auditwheel", "patchelf", "pip", "uv"]
+TOOLS = ["auditwheel", "patchelf", "pip", "py-rattler", "pyelftools", "uv"]
 """Tools that ops/package.sh and ops/lock.sh install into separate environments."""
 
 SUMMARY = "a replicated key-value and coordination store with etcd's API"

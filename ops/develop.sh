@@ -2,14 +2,15 @@
 # For developers: install kvorum from this clone into .venv/. The Makefile runs this; ops/install is for servers.
 #
 #   ops/develop.sh check [--base-port P]   check the version of Python and the ports of `make up`
+#   ops/develop.sh python                  only an empty .venv/
+#   ops/develop.sh deploy                  only the playbook's planner, Ansible and ssh, which need no compiler
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
-#   ops/develop.sh deploy                  also Ansible and ssh
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
-#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap and Atheris
+#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -119,15 +120,19 @@ get_preview() {
     )
 }
 
+make_environment() {
+    [ ! -x .venv/bin/pip ] || return 0 # pip comes last, so an interrupted run is repeated
+    require_python
+    venv=$(basename "$(readlink -f "$(command -v "$python")")")-venv
+    "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$venv" || fail "install $venv, and try again"
+    say "making .venv with $("$python" --version)"
+    "$python" -m venv .venv
+}
+
 install_packages() {
-    if [ ! -x .venv/bin/pip ]; then # pip comes last, so an interrupted run is repeated
-        require_python
-        venv=$(basename "$(readlink -f "$(command -v "$python")")")-venv
-        "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$venv" || fail "install $venv, and try again"
-        say "making .venv with $("$python" --version)"
-        "$python" -m venv .venv
-    fi
-    missing=$(.venv/bin/python -m native.prerequisites --debian)
+    make_environment
+    missing=
+    [ "$what" = deploy ] || missing=$(.venv/bin/python -m native.prerequisites --debian)
     # If the installation fails, the second check says what to do.
     [ -z "$missing" ] || { apt $missing || true; .venv/bin/python -m native.prerequisites; }
     groups="run $what"
@@ -157,6 +162,9 @@ check)
     require_python
     "$python" -m ops.up check "$@"
     ;;
+python)
+    make_environment
+    ;;
 bindings)
     get_node
     has_jdk || ! offers default-jdk-headless 2:1.17 || optional default-jdk-headless
@@ -171,6 +179,7 @@ soak)
     has age || optional age
     has ssh || optional openssh-client
     has debootstrap || optional debootstrap
+    has podman || optional podman runc
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"
@@ -182,10 +191,12 @@ run | compile | dashboards | deploy | test)
     state=$( (pwd; cat ops/develop.sh ops/locked.sh setup.py pyproject.toml ops/constraints.txt kvorum/__init__.py) | cksum)
     if [ "$(cat "$stamp" 2> /dev/null)" != "$state" ] || [ ! -x .venv/bin/kvorum ]; then
         install_packages
-        say "building the C parts"
+        [ "$what" = deploy ] || say "building the C parts"
     fi
-    .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }
-    .venv/bin/python -m native.compile --prune
+    if [ "$what" != deploy ]; then
+        .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }
+        .venv/bin/python -m native.compile --prune
+    fi
     echo "$state" > "$stamp"
     [ "$what" != dashboards ] || has grafana || get_preview
     ;;

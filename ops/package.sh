@@ -1,28 +1,40 @@
 #!/bin/sh
-# Make the packages of kvorum, in build/packages/: `wheel` or `deb`. The Makefile runs this.
+# Make a package of kvorum in build/packages/, and print its path. The Makefile runs this.
 #
+# dist   the archive of the release tree, which has its own Python and libraries (ops/release/)
+# deb    that tree as a Debian package
+# image  that tree as a container image
 # wheel  kvorum (the client) and kvorum-server (a node), with the wheels of everything that they need. They install
 #        without a compiler and a network, on machines with this processor, this version of Python and at least this
 #        version of the C library:
 #            pip install --no-index --find-links build/packages kvorum-server
-# deb    both of them and the extras age and s3, with their Python environment, for this release of Debian
 set -eu
 cd "$(dirname "$0")/.."
 . ops/locked.sh
 packages=build/packages
+tools=build/package-tools
 
 # Two builds of one commit are the same: the files in the packages have the time of the commit, and fixed permissions.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
 umask 022
 
+get_tools() {
+    ops/develop.sh python
+    [ -x $tools/bin/pip ] || .venv/bin/python -m venv $tools
+    pip_install $tools "$@" >&2
+}
+
+release() {
+    get_tools patchelf py-rattler pyelftools
+    $tools/bin/python -m ops.release "$1"
+}
+
 make_wheels() {
     ops/develop.sh compile
     .venv/bin/python -m native.compile # setup.py takes over this build
-    tools=build/package-tools
-    [ -x $tools/bin/pip ] || .venv/bin/python -m venv $tools
-    pip_install $tools pip auditwheel patchelf
-    rm -rf $packages build/raw
+    get_tools pip auditwheel patchelf
+    rm -rf $packages/*.whl build/raw
     KVORUM_PACKAGE=client .venv/bin/python -m pip wheel --quiet --no-build-isolation --no-deps --wheel-dir $packages .
     KVORUM_PACKAGE=server .venv/bin/python -m pip wheel --quiet --no-build-isolation --no-deps --wheel-dir build/raw .
     # This puts nghttp2 into the wheel. OpenSSL stays the system's, so its security updates protect the node, too.
@@ -31,25 +43,32 @@ make_wheels() {
     requirements .venv age s3 > $tools/extras.txt
     $tools/bin/python -m pip download --quiet --only-binary :all: --find-links $packages --dest $packages \
         --requirement $tools/extras.txt $packages/kvorum*.whl pip
+    ls $packages/kvorum*.whl
 }
 
+field() { sed -n "s/^  \"$1\": \"\(.*\)\".*/\1/p" $root/usr/lib/kvorum/release.json; }
+
+# dpkg owns only the tree in /usr/lib/kvorum, whose installer does the rest.
 make_deb() {
+    command -v dpkg-deb > /dev/null || { echo "kvorum: make deb needs dpkg-deb; make dist does not" >&2; exit 1; }
+    archive=$(release dist)
     root=build/deb
-    rm -rf $root
-    DESTDIR=$PWD/$root bindir=/usr/bin unitdir=/lib/systemd/system ops/install
-    version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' kvorum/__init__.py)
-    architecture=$(dpkg --print-architecture)
-    openssl=$(readelf -d native/_edge.abi3.so | sed -n 's/.*\[libssl\.so\.\(.*\)\]/libssl\1/p')
+    rm -rf $root $packages/kvorum_*.deb
+    # Without /opt/kvorum, an upgrade from 0.3.0 would remove that directory, and so the mount of keep-files.
+    mkdir -p $root/DEBIAN $root/usr/lib/kvorum $root/opt/kvorum
+    tar -xf "$archive" -C $root/usr/lib/kvorum --strip-components=1
     size=$(find $root -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
-    mkdir $root/DEBIAN
     install -m 755 ops/debian/* $root/DEBIAN
+    install -m 755 ops/installer/keep-files $root/DEBIAN/preinst
+    install -m 644 $root/usr/lib/kvorum/release.json $root/DEBIAN
     cat > $root/DEBIAN/control << END
 Package: kvorum
-Version: $version
-Architecture: $architecture
+Version: $(field version)
+Architecture: $(field architecture)
 Maintainer: The developers of kvorum
 Installed-Size: $size
-Depends: $(ls $root/opt/kvorum/lib), $openssl, libstdc++6, zlib1g
+Depends: libc6 (>= $(field glibc))
+Recommends: ca-certificates
 Section: database
 Priority: optional
 Description: replicated key-value store with etcd's API
@@ -59,9 +78,13 @@ Description: replicated key-value store with etcd's API
  The manual is in /usr/share/doc/kvorum. The dashboards and the alert rules
  are in /usr/share/kvorum.
 END
-    dpkg-deb --root-owner-group --build $root "$packages/kvorum_${version}_$architecture.deb"
+    package=$PWD/$packages/kvorum_$(field version)_$(field architecture).deb
+    dpkg-deb --root-owner-group -Zgzip -z6 --build $root "$package" > /dev/null
+    echo "$package"
 }
 
-make_wheels
-[ "$1" = wheel ] || make_deb
-ls -sh $packages
+case $1 in
+    wheel) make_wheels ;;
+    deb) make_deb ;;
+    *) release "$1" ;;
+esac

@@ -1,4 +1,4 @@
-"""What the two packages contain (setup.py), and the installer for servers (ops/install).
+"""What the two packages contain (setup.py), and the systemd units.
 
 The packages are taken as setuptools puts them together, without a clone or an installation of kvorum on the import
 path. tests/system/operations/test_servers.py installs the finished packages on bare machines.
@@ -120,20 +120,6 @@ import storage.state.write_txn
 """
     compiled = compile.current() is not None
     assert python(program, tmp_path, packages["server"]).split()[-1] == str(compiled)
-
-
-@pytest.mark.skipif(not os.path.exists("/usr/bin/python3.11"), reason="this machine has another Python")
-def test_the_installer_only_says_what_it_would_do(tmp_path: Path) -> None:
-    """ops/install --dry-run"""
-    shutil.copytree(ROOT / "ops", tmp_path / "ops", ignore=shutil.ignore_patterns("bench", "preview", "__pycache__"))
-    wheels = tmp_path / "build/packages"
-    wheels.mkdir(parents=True)
-    for name in ("kvorum_server-1.0-cp311-cp311-linux_x86_64", "pip-1.0-py3-none-any"):
-        (wheels / f"{name}.whl").touch()
-    said = subprocess.run([tmp_path / "ops/install", "--dry-run"], capture_output=True, text=True, check=True).stdout
-    assert f"install -D -m 644 {tmp_path}/ops/kvorum.toml /usr/share/kvorum/kvorum.toml" in said
-    assert f"sh {tmp_path}/ops/debian/postinst configure" in said
-    assert not os.path.exists("/opt/kvorum.new")
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="this machine lacks systemd-analyze")

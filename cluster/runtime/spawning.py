@@ -18,6 +18,9 @@ def spawn(arguments: list[str], *, inherit: int | None = None, environment: dict
     stdin, stdout, stderr and the file descriptor `inherit`, and nothing else. Raises OSError if the system can't start
     a process.
     """
+    if sys.flags.isolated:  # as in the release tree, whose Python must not load the packages of the host's
+        environment = {name: text for name, text in environment.items() if not name.startswith("PYTHON")}
+        environment["PYTHONNOUSERSITE"] = "1"
     root = str(Path(__file__).resolve().parents[2])
     path = os.pathsep.join(filter(None, (root, environment.get("PYTHONPATH"))))
     return subprocess.Popen(

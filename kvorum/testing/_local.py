@@ -131,8 +131,9 @@ def cluster(
     found = find_server() if program is None else os.fspath(program)
     if found is None:
         raise ClusterError(
-            "kvorum.testing needs the `kvorum` program, which is not in PATH. Install the server, on Linux: "
-            "`pip install .` in a clone of kvorum (docs/install.md). Or give its path as `program`."
+            "kvorum.testing needs the `kvorum` program, which is not in PATH. On Linux, unpack the archive of `make "
+            "dist` and add its bin/ to PATH, or run `pip install .` in a clone (docs/install.md). Or give its path as "
+            "`program`."
         )
     with contextlib.ExitStack() as cleanup:
         log = cleanup.enter_context(tempfile.TemporaryFile("a+b"))

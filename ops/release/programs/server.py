@@ -1,0 +1,7 @@
+"""The command `kvorum`."""
+
+import sys
+
+from kvorum_server import main
+
+sys.exit(main())
