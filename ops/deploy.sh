@@ -4,7 +4,7 @@
 #   ops/deploy.sh INVENTORY [OPTION...]   the options are ansible-playbook's
 #   ops/deploy.sh --lint                  run ansible-lint
 #
-# $PACKAGE names a Debian package. Without it, one is built from this clone whenever its sources have changed.
+# $PACKAGE names an archive or a Debian package. Without it, the archive of this clone is built.
 # $REMOVE, $ROTATE, $RETIRE and $TAKE_OVER become the variables kvorum_remove and so on.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -28,25 +28,9 @@ fi
 inventory=$1
 shift
 
-sources() {
-    cd "$root"
-    find kvorum cluster storage native ops docs setup.py pyproject.toml README.md CHANGELOG.md \
-        \( -name __pycache__ -o -path native/compiled -o -path native/build_san -o -path ops/ansible -o -path ops/bench \
-        -o -name '*.so' -o -name '*.o' -o -path 'native/_*.c' \) -prune -o -type f -print0 | sort -z | xargs -0 sha256sum
-}
-
-if [ -z "${PACKAGE:-}" ]; then
-    package=$root/build/deploy/kvorum.deb
-    state=$(sources | sha256sum)
-    if [ ! -f "$package" ] || [ "$(cat "$package.sources" 2> /dev/null)" != "$state" ]; then
-        echo "kvorum: building the Debian package, which takes a few minutes" >&2
-        "$root/ops/package.sh" deb > /dev/null
-        mkdir -p "$root/build/deploy"
-        rm -f "$package.sources"
-        cp "$root"/build/packages/kvorum_*.deb "$package"
-        echo "$state" > "$package.sources"
-    fi
-fi
+# The playbook reports an inventory that cannot be read.
+names_package() { ansible-inventory --inventory "$inventory" --list < /dev/null 2> /dev/null | grep -q '"kvorum_package"'; }
+[ -n "${PACKAGE:-}" ] || names_package || package=$("$root/ops/package.sh" dist)
 
 variables=$(python - "${package:-}" << 'END'
 import json, os, sys

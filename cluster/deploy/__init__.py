@@ -5,5 +5,6 @@
     secrets directory ─┘
 
 Nothing records how far a run has come. Each round derives its steps from what the hosts have, and every subset of a
-round's steps leaves the cluster safe, so the next run finishes an interrupted one. Only `rounds` touches files.
+round's steps leaves the cluster safe, so the next run finishes an interrupted one. Only `rounds`, `packages` and
+`monitoring_files` touch files.
 """

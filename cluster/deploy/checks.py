@@ -7,14 +7,16 @@ from collections.abc import Iterator, Mapping
 
 from cluster.config import node
 from cluster.config.settings import BY_NAME, ConfigError
-from cluster.deploy import settings
+from cluster.deploy import monitoring, settings, watching
 from cluster.deploy.facts import CONFIG, MARK, Facts
-from cluster.deploy.inventory import Inventory
+from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
 
 GIB = 1 << 30
 FREE_BYTES_MIN = GIB
+PROGRAM_BYTES = 600 << 20
+"""A release is unpacked, and then copied."""
 FSYNC_SECONDS_GOOD, FSYNC_SECONDS_MAX = 0.01, 0.5
 CLOCK_SECONDS_MAX = 1.0
 """Between members, as in `kvorumctl check health`."""
@@ -35,10 +37,8 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
         found, package = facts[host.alias], inventory.package
         if found.unreachable:
             continue
-        if found.system.lacks:
-            problems.append(f"{host.alias} lacks {' and '.join(found.system.lacks)}: the playbook is made for Debian")
-        elif package.architecture != found.system.architecture:
-            problems.append(f"{host.alias} is {found.system.architecture}, but the package is {package.architecture}")
+        if unsuitable := _unsuitable(found, package):
+            problems.append(f"{host.alias} {unsuitable}")
         elif found.data and _numbers(found.version) > _numbers(package.version):
             problems.append(f"{host.alias} has kvorum {found.version}: a downgrade to {package.version} is unsupported")
         if found.foreign_start:
@@ -46,7 +46,31 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
         if found.denied:
             password = f"{inventory.secrets}/clients/root/password"
             problems.append(f"{host.alias} requires authentication: write root's present password to {password}")
+    for alias in (alias for alias in inventory.monitoring if not facts[alias].unreachable):
+        if (
+            watching.PROMETHEUS_UNIT not in facts[alias].units
+            and monitoring.INSTALLER not in facts[alias].system.programs
+        ):
+            problems.append(
+                f"{alias} has no {monitoring.INSTALLER}, so install Prometheus there yourself, with the unit "
+                f"{watching.PROMETHEUS_UNIT}, the group prometheus, promtool and {monitoring.READS}"
+            )
     _refuse(problems)
+
+
+def _unsuitable(found: Facts, package: Package) -> str:
+    system = found.system
+    if system.lacks:
+        return f"lacks {' and '.join(system.lacks)}"
+    if package.architecture != system.architecture:
+        return f"is {system.architecture}, but the package is {package.architecture}"
+    if _numbers(system.glibc) < _numbers(package.glibc):
+        return f"has glibc {system.glibc}, but the package needs {package.glibc}"
+    if missing := [name for name in package.programs if name not in system.programs]:
+        return f"lacks {' and '.join(missing)}, which this Debian package needs; the archive of `make dist` does not"
+    if found.package != package.checksum and system.program_bytes is not None and system.program_bytes < PROGRAM_BYTES:
+        return f"has {system.program_bytes >> 20} MiB free in /opt, but an installation needs {PROGRAM_BYTES >> 20} MiB"
+    return ""
 
 
 def check_site(site: Site) -> None:

@@ -15,7 +15,8 @@ MEMBER_UNIT, BACKUP_TIMER, AGENT_UNIT = "kvorum.service", "kvorum-backup.timer",
 class System:
     """`addresses` are the host's own, without loopback, and that of the default route first. `resolved` has the
     addresses of the names that the inventory gives it. Its clock is between `clock[0]` and `clock[1]` seconds ahead of
-    the controller's. `fsync_seconds` is the 99th percentile, measured only before the installation."""
+    the controller's. `fsync_seconds` is the 99th percentile, measured only before the installation. `program_bytes` are
+    free in /opt. `programs` has those that the host has, of the ones that the controller has asked for."""
 
     lacks: tuple[str, ...] = ()
     architecture: str = ""
@@ -25,6 +26,9 @@ class System:
     busy_ports: tuple[int, ...] = ()
     free_bytes: int = 0
     fsync_seconds: float = 0.0
+    glibc: str = ""
+    program_bytes: int | None = None
+    programs: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -47,10 +47,14 @@ _TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no"
 
 @dataclass(frozen=True)
 class Package:
+    """An archive or a Debian package. A host needs at least this `glibc`, and the `programs`."""
+
     path: str
     checksum: str
     version: str
     architecture: str
+    glibc: str = ""
+    programs: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -125,7 +129,7 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
     if wrong := set(rotate) - {"ca", "curve"}:
         raise Refusal(f"kvorum_rotate (ROTATE) is {min(wrong)!r}: expected ca, curve or both")
     if not (package := cluster.path("kvorum_package") or given.package):
-        raise Refusal("there is no package: run `make deploy`, or set kvorum_package to the file that `make deb` made")
+        raise Refusal("there is no package: run `make deploy`, or set kvorum_package to the file that `make dist` made")
     return Inventory(
         hosts=hosts,
         package=inspect(package),

@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-PACKAGES = ("prometheus",)
+INSTALLER, PACKAGES = "apt-get", ("prometheus",)
 READS = "/etc/prometheus/prometheus.yml"
 CHECK = ("promtool", "check", "config", READS)
 PROMETHEUS, GRAFANA = "prometheus", "grafana-server"

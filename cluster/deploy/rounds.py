@@ -7,17 +7,15 @@ A secret is durable in the secrets directory before any step that depends on it 
 from __future__ import annotations
 
 import dataclasses
-import hashlib
 import os
 import shlex
-import subprocess
 import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from cluster.certificates import files
-from cluster.deploy import monitoring_files, planner, settings, watching
+from cluster.deploy import monitoring, monitoring_files, packages, planner, settings, watching
 from cluster.deploy.codec import as_bytes, as_text
 from cluster.deploy.facts import Facts
 from cluster.deploy.inventory import Given, Inventory, Package, validate
@@ -60,7 +58,7 @@ class Response:
 def respond(request: Request) -> Response:
     response = Response()
     try:
-        inventory = validate(request.given, _read, lambda path: request.package or _inspect(path))
+        inventory = validate(request.given, _read, lambda path: request.package or packages.inspect(path))
         inventory = replace(inventory, secrets=os.path.abspath(os.path.expanduser(inventory.secrets)))
         if request.granted:
             inventory = replace(inventory, rotate=(), retire=False)
@@ -112,7 +110,8 @@ def _summary(inventory: Inventory, facts: dict[str, Facts]) -> list[str]:
 
 
 def _contexts(inventory: Inventory, keyring: Keyring) -> dict[str, dict[str, Any]]:
-    common = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
+    common: dict[str, Any] = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
+    common["programs"] = [*inventory.package.programs, monitoring.INSTALLER]
     contexts: dict[str, dict[str, Any]] = {alias: {**common, "reads": watching.READS} for alias in inventory.monitoring}
     for host in inventory.hosts:
         contexts.setdefault(host.alias, dict(common)).update(
@@ -132,17 +131,6 @@ def _read(path: str) -> str:
     if len(content) > FILE_BYTES_MAX:
         raise Refusal(f"{path} is larger than {FILE_BYTES_MAX} bytes")
     return as_text(content)
-
-
-def _inspect(path: str) -> Package:
-    path = os.path.expanduser(path)
-    with open(path, "rb") as file:
-        checksum = hashlib.file_digest(file, "sha256").hexdigest()
-    command = ["dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}", path]
-    words = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
-    if len(words) != 3 or words[0] != "kvorum":
-        raise Refusal(f"{path} is not a Debian package of kvorum; `make deb` builds one")
-    return Package(path, checksum, words[1], words[2])
 
 
 def _load(directory: str) -> dict[str, str]:

@@ -5,7 +5,7 @@ version: 0.4.0
 readme: README.md
 authors:
   - The developers of kvorum
-description: Deploys a kvorum cluster on Debian machines, and keeps it as the inventory describes it
+description: Deploys a kvorum cluster on Linux machines, and keeps it as the inventory describes it
 license:
   - Apache-2.0
 repository: file:///usr/share/doc/kvorum

@@ -47,6 +47,9 @@ def restarts(world):
     [
         ({"lacks": ("systemd",)}, "h2 lacks systemd"),
         ({"architecture": "arm64"}, "h2 is arm64"),
+        ({"glibc": "2.17"}, "h2 has glibc 2.17, but the package needs 2.28"),
+        ({"programs": ("dpkg",)}, "h2 lacks python3.11, which this Debian package needs"),
+        ({"program_bytes": 1 << 20}, "h2 has 1 MiB free in /opt"),
         ({"busy_ports": (22, 2380)}, "h2: another program listens on port 2380;"),
         ({"free_bytes": 1 << 29}, "h2 has 0.5 GiB free"),
         ({"fsync_seconds": 0.7}, "h2: an fsync takes up to 700 ms"),
@@ -56,8 +59,16 @@ def restarts(world):
 )
 def test_an_unsuitable_host_is_refused(system, text):
     world = World()
+    world.want(package=replace(world.package, glibc="2.28", programs=("dpkg", "python3.11")))
     world.change("h2", system=replace(world.facts["h2"].system, **system))
     refused(world, text)
+
+
+def test_a_monitoring_host_needs_prometheus_or_apt():
+    world = World()
+    world.want(monitoring=("h9",))
+    world.change("h9", system=replace(world.facts["h9"].system, programs=()))
+    refused(world, "h9 has no apt-get, so install Prometheus")
 
 
 def test_no_cluster_is_founded_beside_an_unknown_one():

@@ -22,7 +22,8 @@ class Interrupted(Exception):
 
 def blank(number):
     address = f"10.0.0.{number}"
-    return Facts(system=System((), "amd64", (address,), {f"h{number}": (address,)}, free_bytes=1 << 40))
+    more = {"free_bytes": 1 << 40, "glibc": "2.36", "programs": ("apt-get", "dpkg", "python3.11")}
+    return Facts(system=System((), "amd64", (address,), {f"h{number}": (address,)}, **more))
 
 
 class World(Prediction):

@@ -17,7 +17,7 @@ class Part(NamedTuple):
 
 
 ETCD = "tests.etcd_build:programs"
-PACKAGES = tuple(f"tests.system.harness.machines:{name}" for name in ("debian", "built_package", "released_packages"))
+PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packages:all_packages")
 
 PARTS = (
     Part("units", ("",), ("tests.backup.seaweed:program",)),
@@ -32,6 +32,7 @@ PARTS = (
     Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
     Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests")),
     Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python")),
+    Part("packages", ("system/operations/test_archive", "system/operations/test_image"), (ETCD, PACKAGES[1])),
     Part(
         "hosts",
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),

@@ -33,7 +33,7 @@ try:
 except pytest.skip.Exception as reason:  # the tests that need it are skipped, and say why
     print(reason)
 """
-OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_DEB", "KUBE_APISERVER", "INTERPRET_KVORUM")
+OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_PACKAGES", "KUBE_APISERVER", "INTERPRET_KVORUM")
 """Variables that change what is tested. They are removed, because a result stands for the commit."""
 STEP_SECONDS_MAX = 3600.0
 """For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""

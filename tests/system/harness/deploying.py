@@ -25,7 +25,7 @@ class Operator:
         self.inventory, self.secrets = directory / "hosts.yml", directory / "hosts.secrets"
         self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
 
-    def start(self, *options, text=None, **variables):
+    def start(self, *options, text=None, script=ROOT / "ops/deploy.sh", **variables):
         """Write the inventory, or `text` instead, and start `make deploy`'s script."""
         groups = {"kvorum": self.members, "kvorum_monitoring": self.monitoring}
         hosts = {group: {"hosts": {one.name: None for one in its}} for group, its in groups.items() if its}
@@ -39,7 +39,7 @@ class Operator:
             "ANSIBLE_HOME": str(self.directory / "ansible"),
         }
         return subprocess.Popen(
-            [ROOT / "ops/deploy.sh", self.inventory, *options],
+            [script, self.inventory, *options],
             env=os.environ | environment | variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -14,20 +14,19 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests import skips
 from tests.conftest import slowness
-from tests.releases.trees import PACKAGED
-from tests.soak import results
 from tests.support.installs import kept
-from tests.system.harness.cluster import ROOT, eventually
+from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network
 
-PACKAGES = "systemd,systemd-sysv,python3.11,iproute2,openssh-server,python3,sudo"
-DEBIAN = ["--variant=minbase", f"--include={PACKAGES}", "bookworm"]
+PACKAGES = "systemd,systemd-sysv,iproute2,openssh-server,python3,sudo"
+DEBIAN_11, DEBIAN_12, DEBIAN_13 = SUITES = "bullseye", "bookworm", "trixie"
+"""Debian 11 has Python 3.9 and glibc 2.31."""
 ADMIN = "admin"
 """The user that `admit` creates."""
 MIRROR = "http://deb.debian.org/debian"
@@ -55,62 +54,37 @@ exec env -i container=test PATH="$PATH" /lib/systemd/systemd
 """
 
 
-def debian() -> Path:
+def debian(suite: str) -> Path:
     """The files of a machine that has never booted."""
     if os.geteuid() != 0:
         skips.lacking("root")
     if shutil.which("debootstrap") is None:
         skips.lacking("debootstrap")
 
+    options = ["--variant=minbase", f"--include={PACKAGES}", suite]
+
     def install(home: Path) -> None:
         shutil.rmtree(home / "root", ignore_errors=True)
-        subprocess.run(["debootstrap", *DEBIAN, home / "root", MIRROR], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(["debootstrap", *options, home / "root", MIRROR], check=True, stdout=subprocess.DEVNULL)
 
-    return kept("debian", repr(DEBIAN), install) / "root"
-
-
-def built_package() -> Path:
-    """The Debian package of this clone, with the wheels beside it. $KVORUM_TEST_DEB names one that is built already."""
-    if prebuilt := os.environ.get("KVORUM_TEST_DEB"):
-        return Path(prebuilt).resolve(strict=True)
-
-    def build(home: Path) -> None:
-        subprocess.run(["ops/package.sh", "deb"], cwd=ROOT, check=True)
-        shutil.rmtree(home / "packages", ignore_errors=True)
-        shutil.copytree(ROOT / "build/packages", home / "packages")
-
-    (found,) = kept("tested-package", results.version(ROOT), build).glob("packages/*.deb")
-    return found
+    return kept(f"debian-{suite}", repr(options), install) / "root"
 
 
-def released_package(commit: str) -> Path:
-    """The Debian package of a release, which is built once."""
-
-    def build(home: Path) -> None:
-        shutil.rmtree(home / "tree", ignore_errors=True)
-        subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
-        subprocess.run(["git", "checkout", "--quiet", commit], cwd=home / "tree", check=True)
-        subprocess.run(["make", "deb"], cwd=home / "tree", env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
-
-    (found,) = kept(f"released-packages/{commit[:7]}", commit, build).glob("tree/build/packages/*.deb")
-    return found
-
-
-def released_packages() -> None:
-    for commit in PACKAGED:
-        released_package(commit)
+def debians() -> None:
+    for suite in SUITES:
+        debian(suite)
 
 
 class Machine:
     """A machine whose files are in `disk`. They outlast `power_off` and `reboot`."""
 
-    def __init__(self, network: Network, number: int, cgroup: Path, disk: Path) -> None:
+    def __init__(self, network: Network, number: int, cgroup: Path, disk: Path, suite: str) -> None:
         self.name, self.address = f"host{number + 1}", network.host(number)
-        self._inside, self._cgroup, self._disk = network.inside(number), cgroup, disk
+        self._inside, self._cgroup, self._disk, self._base = network.inside(number), cgroup, disk, debian(suite)
 
     def power_on(self) -> None:
         """Boot the machine. Its services may still be starting when this returns."""
-        environment = {"PATH": PATH, "own": str(self._disk), "base": str(debian()), "name": self.name}
+        environment = {"PATH": PATH, "own": str(self._disk), "base": str(self._base), "name": self.name}
         self._cgroup.mkdir()
         enter = ["sh", "-c", f'echo $$ > "{self._cgroup}/cgroup.procs" && exec "$@"', "sh"]
         spaces = ["unshare", "--mount", "--uts", "--ipc", "--pid", "--cgroup", "--fork", "--kill-child"]
@@ -186,8 +160,8 @@ class Machine:
 
 
 @contextmanager
-def booted(count: int) -> Iterator[list[Machine]]:
-    """So many machines in one network."""
+def booted(count: int, suites: Sequence[str] = (DEBIAN_12,)) -> Iterator[list[Machine]]:
+    """So many machines in one network, which take these systems in turn."""
     with ExitStack() as stack:
         network = Network(count)
         stack.callback(network.close)
@@ -199,7 +173,10 @@ def booted(count: int) -> Iterator[list[Machine]]:
         stack.callback(disks.rmdir)
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", disks], check=True)
         stack.callback(subprocess.run, ["umount", disks], check=True)
-        machines = [Machine(network, n, cgroups / f"{cgroups.name}-{n}", disks / str(n)) for n in range(count)]
+        machines = [
+            Machine(network, n, cgroups / f"{cgroups.name}-{n}", disks / str(n), suites[n % len(suites)])
+            for n in range(count)
+        ]
         hosts = "127.0.0.1 localhost\n" + "".join(f"{machine.address} {machine.name}\n" for machine in machines)
         for machine in machines:
             stack.callback(machine.power_off)

@@ -11,10 +11,11 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing, reading
-from tests.releases.trees import BEFORE_FORMAT_6
+from tests.releases.trees import BEFORE_FORMAT_6, NEWEST
 from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, offer_prometheus, writing
-from tests.system.harness.machines import booted, built_package, released_package
+from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
+from tests.system.harness.packages import built, released_package, released_playbook
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -40,6 +41,7 @@ def refuses_unsuitable_hosts(operator):
     first.run("systemd-run --unit=squatter python3 -m http.server 2379")
     assert "host1: another program listens on port 2379" in operator.deploy(fails=True)
     first.run("systemctl stop squatter")
+    assert "host3 lacks python3.11" in operator.deploy(fails=True, PACKAGE=str(released_package(NEWEST)))
     assert "start host3 as a founding member" in operator.deploy("--check")
     assert not operator.secrets.exists()
     assert first.attempt("test -e /opt/kvorum").returncode
@@ -201,8 +203,8 @@ def replaces_a_disk(operator):
 
 @pytest.mark.timeout(1800)
 def test_the_life_of_a_cluster(tmp_path):
-    with booted(5) as machines:
-        operator = Operator(machines, tmp_path, built_package())
+    with booted(5, (DEBIAN_11, DEBIAN_12, DEBIAN_13, DEBIAN_13, DEBIAN_12)) as machines:
+        operator = Operator(machines, tmp_path, built("dist"))
         refuses_unsuitable_hosts(operator)
         founds(operator)
         with writing(operator.client("app")):
@@ -219,8 +221,8 @@ def test_the_life_of_a_cluster(tmp_path):
 
 
 def test_an_ini_inventory_with_the_operators_certificates(tmp_path):
-    with booted(3) as machines:
-        operator = Operator(machines, tmp_path, built_package())
+    with booted(3, (DEBIAN_12, DEBIAN_13)) as machines:
+        operator = Operator(machines, tmp_path, built("deb"))
         operator.inventory = tmp_path / "hosts.ini"
         lines = [f"{one.name} ansible_host={one.address} ansible_user=root" for one in machines] + ["[all:vars]"]
         lines += ['kvorum_settings={"log-level": "warn", "auto-reclaim": false}', "kvorum_peer_ca=ca.pem"]
@@ -321,7 +323,29 @@ def grows(operator):
 
 def test_the_takeover_of_a_cluster_that_was_set_up_by_hand(tmp_path):
     with booted(4) as machines:
-        operator = Operator(machines, tmp_path, built_package())
+        operator = Operator(machines, tmp_path, built("dist"))
         with writing(set_up_by_hand(operator, released_package(BEFORE_FORMAT_6))):
             takes_over_and_upgrades(operator)
             grows(operator)
+
+
+def test_the_upgrade_of_a_cluster_that_the_last_release_has_deployed(tmp_path):
+    with booted(3) as machines:
+        operator = Operator(machines, tmp_path, released_package(NEWEST))
+        operator.variables = {"kvorum_users": {"app": {"readwrite": "/app/"}}, "kvorum_backup_agent": {}}
+        operator.deploy(script=released_playbook(NEWEST))
+        with writing(operator.client("app")):
+            assert not restarted(operator.deploy())
+            operator.package = built("dist")
+            interrupt(operator, ": restart")
+            operator.deploy()
+            assert "Nothing to change" in operator.deploy("--check")
+            machines[0].reboot()
+            eventually(lambda: machines[0].state("kvorum") == "active", what="the member is back")
+        for machine in machines:
+            assert kvorum.__version__ in machine.run("/usr/bin/kvorum version")
+            machine.run("systemctl start kvorum-backup; test ! -e /opt/kvorum.previous; test ! -e /opt/kvorum/lib")
+            assert machine.attempt("dpkg --status kvorum").returncode, "nothing is left that a purge would act on"
+            for unit in ("kvorum", "kvorum-continuous-backup"):
+                assert "/releases/" in machine.run(f"readlink /proc/{machine.pid(unit)}/exe")
+        operator.check_healthy()

@@ -10,12 +10,15 @@ import pytest
 import kvorum
 from tests.releases.trees import NEWEST, PACKAGED
 from tests.system.harness.cluster import eventually
-from tests.system.harness.machines import booted, built_package, released_package
+from tests.system.harness.machines import booted
+from tests.system.harness.packages import built, released_package
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
 CONFIG, UPGRADE = "/etc/kvorum/kvorum.toml", "dpkg -i /var/tmp/kvorum.deb"
-SEEN_VERSION = "grep ^__version__ /proc/$(systemctl show -P MainPID kvorum)/root/opt/kvorum/lib/*/*/kvorum/__init__.py"
+SEEN_VERSION = """cd /proc/$(systemctl show -P MainPID kvorum)
+case $(readlink exe) in /opt/*) readlink exe; exit; esac
+grep ^__version__ root/opt/kvorum/lib/*/*/kvorum/__init__.py"""
 
 
 def set_up(machines, release):
@@ -27,7 +30,7 @@ def set_up(machines, release):
         own = f'name = "{one.name}"\nlisten-peer-urls = "http://{one.address}:2380"\n'
         one.write(CONFIG, f'{own}initial-cluster = "{members}"\n')
         one.run("systemctl enable --now --no-block kvorum")
-    package = built_package()
+    package = built("deb")
     for one in machines:
         one.copy(package, "/var/tmp/kvorum.deb")
         eventually(lambda one=one: one.state("kvorum") == "active", what="the member serves")
@@ -91,6 +94,13 @@ def test_a_single_member_and_its_failures():
         for _ in range(2):
             refused(machine, "dpkg --configure -a", "does not serve after its restart")
         machine.run("rm -r /etc/systemd/system/kvorum.service.d; dpkg --configure -a")
+        assert machine.run("kvorumctl get k") == "k\nv\n"
+
+        machine.copy(released_package(NEWEST), "/var/tmp/old.deb")
+        machine.run("dpkg -i /var/tmp/old.deb")
+        assert PACKAGED[NEWEST] in machine.run(SEEN_VERSION), "the way back"
+        machine.run(UPGRADE)
+        assert kvorum.__version__ in machine.run(SEEN_VERSION)
         assert machine.run("kvorumctl get k") == "k\nv\n"
 
         machine.run(f"dpkg -r kvorum; test ! -e /opt/kvorum; test ! -e /opt/kvorum.previous; {UPGRADE}")

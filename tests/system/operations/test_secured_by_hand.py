@@ -14,7 +14,8 @@ import pytest
 
 from tests.support import etcds, manual
 from tests.system.harness.cluster import eventually
-from tests.system.harness.machines import booted, built_package
+from tests.system.harness.machines import booted
+from tests.system.harness.packages import built
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -75,9 +76,9 @@ class Reader:
 
 def set_up(reader):
     _, install, start, _ = blocks("Set up three machines")
-    package = built_package()
+    package = built("dist")
     for one in reader.machines:
-        one.copy(package, "/var/tmp/kvorum.deb")
+        one.copy(package, "/var/tmp/kvorum.tar.gz")
         one.run(install)
     reader.first.copy(Path(etcds.binary("etcdctl")).resolve(), "/usr/local/bin/etcdctl")
     for one in reader.members:

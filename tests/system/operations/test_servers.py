@@ -12,17 +12,23 @@ from pathlib import Path
 
 import pytest
 
+from tests.releases.trees import NEWEST
 from tests.support import manual
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
-from tests.system.harness.machines import Machine, booted, built_package
+from tests.system.harness.machines import DEBIAN_13, SUITES, Machine, booted
+from tests.system.harness.packages import built, released_package
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
+
+AS_ANOTHER_RELEASE = """cd /opt/kvorum; old=$(readlink current) new=releases/0.0.0-$(date +%s%N)
+mv $old $new; ln -sfn $new current; sed -i "s|${old#*/}|${new#*/}|" $new/release.json; systemctl restart kvorum"""
+"""Renames the installed release, so that the same archive is an upgrade."""
 
 
 @pytest.fixture(scope="module")
 def package() -> Path:
-    return built_package()
+    return built("dist")
 
 
 def here(text: str, machines: list[Machine]) -> str:
@@ -43,11 +49,11 @@ def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path:
     """The sections of the runbook."""
     settings = manual.settings("Set up three machines")
     make, install, start, check = commands("Set up three machines")
-    assert make == "make deb"
-    with booted(4) as all_machines:
+    assert make == "make dist"
+    with booted(4, SUITES) as all_machines:
         machines, spare = all_machines[:3], all_machines[3]
         for number, machine in enumerate(all_machines, 1):
-            machine.copy(package, "/var/tmp/kvorum.deb")
+            machine.copy(package, "/var/tmp/kvorum.tar.gz")
             machine.run(install)
             own, members = settings.split("initial-cluster", 1)
             own = own.replace('"n1"', f'"n{number}"').replace("10.0.0.1", f"10.0.0.{number}")
@@ -69,6 +75,7 @@ def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path:
 
         for machine in machines:
             before = machine.pid("kvorum")
+            machine.run(AS_ANOTHER_RELEASE)
             for command in commands("Upgrade"):
                 machine.run(here(command, machines))
             assert machine.pid("kvorum") != before
@@ -101,15 +108,68 @@ def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path:
         assert machines[0].run(here(check, machines)).count("is healthy") == 3
 
 
-def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
-    """ops/install: twice, with a node that hangs in between, and away again."""
+def goes_back_and_forth(machine: Machine) -> None:
+    install = "/var/tmp/kvorum/ops/install"
+
+    def running(unit: str = "kvorum") -> str:
+        return machine.run(f"readlink /proc/{machine.pid(unit)}/exe").split("/")[4]
+
+    node, release = machine.pid("kvorum"), running()
+    machine.run(install)
+    assert machine.pid("kvorum") == node, "nothing was new, so the node was not restarted"
+    machine.run(AS_ANOTHER_RELEASE)
+    older = running()
+    machine.run(f"KVORUM_RESTART=no {install}; test -e /run/kvorum/restart-needed")
+    assert running() == older
+    machine.run(f"{install}; test ! -e /run/kvorum/restart-needed")
+    assert running() == release
+    machine.run("/opt/kvorum/previous/install")
+    assert running() == older
+    eventually(lambda: machine.pid("kvorum-continuous-backup") and running("kvorum-continuous-backup") == older)
+    machine.run("/opt/kvorum/previous/install")
+    assert running() == release
+    machine.run(f"{AS_ANOTHER_RELEASE}; {install}")
+    assert older not in machine.run("ls /opt/kvorum/releases"), "it is neither the current nor the previous release"
+
+
+def test_the_archive_replaces_what_ops_install_of_the_last_release_made(package: Path) -> None:
+    tree = released_package(NEWEST).parents[2]
     with booted(1) as (machine,):
-        machine.run("mkdir -p /var/tmp/kvorum/build")
+        machine.run("mkdir -p /var/tmp/old/build")
+        machine.copy(tree / "ops", "/var/tmp/old")
+        machine.copy(tree / "build/packages", "/var/tmp/old/build")
+        machine.run("/var/tmp/old/ops/install; systemctl enable --now kvorum; kvorumctl put greeting hello")
+        machine.copy(package, "/var/tmp/kvorum.tar.gz")
+        machine.run(*commands("Upgrade"))
+        machine.reboot()
+        eventually(lambda: machine.state("kvorum") == "active", what="the member is back")
+        assert "/releases/" in machine.run(f"readlink /proc/{machine.pid('kvorum')}/exe")
+        assert machine.run("/usr/local/bin/kvorumctl get greeting") == "greeting\nhello\n"
+        assert "The installer replaces this file" in machine.run("systemctl cat kvorum")
+
+
+def test_the_wheels_serve_without_a_compiler() -> None:
+    with booted(1) as (machine,):
+        machine.run("mkdir /var/tmp/wheels; python3 -m venv --without-pip /var/tmp/venv")
+        for wheel in built("wheel").parent.glob("*.whl"):
+            machine.copy(wheel, "/var/tmp/wheels")
+        pip = "cd /var/tmp/wheels; /var/tmp/venv/bin/python $(echo pip-*.whl)/pip install --no-index --find-links ."
+        machine.run(f"{pip} 'kvorum-server[age,s3]'")
+        program = (
+            "from kvorum import testing\nwith testing.cluster() as one: one.client().put('a', 'b'); print(one.log())"
+        )
+        machine.write("/var/tmp/trial.py", program)
+        assert "running compiled" in machine.run("/var/tmp/venv/bin/python /var/tmp/trial.py")
+
+
+def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
+    """ops/install: twice, back and forth, with a node that hangs in between, and away again."""
+    with booted(1, [DEBIAN_13]) as (machine,):
+        machine.run("mkdir -p /var/tmp/kvorum/build/packages")
         machine.copy(ROOT / "ops", "/var/tmp/kvorum")
-        machine.copy(package.parent, "/var/tmp/kvorum/build")
-        machine.run("/var/tmp/kvorum/ops/install && systemctl enable --now kvorum")
-        compiled = machine.run("find /opt/kvorum -path '*/native/compiled/*' -name 'write_txn.*.so'")
-        assert compiled, "the packages have the compiled modules"
+        machine.copy(package, "/var/tmp/kvorum/build/packages")
+        machine.run("umask 077; /var/tmp/kvorum/ops/install && systemctl enable --now kvorum")
+        assert "running compiled" in machine.run("journalctl --unit kvorum")
         check_manual(machine)
         machine.run("kvorumctl put greeting hello")
         machine.run("/opt/kvorum/bin/python -c 'import boto3'")
@@ -118,22 +178,7 @@ def test_one_node_from_its_installation_to_its_end(package: Path) -> None:
         machine.run(*commands("Run the backup agent under systemd"))
         listing = "kvorumctl backup list /var/lib/kvorum/archive || true"
         eventually(lambda: "complete, encrypted" in machine.run(listing), what="the first snapshot in the archive")
-        wheels = (
-            "cd /var/tmp/kvorum/build/packages && python3.11 $(echo pip-*.whl)/pip install --no-index --find-links ."
-        )
-        machine.run(f"{wheels} --target /var/tmp/client kvorum")
-        program = 'import kvorum; print(kvorum.client("127.0.0.1:2381").get("greeting")[0])'
-        assert machine.run(f"PYTHONPATH=/var/tmp/client python3.11 -c '{program}'") == "b'hello'\n", "the client alone"
-        node = machine.pid("kvorum")
-        assert "python3.11 -m venv" not in machine.run("/var/tmp/kvorum/ops/install --dry-run")
-        machine.run("/var/tmp/kvorum/ops/install")
-        assert machine.pid("kvorum") == node, "nothing was new, so the node was not restarted"
-        machine.run("echo '# changed' >> /var/tmp/kvorum/ops/systemd/kvorum.service")
-        machine.run("KVORUM_RESTART=no /var/tmp/kvorum/ops/install")
-        assert machine.pid("kvorum") == node
-        machine.run(f"test /proc/{node}/root/opt/kvorum -ef /opt/kvorum.previous")  # it keeps its files
-        machine.run("echo '# changed again' >> /var/tmp/kvorum/ops/systemd/kvorum.service; /var/tmp/kvorum/ops/install")
-        assert machine.pid("kvorum") != node
+        goes_back_and_forth(machine)
 
         machine.write("/etc/systemd/system/kvorum.service.d/watchdog.conf", "[Service]\nWatchdogSec=3\n")
         machine.run("systemctl daemon-reload; systemctl restart kvorum")

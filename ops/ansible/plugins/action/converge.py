@@ -96,7 +96,7 @@ class ActionModule(ActionBase):  # type: ignore[misc]
         request: Json = {"steps": [step for step in response["steps"] if step["host"] == self._alias]}
         try:
             if any(step["kind"] == "Install" or step.get("install") for step in request["steps"]):
-                request["package"] = f"{self._connection._shell.tmpdir or self._make_tmp_path()}/kvorum.deb"
+                request["package"] = f"{self._connection._shell.tmpdir or self._make_tmp_path()}/package"
                 self._transfer_file(response["package"]["path"], request["package"])
             output = self._on_host(request)["output"]
         except AnsibleConnectionFailure as error:

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import glob
-import hashlib
 import ipaddress
 import json
 import os
+import platform
 import re
 import shutil
 import socket
-import sys
 import tempfile
 import time
 from typing import Any
 from urllib.parse import urlsplit
 
+from ansible_collections.kvorum.cluster.plugins.module_utils import packages
 from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
     CONFIG,
     ETC,
     HOME,
-    INSTALLED,
     MEMBER,
+    PATH,
     RUN,
     attempt,
     call,
@@ -39,6 +39,7 @@ _UNITS = (
 )
 _OUTDATED = "/run/kvorum/restart-needed"
 """The package creates it if the member that runs is older."""
+_OF_SYSTEM = "/usr/bin:/bin"
 _FSYNCS, _FSYNC_SECONDS = 200, 3.0
 
 
@@ -51,7 +52,7 @@ def observe(request: Json) -> Json:
         configured = path_of(config.get("data-dir")) or f"{HOME}/{config.get('name', 'default')}.kvorum"
         candidates = [configured, request["data_dir"], f"{HOME}/data", *sorted(glob.glob(f"{HOME}/*.kvorum"))]
         found["data"] = next(filter(None, map(_data, filter(None, candidates))), None)
-        found |= _package() | {"foreign_start": _foreign_start(states[MEMBER])}
+        found |= packages.installed() | {"foreign_start": _foreign_start(states[MEMBER])}
         found["system"] = _system(request["names"])
         if not found["data"]:
             is_new = found["package"] != request["checksum"]
@@ -59,6 +60,7 @@ def observe(request: Json) -> Json:
         if states[MEMBER].get("ActiveState") == "active":
             found |= _view(request)
     found["files"] = {path: text for path in paths if (text := read(path)) is not None}
+    found["system"]["programs"] = [name for name in request["programs"] if shutil.which(name, path=_OF_SYSTEM)]
     found["system"]["clock"] = [began, time.time()]
     return found
 
@@ -97,20 +99,6 @@ def _data(path: str) -> Json | None:
     return {"path": path} if any(not one.endswith((".new", "lost+found")) for one in found) else None
 
 
-def files_checksum() -> str:
-    """Changes when another package is installed by hand."""
-    return hashlib.sha256((read("/var/lib/dpkg/info/kvorum.md5sums") or "").encode()).hexdigest()
-
-
-def _package() -> Json:
-    status, _, version = attempt("dpkg-query", "-Wf=${db:Status-Status} ${Version}", "kvorum").stdout.partition(" ")
-    checksum, _, files = (read(INSTALLED) or "").strip().partition(" ")
-    return {
-        "version": "" if status in ("not-installed", "config-files") else version,
-        "package": checksum if status == "installed" and files == files_checksum() else "",
-    }
-
-
 def _foreign_start(state: dict[str, str]) -> str:
     command = re.search(r"argv\[\]=(.*?) ;", state.get("ExecStart", ""))
     if command and command[1].replace("=", " ").split()[1:] != ["node", "--config-file", CONFIG]:
@@ -123,14 +111,19 @@ def _foreign_start(state: dict[str, str]) -> str:
 def _system(names: list[str]) -> Json:
     needs = {
         "systemd": os.path.isdir("/run/systemd/system"),
-        "dpkg": shutil.which("dpkg"),
-        "Python 3.11 (ansible_python_interpreter selects it)": sys.version_info >= (3, 11),
+        "glibc": platform.libc_ver()[0] == "glibc",
+        "the command ip (iproute2)": shutil.which("ip", path=PATH),
+        "the command useradd": shutil.which("useradd", path=PATH),
+        "a writable /usr": os.access("/usr/bin", os.W_OK),
+        "an /opt without noexec": not os.statvfs(_nearest("/opt/kvorum")).f_flag & os.ST_NOEXEC,
     }
     resolved = {name: _resolve(name) for name in names}
     tables = "".join(read(f"/proc/net/{table}") or "" for table in ("tcp", "tcp6"))
     return {
         "lacks": [name for name, is_there in needs.items() if not is_there],
-        "architecture": attempt("dpkg", "--print-architecture").stdout.strip(),
+        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine()),
+        "glibc": platform.libc_ver()[1],
+        "program_bytes": shutil.disk_usage(_nearest("/opt/kvorum")).free,
         "addresses": _addresses(),
         "resolved": resolved,
         "busy_ports": sorted({int(port, 16) for port in re.findall(r":([0-9A-F]{4}) \S+ 0A ", tables)}),
@@ -158,9 +151,14 @@ def _addresses() -> list[str]:
     return [address for _, _, address in sorted(found, key=lambda each: each[:2])]
 
 
-def _disk(path: str, measures: bool) -> Json:
+def _nearest(path: str) -> str:
     while not os.path.isdir(path):
         path = os.path.dirname(path)
+    return path
+
+
+def _disk(path: str, measures: bool) -> Json:
+    path = _nearest(path)
     found: Json = {"free_bytes": shutil.disk_usage(path).free}
     if measures and found["free_bytes"] > 1 << 24:
         times: list[float] = []

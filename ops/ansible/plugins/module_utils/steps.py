@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
-import shutil
 import time
-from collections.abc import Iterator
 from typing import Any
 
-from ansible_collections.kvorum.cluster.plugins.module_utils.facts import connect, files_checksum
+from ansible_collections.kvorum.cluster.plugins.module_utils import packages
+from ansible_collections.kvorum.cluster.plugins.module_utils.facts import connect
 from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
     BIN,
     CONFIG,
     ETC,
-    INSTALLED,
     MEMBER,
     RUN,
     Failure,
@@ -30,7 +26,6 @@ from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
 
 Json = dict[str, Any]
 _ACCESS = f"/etc/systemd/system/{MEMBER}.d/deploy.conf"
-_UNPACKED = "/opt/.kvorum-deploy"
 _RELOAD_SECONDS = 2.0
 """A member reads changed keys within this time."""
 _SETTLE_SECONDS = 2.0
@@ -53,41 +48,12 @@ def _install(request: Json, step: Json) -> None:
         error = connect(url)
         if error and not isinstance(error, ConnectionRefusedError):
             raise Failure(f"{url} is not reachable from here ({error}): check the firewall and kvorum_address")
-    _install_dependencies(request)
-    _install_package(request)
-
-
-def _install_dependencies(request: Json) -> None:
-    if run("sha256sum", request["package"]).split()[0] != request["checksum"]:
-        raise Failure("the package has changed since the run began")
-    names = re.findall(r"(?:^|,)\s*([^\s,|(]+)", run("dpkg-deb", "--field", request["package"], "Depends"))
-    missing = [name for name in names if "installed" not in _status(name)]
-    if missing:
-        _install_from_debian(request, {"packages": missing})
-
-
-def _status(package: str) -> list[str]:
-    return str(attempt("dpkg-query", "-Wf=${db:Status-Status} ", package).stdout).split()
+    with packages.unpacked(request) as package:
+        package.install()
 
 
 def _install_from_debian(request: Json, step: Json) -> None:
-    apt = ("apt-get", "-qq", "-y", "-o", f"DPkg::Lock::Timeout={request['wait_seconds']}")
-    install = (*apt, "-o", "Dpkg::Options::=--force-confold", "install", "--no-install-recommends", *step["packages"])
-    if attempt(*install).returncode:  # the lists may be outdated, or an installation was interrupted
-        attempt("dpkg", "--force-confold", "--configure", *step["packages"])
-        run(*apt, "update")
-        run(*install)
-
-
-def _install_package(request: Json) -> None:
-    """The record comes last, so an interrupted installation is repeated."""
-    command = ("dpkg", "--force-confold", "--install", request["package"])
-    deadline = time.monotonic() + request["wait_seconds"]
-    while (done := attempt(*command, KVORUM_RESTART="no")).returncode:
-        if "lock" not in done.stderr or time.monotonic() > deadline:  # unattended upgrades hold dpkg's lock
-            raise Failure(f"dpkg has failed: {done.stderr[-2000:].strip()}")
-        time.sleep(1)
-    write(INSTALLED, f"{request['checksum']} {files_checksum()}\n")
+    packages.install_from_debian(step["packages"], request["wait_seconds"])
 
 
 def _write(request: Json, step: Json) -> None:
@@ -101,7 +67,7 @@ def _state(unit: str) -> str:
     return str(units(unit)[unit].get("ActiveState"))
 
 
-def _check(step: Json, bin: str) -> None:
+def _check(step: Json, *program: str) -> None:
     for directory in step["directories"]:
         if not os.path.isdir(directory) or set(os.listdir(directory)) <= {"lost+found"}:
             run("install", "-d", "-m", "700", "-o", "kvorum", "-g", "kvorum", directory)
@@ -111,7 +77,7 @@ def _check(step: Json, bin: str) -> None:
     candidate = f"{ETC}/kvorum.new.toml"
     write(candidate, step["config"])
     try:
-        done = attempt(f"{bin}/python", "-I", f"{bin}/kvorum", "node", "--check", "--config-file", candidate)
+        done = attempt(*program, "node", "--check", "--config-file", candidate)
     finally:
         write(candidate, None)
     if done.returncode:
@@ -130,7 +96,7 @@ def _put_config(step: Json) -> None:
 
 
 def _configure(request: Json, step: Json) -> None:
-    _check(step, BIN)
+    _check(step, f"{BIN}/kvorum")
     run("systemctl", "disable", "--now", MEMBER)  # it may be retrying a start with former settings
     _put_config(step)
 
@@ -157,25 +123,13 @@ def _log(unit: str) -> str:
     return f"The end of `journalctl -u {unit}`:\n{lines}"
 
 
-@contextlib.contextmanager
-def _unpacked(package: str) -> Iterator[str]:
-    """The programs of a package, without installing it."""
-    shutil.rmtree(_UNPACKED, ignore_errors=True)
-    try:
-        run("dpkg-deb", "--extract", package, _UNPACKED)
-        yield _UNPACKED + BIN
-    finally:
-        shutil.rmtree(_UNPACKED, ignore_errors=True)
-
-
 def _restart(request: Json, step: Json) -> None:
     if step["install"]:
-        _install_dependencies(request)
-        with _unpacked(request["package"]) as bin:
-            _check(step, bin)
-        _install_package(request)
+        with packages.unpacked(request) as package:
+            _check(step, *package.program)
+            package.install()
     else:
-        _check(step, BIN)
+        _check(step, f"{BIN}/kvorum")
     deadline = time.monotonic() + request["wait_seconds"]
     while step["guarded"] and _state(MEMBER) == "active":
         done = attempt(f"{BIN}/kvorum", "can-stop", "--config-file", CONFIG)

@@ -11,6 +11,7 @@ import pwd
 import re
 import stat
 import subprocess
+import sys
 from typing import Any
 
 from ansible_collections.kvorum.cluster.plugins.module_utils import calls
@@ -21,9 +22,8 @@ ETC, HOME, BIN = "/etc/kvorum", "/var/lib/kvorum", "/opt/kvorum/bin"
 CONFIG, MEMBER_KEY = f"{ETC}/kvorum.toml", f"{ETC}/member.key_secret"
 RUN = "/run/kvorum-deploy"
 """Has a file for each unit that has yet to read its changed files. A boot rightly removes them."""
-INSTALLED = "/var/lib/kvorum-deploy/package"
-"""The checksums of the package that the playbook has installed, and of dpkg's record of its files."""
 MEMBER = "kvorum.service"
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 FILE_BYTES_MAX = 1 << 22
 
 
@@ -33,8 +33,7 @@ class Failure(Exception):
 
 def attempt(*command: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("KVORUM", "ETCD"))}
-    path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-    environment = inherited | {"PATH": path, "LC_ALL": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive"} | variables
+    environment = inherited | {"PATH": PATH, "LC_ALL": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive"} | variables
     directory = HOME if os.path.isdir(HOME) else "/"  # as in the unit
     try:
         return subprocess.run(
@@ -97,13 +96,12 @@ def units(*names: str) -> dict[str, dict[str, str]]:
 
 
 def settings() -> Json:
-    """Those of the configuration file. The planner reports a damaged one."""
-    try:
-        import tomllib
-
-        return tomllib.loads((read(CONFIG) or "").removeprefix("\ufeff"))
-    except (ImportError, ValueError):
-        return {}
+    """Those of the configuration file. The planner reports a damaged one. The host's Python may lack tomllib."""
+    python = f"{BIN}/python" if os.path.exists(f"{BIN}/python") else sys.executable
+    program = "import json, sys, tomllib; json.dump(tomllib.loads(json.load(sys.stdin)), sys.stdout, default=str)"
+    done = attempt(python, "-I", "-c", program, stdin=json.dumps((read(CONFIG) or "").removeprefix("\ufeff")))
+    found: Json = json.loads(done.stdout) if done.returncode == 0 else {}
+    return found
 
 
 def path_of(value: object) -> str:

@@ -6,9 +6,9 @@ import fcntl
 import json
 import os
 import signal
+import sys
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.kvorum.cluster.plugins.module_utils import facts, steps, system
 
 DOCUMENTATION = """
 module: converge
@@ -22,7 +22,7 @@ options:
     type: str
     choices: [begin, observe, plan, act]
   package:
-    description: The Debian package, unless the inventory names one.
+    description: The archive, unless the inventory names one.
     type: str
   request:
     description: What the controller asks of the host, as JSON. The action plugin sets it.
@@ -38,6 +38,10 @@ EXAMPLES = """
 def main() -> None:
     # no_log keeps the request out of the host's journal.
     module = AnsibleModule({"request": {"type": "str", "required": True, "no_log": True}}, supports_check_mode=True)
+    if sys.version_info < (3, 9):  # noqa: UP036 (this is the host's Python)
+        module.fail_json(msg="the playbook needs Python 3.9 or newer; ansible_python_interpreter selects it")
+    from ansible_collections.kvorum.cluster.plugins.module_utils import facts, steps, system
+
     request = json.loads(module.params.pop("request"))
     # A step outlasts its ssh connection, and the next run waits here until it has ended.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -1,0 +1,60 @@
+"""Reads what an archive or a Debian package says about its release (ops/release/tree.py)."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import tarfile
+from itertools import islice
+from typing import Any
+
+from cluster.deploy.inventory import Package
+from cluster.deploy.steps import Refusal
+
+_DESCRIPTION = "release.json"
+_DEBIAN_MAGIC = b"!<arch>\n"
+
+
+def inspect(path: str) -> Package:
+    """Raises Refusal and OSError."""
+    path = os.path.expanduser(path)
+    with open(path, "rb") as file:
+        is_debian = file.read(len(_DEBIAN_MAGIC)) == _DEBIAN_MAGIC
+        file.seek(0)
+        checksum = hashlib.file_digest(file, "sha256").hexdigest()
+    try:
+        release = _of_debian_package(path) if is_debian else _of_archive(path)
+        programs = ("dpkg", *release.get("programs", ())) if is_debian else ()
+        return Package(path, checksum, release["version"], release["architecture"], release["glibc"], programs)
+    except (tarfile.TarError, EOFError, ValueError, KeyError) as error:
+        raise Refusal(f"{path} is neither the archive of `make dist` nor the package of `make deb`") from error
+
+
+def _of_archive(path: str) -> Any:
+    with tarfile.open(path) as archive:
+        for entry in islice(archive, 20):
+            if entry.name.partition("/")[2] == _DESCRIPTION and (file := archive.extractfile(entry)):
+                return json.load(file)
+    raise KeyError(_DESCRIPTION)
+
+
+def _of_debian_package(path: str) -> Any:
+    if not shutil.which("dpkg-deb"):
+        raise Refusal(f"this machine needs dpkg-deb to read {path}; the archive of `make dist` does not")
+
+    def output(*arguments: str) -> str:
+        return subprocess.run(["dpkg-deb", *arguments], capture_output=True, text=True, check=False).stdout
+
+    fields = output("--show", "--showformat=${Package} ${Version} ${Architecture} ${Depends}", path)
+    name, version, architecture, depends = fields.split(" ", 3)
+    if name != "kvorum":
+        raise ValueError(name)
+    if description := output("--info", path, _DESCRIPTION):
+        return json.loads(description)
+    # Releases up to 0.3.0 use the host's Python.
+    programs = re.findall(r"python3\.[0-9]+", depends)
+    return {"version": version, "architecture": architecture, "glibc": "", "programs": programs}

@@ -1,0 +1,57 @@
+"""The packages of this clone and of the releases, which are built once."""
+
+import os
+import shutil
+import subprocess
+from functools import cache
+from pathlib import Path
+
+from tests.releases.trees import PACKAGED
+from tests.soak import results
+from tests.support.installs import kept
+from tests.system.harness.cluster import ROOT
+
+FILES = {"dist": "kvorum-*.tar.gz", "deb": "kvorum_*.deb", "image": "kvorum-*.oci.tar", "wheel": "kvorum_server-*.whl"}
+
+
+@cache
+def built(kind):
+    """What `make KIND` builds. $KVORUM_TEST_PACKAGES names a directory that has it already."""
+
+    def build(home):
+        subprocess.run(["ops/package.sh", kind], cwd=ROOT, check=True)
+        shutil.rmtree(home / "packages", ignore_errors=True)
+        (home / "packages").mkdir()
+        for path in (ROOT / "build/packages").glob("*.whl" if kind == "wheel" else FILES[kind]):
+            shutil.copy(path, home / "packages")
+
+    home = os.environ.get("KVORUM_TEST_PACKAGES") or kept(f"tested-{kind}", results.version(ROOT), build) / "packages"
+    (found,) = Path(home).resolve().glob(FILES[kind])
+    return found
+
+
+def released_package(commit):
+    """The Debian package of a release, in build/packages/ of its clone."""
+
+    def build(home):
+        shutil.rmtree(home / "tree", ignore_errors=True)
+        subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
+        subprocess.run(["git", "checkout", "--quiet", commit], cwd=home / "tree", check=True)
+        subprocess.run(["make", "deb"], cwd=home / "tree", env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
+
+    (found,) = kept(f"released-packages/{commit[:7]}", commit, build).glob("tree/build/packages/*.deb")
+    return found
+
+
+def released_playbook(commit):
+    """The script behind `make deploy` of a release."""
+    ops = released_package(commit).parents[2] / "ops"
+    subprocess.run([ops / "develop.sh", "deploy"], check=True)
+    return ops / "deploy.sh"
+
+
+def all_packages():
+    for kind in FILES:
+        built(kind)
+    for commit in PACKAGED:
+        released_package(commit)

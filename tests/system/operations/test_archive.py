@@ -1,0 +1,70 @@
+"""The archive of `make dist`, unpacked by an ordinary user on a machine whose own Python is in the way."""
+
+import re
+import shlex
+import time
+
+import pytest
+
+from cluster.certificates import issuing
+from tests.system.harness.cluster import eventually
+from tests.system.harness.machines import DEBIAN_11, booted
+from tests.system.harness.packages import built
+
+pytestmark = [pytest.mark.soak, pytest.mark.alone]
+
+HOME = "/home/ada/my programs/käse"
+HOSTILE = "PYTHONHOME=/nowhere PYTHONPATH=/home/ada/shadow LD_LIBRARY_PATH=/home/ada/shadow LC_ALL=xx_XX"
+
+
+@pytest.fixture(scope="module")
+def machine():
+    with booted(1, [DEBIAN_11]) as (one,):
+        one.copy(built("dist"), "/var/tmp/kvorum.tar.gz")
+        for folder in ("shadow", ".local/lib/python3.11/site-packages"):
+            one.write(f"/home/ada/{folder}/rocksdict.py", "raise SystemExit('a package of the host was imported')")
+        one.write("/home/ada/shadow/libssl.so.3", "not a library")
+        one.run("useradd ada; chown -R ada /home/ada")
+        one.run(as_ada(f"mkdir -p '{HOME}'; tar -xf /var/tmp/kvorum.tar.gz -C '{HOME}' --strip-components=1"))
+        one.run(as_ada(f"mkdir bin; ln -s '{HOME}/bin/kvorum' '{HOME}/bin/kvorumctl' bin; chmod -R a-w '{HOME}'"))
+        yield one
+
+
+def as_ada(command):
+    return "runuser -u ada -- sh -ec " + shlex.quote(f"cd /home/ada; {command}")
+
+
+def test_it_serves_with_nothing_but_glibc_from_the_host(machine):
+    machine.run(as_ada(f"{HOSTILE} bin/kvorum node --data-dir data > log 2>&1 &"))
+    eventually(lambda: "ready to serve" in machine.run("cat /home/ada/log"), what="the node serves")
+    assert machine.run(as_ada(f"{HOSTILE} bin/kvorumctl put a b; bin/kvorumctl get a")) == "OK\na\nb\n"
+    assert "running compiled" in machine.run("cat /home/ada/log")
+    maps = machine.run("for pid in $(tr -cs 0-9 ' ' < /home/ada/data/pids.json); do cat /proc/$pid/maps; done")
+    assert f"{HOME}/lib/libssl.so.3" in maps
+    of_host = set(re.findall(r" /(?:usr/)?lib\S*/(\w+)\S*\.so", maps))
+    assert of_host <= {"ld", "libc", "libdl", "libm", "libpthread", "librt", "libutil", "libresolv", "libnss_files"}
+
+
+def test_it_trusts_the_cas_of_the_host(machine):
+    ca = issuing.make_ca("of this host", time.time())
+    machine.write("/etc/ssl/certs/ca-certificates.crt", ca.certificate.decode())
+    program = """import boto3, ssl
+print(ssl.create_default_context().get_ca_certs()[0]["subject"])
+print(boto3.client("s3", aws_access_key_id="a", aws_secret_access_key="b")._endpoint.http_session._verify)"""
+    printed = machine.run(f"'{HOME}/bin/python' -c {shlex.quote(program)}")
+    assert "of this host" in printed
+    assert "/etc/ssl/certs/ca-certificates.crt" in printed
+
+
+def test_it_lists_its_components(machine):
+    rows = re.findall(
+        r"^\| (\S+) \| \d\S* \| [^|]+ \| [^|]+ \| (\S*) \|$", machine.run(f"cat '{HOME}/COMPONENTS.txt'"), re.M
+    )
+    assert {"python", "openssl", "libnghttp2", "libstdcxx", "rocksdict", "pyzmq", "kvorum"} <= dict(rows).keys()
+    machine.run(f"cd '{HOME}'; ls {' '.join(place for _, place in rows)}")
+
+
+def test_the_installer_changes_nothing_without_root(machine):
+    assert "run it as root" in machine.attempt(as_ada(f"'{HOME}/install'")).stdout
+    assert "/opt/kvorum/current" in machine.run(as_ada(f"'{HOME}/install' --dry-run"))
+    assert machine.run("ls -A /opt") == ""
