@@ -1,5 +1,6 @@
 """The archive of `make dist`, unpacked by an ordinary user on a machine whose own Python is in the way."""
 
+import json
 import re
 import shlex
 import time
@@ -39,7 +40,8 @@ def test_it_serves_with_nothing_but_glibc_from_the_host(machine):
     eventually(lambda: "ready to serve" in machine.run("cat /home/ada/log"), what="the node serves")
     assert machine.run(as_ada(f"{HOSTILE} bin/kvorumctl put a b; bin/kvorumctl get a")) == "OK\na\nb\n"
     assert "running compiled" in machine.run("cat /home/ada/log")
-    maps = machine.run("for pid in $(tr -cs 0-9 ' ' < /home/ada/data/pids.json); do cat /proc/$pid/maps; done")
+    pids = json.loads(machine.run("cat /home/ada/data/pids.json"))
+    maps = "".join(machine.run(f"cat /proc/{pids[name]}/maps") for name in ("raft", "apply", "watch", "gateway"))
     assert f"{HOME}/lib/libssl.so.3" in maps
     of_host = set(re.findall(r" /(?:usr/)?lib\S*/(\w+)\S*\.so", maps))
     assert of_host <= {"ld", "libc", "libdl", "libm", "libpthread", "librt", "libutil", "libresolv", "libnss_files"}
