@@ -21,10 +21,11 @@ def tree(tmp_path_factory):
     """Its python prints its arguments. The launcher has the sanitizers, and a search path as a bad build would."""
     root = tmp_path_factory.mktemp("a tree")
     (root / "bin").mkdir()
+    (root / "libexec").mkdir()
     flags = ["-std=gnu11", "-O2", "-Wall", "-Wextra", "-Werror", "-fsanitize=address,undefined", "-Wl,-rpath,/build"]
     subprocess.run(["gcc", *flags, places.HERE / "launcher.c", "-o", root / "bin/kvorum"], check=True)
-    (root / "bin/python").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
-    (root / "bin/python").chmod(0o755)
+    (root / "libexec/python").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
+    (root / "libexec/python").chmod(0o755)
     (root / "release.json").write_text(json.dumps(PACKAGE))
     return root
 
@@ -55,7 +56,7 @@ def test_the_archive_depends_only_on_the_files_and_describes_itself(tree, tmp_pa
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "1000000000")
     first, second = tmp_path / "first.tar.gz", tmp_path / "second.tar.gz"
     tarball.write(tree, first, "kvorum")
-    os.utime(tree / "bin/python", (1, 1))
+    os.utime(tree / "libexec/python", (1, 1))
     tarball.write(tree, second, "kvorum")
     assert first.read_bytes() == second.read_bytes()
     found = packages.inspect(str(first))

@@ -96,7 +96,10 @@ def write(keyspace: Keyspace, target: Path) -> str:
     size, pieces = export.snapshot(keyspace)
     size += export.CHECKSUM_BYTES
     try:
-        with open(part, "wb") as file, progress.bar("Exporting") as show:
+        with (
+            open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file,
+            progress.bar("Exporting") as show,
+        ):
             for piece in pieces:
                 file.write(piece)
                 show(file.tell(), size, f"{file.tell() >> 20} MiB")

@@ -16,6 +16,7 @@ from cluster.supervisor.process_manager import ProcessManager
 POLL_SECONDS = 0.02
 PROBE_SECONDS = 1.0
 COMMAND_BYTES_MAX = 4096
+_OK = "ok"
 
 
 class Control:
@@ -46,7 +47,7 @@ class Control:
             self._read()
         if self._report:
             self._report_if_ready()
-        if self._has_ended and (self._report or not self._input):
+        if self._has_ended and not self._input and self._report != _OK:
             self._manager.stopping = True
         elif not self._report and b"\n" in self._input:
             line, _, self._input = self._input.partition(b"\n")
@@ -87,7 +88,7 @@ class Control:
         elif processes[name].start_at is None:
             processes[name].start_at = 0.0
         self._awaited = [name for name, each in processes.items() if each.start_at is not None]
-        return "ok"
+        return _OK
 
 
 def _is_ready(port: int) -> bool:

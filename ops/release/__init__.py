@@ -7,7 +7,7 @@
 The tree runs from any directory, and needs only glibc from the host:
 
     bin/kvorum, bin/kvorumctl   copies of launcher.c, which run the scripts of the same names in libexec/
-    bin/python, lib/            Python, with kvorum and all libraries
+    libexec/python, lib/        Python, with kvorum and all libraries
     install, share/kvorum/      ops/install, and the files that it needs
     share/doc/kvorum/           the manual
     COMPONENTS.txt              the versions and licences of everything in the tree

@@ -42,7 +42,7 @@ int main(int count, char **given) {
     char **words = calloc((size_t)count + 4, sizeof *words);
     if (words == NULL) fail("calloc");
     int is_init = getpid() == 1;
-    words[0] = join(tree, "bin", is_init ? "tini" : "python");
+    words[0] = join(tree, "libexec", is_init ? "tini" : "python");
     words[1] = is_init ? "--" : "-I";
     words[2] = join(tree, is_init ? "bin" : "libexec", name);
     for (int at = 1; at < count; at++) words[at + 2] = given[at];

@@ -32,7 +32,8 @@ _FILES = {
     "share/kvorum/kvorum.toml": "ops/kvorum.toml",
     "libexec/keep-files": "ops/installer/keep-files",
     "libexec/restart": "ops/installer/restart",
-    f"{_LIBRARY}/sitecustomize.py": "ops/release/programs/host_cas.py",
+    f"{_LIBRARY}/sitecustomize.py": "ops/release/programs/sitecustomize.py",
+    f"{_LIBRARY}/certifi.py": "ops/release/programs/certifi.py",
 }
 
 
@@ -94,8 +95,8 @@ def _add_programs() -> None:
         shutil.copy(ROOT / source, TREE / target)
     shutil.copytree(ROOT / "ops/systemd", TREE / "share/kvorum/systemd")
     for name in (f"python{PYTHON}", "tini"):
-        shutil.copy(_RUNTIME / "bin" / name, TREE / "bin")
-    (TREE / "bin/python").symlink_to(f"python{PYTHON}")
+        shutil.copy(_RUNTIME / "bin" / name, TREE / "libexec")
+    (TREE / "libexec/python").symlink_to(f"python{PYTHON}")
     add_program(TREE, "kvorum", "server.py")
     add_program(TREE, "kvorumctl", "ctl.py")
 
@@ -129,6 +130,6 @@ def _check() -> None:
     if problems := list(binaries.problems(binaries.below(TREE), {path.name for path in TREE.rglob("*")})):
         raise BuildError("the tree would not run on every host:\n" + "\n".join(problems))
     with tempfile.TemporaryDirectory() as directory:
-        command: list[str | Path] = [TREE / "bin/python", "-IB", HERE / "programs/trial.py"]
+        command: list[str | Path] = [TREE / "libexec/python", "-IB", HERE / "programs/trial.py"]
         if subprocess.run(command, cwd=directory, env={"PATH": os.devnull}, check=False).returncode:
             raise BuildError("the tree does not serve")

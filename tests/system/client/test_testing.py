@@ -110,3 +110,9 @@ def test_clusters_get_different_ports_and_keep_theirs(tmp_path, monkeypatch):
         os.makedirs(tmp_path / "c/node1")
         with pytest.raises(ConfigError, match="created with other ports"):
             local_ports.base_port(1, tmp_path / "c", held)
+
+
+def test_piped_commands_are_performed_before_their_end_stops_the_cluster():
+    command = [sys.executable, "-m", "cluster.cli.main", "local", "--nodes=1", "--base-port=0", "--control"]
+    done = subprocess.run(command, input="stop node1\nwhat\n", capture_output=True, text=True, timeout=120)
+    assert [line[:6] for line in done.stdout.splitlines()[-3:]] == ["KVORUM", "ok", "error:"]

@@ -39,6 +39,8 @@ def test_it_serves_with_nothing_but_glibc_from_the_host(machine):
     machine.run(as_ada(f"{HOSTILE} bin/kvorum node --data-dir data > log 2>&1 &"))
     eventually(lambda: "ready to serve" in machine.run("cat /home/ada/log"), what="the node serves")
     assert machine.run(as_ada(f"{HOSTILE} bin/kvorumctl put a b; bin/kvorumctl get a")) == "OK\na\nb\n"
+    assert "SSL" not in machine.run(as_ada("bin/kvorumctl lock a -- env"))
+    assert machine.run(f"ls '{HOME}/bin'").split() == ["kvorum", "kvorumctl"], "in PATH, it hides no other program"
     assert "running compiled" in machine.run("cat /home/ada/log")
     pids = json.loads(machine.run("cat /home/ada/data/pids.json"))
     maps = "".join(machine.run(f"cat /proc/{pids[name]}/maps") for name in ("raft", "apply", "watch", "gateway"))
@@ -50,10 +52,10 @@ def test_it_serves_with_nothing_but_glibc_from_the_host(machine):
 def test_it_trusts_the_cas_of_the_host(machine):
     ca = issuing.make_ca("of this host", time.time())
     machine.write("/etc/ssl/certs/ca-certificates.crt", ca.certificate.decode())
-    program = """import boto3, ssl
+    program = """import ssl, botocore.httpsession
 print(ssl.create_default_context().get_ca_certs()[0]["subject"])
-print(boto3.client("s3", aws_access_key_id="a", aws_secret_access_key="b")._endpoint.http_session._verify)"""
-    printed = machine.run(f"'{HOME}/bin/python' -c {shlex.quote(program)}")
+print(botocore.httpsession.get_cert_path(True))"""
+    printed = machine.run(f"'{HOME}/libexec/python' -c {shlex.quote(program)}")
     assert "of this host" in printed
     assert "/etc/ssl/certs/ca-certificates.crt" in printed
 

@@ -71,6 +71,7 @@ def test_a_store_behind_its_log_is_refused(tmp_path: Path) -> None:
         cluster.start(0)
         cluster.stop(0)
         assert export(cluster, tmp_path / "snapshot.db").returncode == 0
+        assert (tmp_path / "snapshot.db").stat().st_mode & 0o777 == 0o600
 
 
 def test_the_log_ends_behind_the_snapshot_that_it_begins_with(tmp_path: Path) -> None:
