@@ -3,6 +3,7 @@
     kvorum node --name n1 --data-dir /var/lib/kvorum --initial-cluster n1=http://10.0.0.1:2380,...
     kvorum local --nodes 3 [--data-dir DIR] [--base-port P] [--control]
     kvorum wal verify|dump DIR
+    kvorum formats DATA-DIR [--wal-dir DIR]
     kvorum export DATA-DIR FILE [--wal-dir DIR] [--salvage]
     kvorum snapshot restore FILE|ARCHIVE --data-dir DIR --name n1 --initial-cluster n1=http://10.0.0.1:2380,...
     kvorum snapshot verify ARCHIVE
@@ -140,6 +141,17 @@ def _parser() -> argparse.ArgumentParser:
         command.add_argument("dir", metavar="DIR", help="the WAL directory, usually DATA-DIR/wal")
         command.set_defaults(run=_wal, act=name)
 
+    formats = commands.add_parser(
+        "formats",
+        help="print the formats of a data directory as JSON",
+        description="Print the formats of a data directory, its WAL and its store as JSON. A release reads those up to "
+        "the ones in its release.json. The node may be running; run this as its user.",
+        allow_abbrev=False,
+    )
+    formats.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
+    formats.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
+    formats.set_defaults(run=_formats)
+
     export = commands.add_parser(
         "export",
         help="export a stopped node's data as an etcd snapshot",
@@ -210,6 +222,14 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         help="mark all earlier revisions as compacted, so that watchers have to list again; must be used together "
         "with --bump-revision",
+    )
+    restore.add_argument(
+        "--cluster-id",
+        type=_cluster_id,
+        default=0,
+        metavar="HEX",
+        help="give the new cluster the ID of the one that it replaces, so that running clients and backup agents "
+        "accept it; the same on all members (default: derived from --initial-cluster and its token)",
     )
     restore.add_argument(
         "--initial-memory-map-size",
@@ -318,6 +338,13 @@ def _count(text: str) -> int:
     return number
 
 
+def _cluster_id(text: str) -> int:
+    number = int(text, 16)
+    if not 0 < number < 1 << 64:
+        raise ValueError
+    return number
+
+
 def _add_identity(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--age-identity",
@@ -397,6 +424,12 @@ def _wal(arguments: dict[str, object]) -> int:
     from cluster.cli.wal import main as read_log
 
     return read_log(str(arguments["act"]), str(arguments["dir"]))
+
+
+def _formats(arguments: dict[str, Any]) -> int:
+    from cluster.cli.formats import main as print_formats
+
+    return print_formats(arguments["data_dir"], arguments["wal_dir"])
 
 
 def _export(arguments: dict[str, object]) -> int:

@@ -49,10 +49,11 @@ from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.startup import etcd_data, ownership
 from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
+from storage import formats
 from storage.failpoint import hit
 from storage.migrations import detection
 
-FORMAT = 1
+FORMAT = formats.DIRECTORY
 """The layout described above. A directory of a newer format is refused."""
 
 MEMBER_RESTORING = "member.json.restoring"

@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -117,11 +118,13 @@ def _describe() -> None:
     for path in sorted(path for path in TREE.rglob("*") if path.is_file()):
         checksum.update(bytes(path.relative_to(TREE)) + hashlib.sha256(path.read_bytes()).digest())
     version = re.findall(r'^__version__ = "(.+)"', _text(ROOT / "kvorum/__init__.py"), re.M)[0]
+    formats = runpy.run_path(str(ROOT / "storage/formats.py"))
     release = {
         "name": f"{version}-{checksum.hexdigest()[:8]}",
         "version": version,
         "architecture": ARCHITECTURE,
         "glibc": ".".join(map(str, GLIBC)),
+        "formats": {"directory": formats["DIRECTORY"], "wal": formats["WAL"], "store": max(formats["STORES"])},
     }
     (TREE / "release.json").write_text(json.dumps(release, indent=2) + "\n")
 

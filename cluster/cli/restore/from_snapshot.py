@@ -52,6 +52,7 @@ class Options(NamedTuple):
     mark_compacted: bool = False
     inherits_members: bool = False
     """--initial-cluster is not given, so the members come from the node's settings (initial_members.py)."""
+    cluster_id: int = 0
 
 
 class Refused(Exception):
@@ -71,6 +72,7 @@ def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Ca
     """Like `main`, for any source. `create` fills the data directory and returns a summary."""
     advertised = {} if settings.get("listen-peer-urls") else {"initial-advertise-peer-urls": _PEER_URL}
     config = node.resolve(advertised | dict(settings))
+    config = config._replace(cluster_id=options.cluster_id or config.cluster_id)
     try:
         _check(config, options)
         created = create(config)
