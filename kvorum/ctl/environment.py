@@ -6,13 +6,17 @@ KVORUMCTL_ENDPOINTS is set, etcdctl's variables for TLS belong to etcdctl's endp
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 from kvorum.ctl import unsupported_flags
+from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import BOOLEANS
 
 PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
 """The first has precedence."""
+MEMBER_FILE = "/etc/kvorum/kvorumctl.env"
+_OF_MEMBER = ("endpoints", "user", "curve_server_key", "curve_client_key")
 _OF_COMMANDS = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
 
 
@@ -25,6 +29,19 @@ def etcdctl_endpoints(environment: Mapping[str, str]) -> str:
     """The endpoints in ETCDCTL_ENDPOINTS, as URLs. "" if it isn't set."""
     endpoints = filter(None, map(str.strip, environment.get("ETCDCTL_ENDPOINTS", "").split(",")))
     return ",".join(text if "://" in text else f"http://{text}" for text in endpoints)
+
+
+def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
+    """The settings in the file of variables, by their names. Only root can read that of a member."""
+    try:
+        with open(path, encoding="utf-8-sig") as file:
+            words = shlex.split(file.read(), comments=True)
+    except (FileNotFoundError, PermissionError):
+        return {}
+    except (OSError, ValueError) as error:
+        raise Failure(Exit.BAD_ARGS, f"cannot read {path}: {error}") from None
+    pairs = (word.removeprefix(PREFIXES[0]).partition("=") for word in words if word.startswith(PREFIXES[0]))
+    return {name.lower(): value for name, _, value in pairs if name.lower() in _OF_MEMBER}
 
 
 def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[str]:

@@ -1,7 +1,8 @@
 """What all commands share: the global flags, the connection to the cluster, and click classes that parse like etcdctl.
 
 The global flags can be given before or after the command, as with etcdctl. They override the environment
-(KVORUMCTL_ENDPOINTS, ..., then etcdctl's ETCDCTL_ENDPOINTS, ...). Nothing after -- is a flag.
+(KVORUMCTL_ENDPOINTS, ..., then etcdctl's ETCDCTL_ENDPOINTS, ...). Without endpoints, those in
+/etc/kvorum/kvorumctl.env apply with their credentials, if that file is readable. Nothing after -- is a flag.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from kvorum.sync.client import Client
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_FORMAT_GIVEN = "--write-out is given"
+_FORMAT_GIVEN, _ENDPOINTS_GIVEN = "--write-out is given", "the endpoints are given"
 
 
 @dataclass
@@ -244,6 +245,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             ctx.find_root().ensure_object(dict)[param.name] = value
         if param.name == "write_out" and ctx.get_parameter_source("write_out") is ParameterSource.COMMANDLINE:
             ctx.meta[_FORMAT_GIVEN] = True
+        if param.name == "endpoints" and ctx.get_parameter_source("endpoints") is not ParameterSource.DEFAULT:
+            ctx.meta[_ENDPOINTS_GIVEN] = True
 
     def option(*names: str, default: Any, **more: Any) -> click.Option:
         name = names[0].removeprefix("--").replace("-", "_")
@@ -312,6 +315,10 @@ def settings(ctx: click.Context) -> Settings:
     values = ctx.find_root().obj
     for text in environment.unused(os.environ, values):
         warn(text)
+    if not ctx.meta.get(_ENDPOINTS_GIVEN) and not environment.etcdctl_endpoints(os.environ):
+        own = environment.of_this_member(environment.MEMBER_FILE)  # its credentials go to no other endpoint
+        values = values | {name: value for name, value in own.items() if not values[name]}
+        values["endpoints"] = Endpoints().convert(own.get("endpoints") or values["endpoints"], None, None)
     found = Settings(**values, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
     if found.debug:
         shown = values | {"user": found.user.partition(":")[0], "password": "***" if found.password else ""}
