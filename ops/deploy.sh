@@ -5,7 +5,7 @@
 #   ops/deploy.sh --lint                  run ansible-lint
 #
 # $PACKAGE names an archive or a Debian package. Without it, the archive of this clone is built.
-# $REMOVE, $ROTATE, $RETIRE and $TAKE_OVER become the variables kvorum_remove and so on.
+# $REMOVE, $RESTORE and the other options of docs/deploy.md become the variables kvorum_remove and so on.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 fail() { echo "kvorum: $*" >&2; exit 1; }
@@ -27,15 +27,29 @@ fi
 [ -e "$1" ] || fail "the inventory $1 does not exist"
 inventory=$1
 shift
+# Ansible would print their content in its errors.
+for visible in "$inventory"/*.secrets; do
+    [ ! -d "$visible" ] || fail "Ansible would read the passwords in $visible as hosts: put a dot before its name"
+done
 
 # The playbook reports an inventory that cannot be read.
 names_package() { ansible-inventory --inventory "$inventory" --list < /dev/null 2> /dev/null | grep -q '"kvorum_package"'; }
-[ -n "${PACKAGE:-}" ] || names_package || package=$("$root/ops/package.sh" dist)
+if [ -z "${PACKAGE:-}" ] && ! names_package; then
+    built=$("$root/ops/package.sh" dist)
+    # The last five stay, to go back to. cluster/deploy/upgrades.py knows these names.
+    mkdir -p "$root/build/deploy"
+    package=$root/build/deploy/kvorum-$(sha256sum < "$built" | cut -c -12).tar.gz
+    ln -f "$built" "$package"
+    (cd "$root/build/deploy" && ls -t kvorum-*.tar.gz | tail -n +6 | xargs -r rm --)
+fi
 
 variables=$(python - "${package:-}" << 'END'
 import json, os, sys
-given = {f"kvorum_{name.lower()}": os.environ.get(name) for name in ("REMOVE", "ROTATE", "RETIRE", "TAKE_OVER")}
-given["kvorum_package"] = os.environ.get("PACKAGE") and os.path.abspath(os.path.expanduser(os.environ["PACKAGE"]))
+names = "REMOVE ROTATE RETIRE TAKE_OVER RESTORE AT HISTORY AGAIN SURVIVOR PACKAGE".split()
+given = {f"kvorum_{name.lower()}": os.environ.get(name, "") for name in names}
+for name in ("kvorum_package", "kvorum_restore"):
+    if given[name] and (name == "kvorum_package" or ":/" not in given[name]):
+        given[name] = os.path.abspath(os.path.expanduser(given[name]))
 print(json.dumps({name: value for name, value in {**given, "built_package": sys.argv[1]}.items() if value}))
 END
 )

@@ -142,6 +142,7 @@ install_packages() {
         has ip || optional iproute2
         [ -x /usr/bin/etcdctl ] || optional etcd-client
     fi
+    [ "$what" != deploy ] || groups="$groups age s3"
     [ "$what" != deploy ] || has ssh || apt openssh-client || fail "install ssh, and try again"
     case $what in test | dashboards) get_prometheus ;; esac
 

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 
 from cluster.deploy import curve_keys, settings
 from cluster.deploy.clients import voters
 from cluster.deploy.facts import AGENT_UNIT, BACKUP_TIMER, ETC
 from cluster.deploy.site import Machine, Site
-from cluster.deploy.steps import Disable, File, Serve, Step
+from cluster.deploy.steps import Disable, File, Serve, Step, Write
 
-DAILY, AGENT = f"{ETC}/backup.env", f"{ETC}/continuous-backup.env"
+DAILY, AGENT, CTL = f"{ETC}/backup.env", f"{ETC}/continuous-backup.env", f"{ETC}/kvorumctl.env"
 _FIRST_SNAPSHOT = ("systemctl", "start", "kvorum-backup.service")
 _ARCHIVE_ACCESS = f"/etc/systemd/system/{AGENT_UNIT}.d/deploy.conf"
 
@@ -20,12 +21,31 @@ def backups(site: Site) -> Iterator[Step]:
     for one in (one for one in voters(site) if one.serves):
         access = _access(site, one)
         daily = {"KVORUMCTL_ENDPOINTS": one.endpoint} | access if one.host.daily_backups else None
-        if one.facts.files.get(DAILY, settings.HEADER).startswith(settings.HEADER):
+        yield from _defaults_of_kvorumctl(one, {"KVORUMCTL_ENDPOINTS": one.endpoint} | access)
+        if _is_ours(one):
             yield from _unit(one, BACKUP_TIMER, DAILY, daily, "daily snapshots", _FIRST_SNAPSHOT)
         agent = one.host.backup_agent
         if agent is not None:  # it learns the other members from its own
             agent = {"KVORUMCTL_ENDPOINTS": one.endpoint, "BACKUP_METRICS": agent_metrics(one)} | access | agent
+            if one.facts.unit(AGENT_UNIT).restarting:  # the checks at the end fail, with its log
+                site.note(f"the backup agent on {one.alias} keeps exiting")
         yield from _unit(one, AGENT_UNIT, AGENT, agent, "the backup agent", ())
+
+
+def has_daily_snapshots(machine: Machine) -> bool:
+    return machine.host.daily_backups and _is_ours(machine)
+
+
+def _is_ours(machine: Machine) -> bool:
+    return machine.facts.files.get(DAILY, settings.HEADER).startswith(settings.HEADER)
+
+
+def _defaults_of_kvorumctl(machine: Machine, values: Mapping[str, str]) -> Iterator[Step]:
+    """Root on a member gets the access that the backups have."""
+    text = settings.HEADER + "".join(f"{name}={shlex.quote(value)}\n" for name, value in values.items())
+    present = machine.facts.files.get(CTL, settings.HEADER)
+    if present != text and present.startswith(settings.HEADER):
+        yield Write(machine.alias, f"write {CTL}", (File(CTL, text, 0o600),))
 
 
 def agent_metrics(machine: Machine) -> str:
@@ -54,12 +74,17 @@ def _unit(
     archive = values.get("BACKUP_ARCHIVE", "")
     files = [File(path, text, 0o600)]
     if archive.startswith("/"):
-        files.append(File(_ARCHIVE_ACCESS, f"[Service]\nReadWritePaths={_quoted(archive.replace('%', '%%'))}\n"))
+        where = in_unit(archive)
+        files.append(File(_ARCHIVE_ACCESS, f"[Unit]\nRequiresMountsFor={where}\n[Service]\nReadWritePaths={where}\n"))
         check = ("install", "-d", "-m", "700", "-o", "kvorum", "-g", "kvorum", archive)
-    if text != present or unit.stale or not unit.enabled or not unit.running:
+    if text != present or unit.stale or not unit.enabled or not (unit.running or unit.restarting):
         yield Serve(machine.alias, f"set up {what}", name, tuple(files), check)
 
 
+def in_unit(path: str) -> str:
+    return '"' + re.sub(r'(["\\])', r"\\\1", path).replace("%", "%%") + '"'
+
+
 def _quoted(value: str) -> str:
-    """For systemd."""
+    """For an environment file of systemd."""
     return '"' + re.sub(r'(["\\$`])', r"\\\1", value) + '"'

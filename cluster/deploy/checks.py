@@ -1,20 +1,20 @@
-"""The reasons to stop before anything is changed: unsuitable hosts, invalid settings, the wrong cluster. Pure."""
+"""The reasons to stop before anything is changed: unsuitable hosts and invalid settings. Pure."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 
 from cluster.config import node
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import monitoring, settings, watching
-from cluster.deploy.facts import CONFIG, MARK, Facts
+from cluster.deploy.facts import BACKUPS, CONFIG, Facts
 from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
+from cluster.deploy.upgrades import numbers
 
 GIB = 1 << 30
-FREE_BYTES_MIN = GIB
+FREE_BYTES_MIN, FULL_BYTES = GIB, 64 << 20
 PROGRAM_BYTES = 600 << 20
 """A release is unpacked, and then copied."""
 FSYNC_SECONDS_GOOD, FSYNC_SECONDS_MAX = 0.01, 0.5
@@ -32,6 +32,8 @@ _TLS_PORTS = {
 
 
 def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
+    if numbers(inventory.package.version) < [0, 3]:  # it has neither `node --check` nor `can-stop`
+        raise Refusal(f"the playbook cannot install kvorum {inventory.package.version}: use dpkg on each host")
     problems = []
     for host in inventory.hosts:
         found, package = facts[host.alias], inventory.package
@@ -39,11 +41,14 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
             continue
         if unsuitable := _unsuitable(found, package):
             problems.append(f"{host.alias} {unsuitable}")
-        elif found.data and _numbers(found.version) > _numbers(package.version):
-            problems.append(f"{host.alias} has kvorum {found.version}: a downgrade to {package.version} is unsupported")
+        elif found.data and not found.view and found.system.free_bytes < FULL_BYTES:
+            problems.append(
+                f"{host.alias}: the disk of {found.data.path} is full, so the member does not serve. Free some space "
+                f"there, for example in {BACKUPS}, and run this again"
+            )
         if found.foreign_start:
             problems.append(f"{host.alias}: kvorum.service {found.foreign_start}; move these settings into {CONFIG}")
-        if found.denied:
+        if found.denied and not inventory.restore:
             password = f"{inventory.secrets}/clients/root/password"
             problems.append(f"{host.alias} requires authentication: write root's present password to {password}")
     for alias in (alias for alias in inventory.monitoring if not facts[alias].unreachable):
@@ -64,7 +69,7 @@ def _unsuitable(found: Facts, package: Package) -> str:
         return f"lacks {' and '.join(system.lacks)}"
     if package.architecture != system.architecture:
         return f"is {system.architecture}, but the package is {package.architecture}"
-    if _numbers(system.glibc) < _numbers(package.glibc):
+    if numbers(system.glibc) < numbers(package.glibc):
         return f"has glibc {system.glibc}, but the package needs {package.glibc}"
     if missing := [name for name in package.programs if name not in system.programs]:
         return f"lacks {' and '.join(missing)}, which this Debian package needs; the archive of `make dist` does not"
@@ -74,7 +79,6 @@ def _unsuitable(found: Facts, package: Package) -> str:
 
 
 def check_site(site: Site) -> None:
-    _check_identity(site)
     for one in site.machines:
         if one.facts.data and one.name != one.alias and not one.host.name:
             site.note(f"{one.alias} stays the member {one.name}; kvorum_name records that")
@@ -88,31 +92,6 @@ def _refuse(problems: list[str]) -> None:
         raise Refusal("\n".join(problems))
 
 
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"[0-9]+", version)[:3]]
-
-
-def _check_identity(site: Site) -> None:
-    """The hosts have one cluster, and the secrets directory is that cluster's."""
-    record, directory = site.keyring.record, site.keyring.directory
-    usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
-    clusters = {one.alias: one.facts.data.cluster for one in usable if one.facts.data and one.facts.data.cluster}
-    if len(set(clusters.values())) > 1:
-        have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
-        raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
-    marks = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
-    if marks and not record.id and not site.inventory.take_over:
-        raise Refusal(
-            f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Restore "
-            "it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes (docs/deploy.md)"
-        )
-    is_recorded = record.cluster in clusters.values()
-    if record.id and clusters and not is_recorded and record.id not in marks:
-        raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")
-    if marks - {record.id} and not site.inventory.take_over and record.id not in marks:
-        raise Refusal(f"another secrets directory than {directory} manages this cluster: set kvorum_secrets")
-
-
 def _setting_problems(machine: Machine) -> Iterator[str]:
     host, wanted, alias = machine.host, machine.settings, machine.alias
     plain = {name for name in wanted if name in BY_NAME and BY_NAME[name].metavar in _PLAIN_VALUES}
@@ -123,7 +102,7 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
             yield f"{alias}: check kvorum_settings and kvorum_host_settings: {error}"
     yield from _unencrypted(machine)
     data = machine.facts.data
-    if not data or not data.member:
+    if not data or not data.member or machine.is_former:
         return
     if settings.data_dir(wanted) != data.path or machine.path("wal-dir") != settings.path(machine.installed, "wal-dir"):
         yield f"{alias} has its data in {data.path}: data-dir and wal-dir cannot change; replace the member instead"

@@ -35,7 +35,7 @@ def credentials(site: Site) -> Iterator[Keep]:
                 files["cluster.key"] = keys.for_clients
                 if not public_key(keyring.get(f"{directory}/client.key_secret")):
                     files["client.key_secret"] = curve.generate(name)[1]
-            is_new = name not in site.view.users if site.view else not site.holders
+            is_new = name not in site.view.users if site.view else not site.holders and not site.is_recovered
             is_managed = name in inventory.users or (name == "root" and not keyring.record.cluster)
             if is_new and is_managed and not keyring.password(name):
                 files["password"] = random_text() + "\n"

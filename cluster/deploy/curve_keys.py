@@ -96,7 +96,7 @@ class CurveKeys:
         if not public_key(files.get(MEMBER_KEY, "")):
             secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = made = curve.generate("root")[1]
             yield private(MEMBER_KEY, made)
-        of_client = f"deploy-{site.keyring.record.id[:8]}-"  # the keys of a lost secrets directory stay allowed
+        of_client = _prefix_of_clients(site)
         for name in sorted(site.keyring.clients):
             secrets[f"{of_client}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
         allowed = {f"{name}.key": public_file(text) for name, text in secrets.items() if public_key(text)}
@@ -109,6 +109,17 @@ class CurveKeys:
                 yield File(f"{directory}/{name}", None)
             elif name in allowed:
                 yield File(f"{directory}/{name}", allowed[name])
+
+
+def is_only_on_members(site: Site, user: str) -> bool:
+    """Whether they allow a key that this secrets directory has made for a user whom it no longer knows."""
+    name = f"{_prefix_of_clients(site)}{user}.key"
+    return user not in site.keyring.clients and any(name in _allowed(one) for one in site.holders)
+
+
+def _prefix_of_clients(site: Site) -> str:
+    """The keys of a lost secrets directory have another one, so they stay allowed."""
+    return f"deploy-{site.keyring.record.id[:8]}-"
 
 
 def _file_name(machine: Machine) -> str:

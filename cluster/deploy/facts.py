@@ -8,6 +8,12 @@ ETC, HOME = "/etc/kvorum", "/var/lib/kvorum"
 CONFIG = f"{ETC}/kvorum.toml"
 MARK = f"{ETC}/deployment"
 """Holds the ID of the secrets directory that manages this host."""
+RECOVERED = f"{ETC}/recovery"
+"""Holds the ID of the recovery to whose cluster this host belongs (recovery.py)."""
+STAGED = f"{HOME}/.restore/id"
+"""Holds the ID of the recovery whose backup this host has, or can read."""
+BACKUPS = f"{HOME}/backups"
+MOUNTS = "/etc/systemd/system/kvorum.service.d/mounts.conf"
 MEMBER_UNIT, BACKUP_TIMER, AGENT_UNIT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
 
 
@@ -33,28 +39,35 @@ class System:
 
 @dataclass(frozen=True)
 class Unit:
-    """A systemd unit. `stale`: its files have changed since it started."""
+    """A systemd unit. `stale`: its files have changed since it started. `restarting`: it has exited, and systemd is
+    about to start it again."""
 
     running: bool = False
     enabled: bool = False
     stale: bool = False
     exit_code: int = 0
+    restarting: bool = False
 
 
 @dataclass(frozen=True)
 class Data:
-    """A data directory that is not empty. Without IDs, it is not a member's. `refused`: by the other members."""
+    """A data directory that is not empty. Without IDs, it is not a member's. `refused`: by the other members.
+    `position` has the term and the index of the last log entry, if the member does not serve. `formats` is observed
+    only if the package may be too old for them."""
 
     path: str
     cluster: str = ""
     member: str = ""
     name: str = ""
     refused: bool = False
+    position: tuple[int, ...] = (0, 0)
+    formats: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
 class Member:
-    """A member that has never started has no name. `listening` is only observed when a removal is asked for."""
+    """A member that has never started has no name. `listening` is only observed when a removal is asked for, or
+    without a leader."""
 
     id: str
     name: str
@@ -76,13 +89,25 @@ class View:
     auth: bool = False
     users: dict[str, tuple[str, ...]] = field(default_factory=dict)
     roles: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    revision: int = 0
+    size: int = 0
+
+
+@dataclass(frozen=True)
+class Alone:
+    """What a member knows that runs, but has had no leader for some seconds."""
+
+    members: tuple[Member, ...]
+    revision: int = 0
 
 
 @dataclass(frozen=True)
 class Facts:
     """`package` is the checksum of the installed package, if the playbook has installed it completely. `files` has
     those of /etc/kvorum, those that the settings name, and those of the monitoring. `denied`: the member serves, but
-    refuses the playbook's credentials. `foreign_start`: how the unit's settings bypass the configuration file."""
+    refuses the playbook's credentials. `foreign_start`: how the unit's settings bypass the configuration file.
+    `formats` are the newest that the installed release reads. `snapshots` has the age in seconds of those that were
+    taken before an upgrade."""
 
     unreachable: str = ""
     system: System = System()
@@ -94,6 +119,9 @@ class Facts:
     view: View | None = None
     denied: bool = False
     foreign_start: str = ""
+    alone: Alone | None = None
+    formats: dict[str, int] = field(default_factory=dict)
+    snapshots: dict[str, float] = field(default_factory=dict)
 
     def unit(self, name: str = MEMBER_UNIT) -> Unit:
         return self.units.get(name, Unit())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -14,8 +15,10 @@ from cluster.config import etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import settings
 from cluster.deploy.codec import as_bytes
+from cluster.deploy.keyring import Source
 from cluster.deploy.settings import Value
 from cluster.deploy.steps import Refusal
+from kvorum.backup.store import is_bucket
 
 MEMBERS, MONITORING = "kvorum", "kvorum_monitoring"
 """The groups."""
@@ -31,6 +34,7 @@ _CERTIFICATES = {
 OF_CLUSTER = (
     *("kvorum_package", "kvorum_secrets", "kvorum_users", "kvorum_wait_seconds", "kvorum_certificate_days"),
     *("kvorum_remove", "kvorum_rotate", "kvorum_retire", "kvorum_take_over"),
+    *("kvorum_restore", "kvorum_at", "kvorum_history", "kvorum_again", "kvorum_survivor"),
 )
 OF_HOST = (
     *("kvorum_name", "kvorum_address", "kvorum_certificate_names", "kvorum_settings", "kvorum_host_settings"),
@@ -47,7 +51,8 @@ _TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no"
 
 @dataclass(frozen=True)
 class Package:
-    """An archive or a Debian package. A host needs at least this `glibc`, and the `programs`."""
+    """An archive or a Debian package. A host needs at least this `glibc`, and the `programs`. `formats` are the
+    newest that it reads."""
 
     path: str
     checksum: str
@@ -55,6 +60,26 @@ class Package:
     architecture: str
     glibc: str = ""
     programs: tuple[str, ...] = ()
+    formats: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Backup:
+    """What RESTORE names: a bucket, or a file or directory on `host` or else on the controller. `environment` has the
+    settings of the bucket."""
+
+    location: str
+    host: str = ""
+    moment: str = ""
+    history: str = ""
+    environment: dict[str, str] = field(default_factory=dict, repr=False)
+
+    @property
+    def is_bucket(self) -> bool:
+        return is_bucket(self.location)
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.location}" if self.host else self.location
 
 
 @dataclass(frozen=True)
@@ -89,7 +114,8 @@ class Host:
 
 @dataclass(frozen=True)
 class Inventory:
-    """`hosts` are the members, sorted. `users` has the permissions of each, as "KIND PREFIX"."""
+    """`hosts` are the members, sorted. `users` has the permissions of each, as "KIND PREFIX". `source` is what
+    `restore` contains, once it has been read. `command` runs the playbook as now, without the options of a recovery."""
 
     hosts: tuple[Host, ...]
     package: Package
@@ -102,6 +128,19 @@ class Inventory:
     rotate: tuple[str, ...] = ()
     retire: bool = False
     take_over: bool = False
+    restore: Backup | None = None
+    source: Source | None = None
+    again: bool = False
+    survivor: str = ""
+    command: str = "make deploy INVENTORY=hosts.yml"
+
+    @property
+    def recovery(self) -> str:
+        """The options that ask for a recovery, or ""."""
+        options = {"SURVIVOR": self.survivor}
+        if self.restore:
+            options = {"RESTORE": str(self.restore), "AT": self.restore.moment, "HISTORY": self.restore.history}
+        return " ".join(f"{name}={shlex.quote(value)}" for name, value in options.items() if value)
 
 
 @dataclass(frozen=True)
@@ -117,7 +156,8 @@ class Given:
 
 
 def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
-    """`read` returns the text of a file, and `inspect` describes a package. Raises Refusal."""
+    """`read` returns the text of a file, and `inspect` describes a package. Without kvorum_secrets, the result has no
+    `secrets`. Raises Refusal."""
     members, monitoring = _roles(given)
     variables = {alias: _Variables(alias, given.variables[alias], given.source) for alias in (*members, *monitoring)}
     cluster = _Variables("the inventory", _common(variables.values()), given.source)
@@ -133,7 +173,7 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
     return Inventory(
         hosts=hosts,
         package=inspect(package),
-        secrets=cluster.path("kvorum_secrets") or re.sub(r"\.(ya?ml|ini|json|toml)$", "", given.source) + ".secrets",
+        secrets=cluster.path("kvorum_secrets"),
         monitoring=monitoring,
         users={str(name): _permissions(str(name), of) for name, of in cluster.mapping("kvorum_users").items()},
         certificate_days=cluster.number("kvorum_certificate_days", 365, 1, 3650),
@@ -142,7 +182,36 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
         rotate=rotate,
         retire=cluster.truth("kvorum_retire", False),
         take_over=cluster.truth("kvorum_take_over", False),
+        restore=_backup(cluster, hosts),
+        again=cluster.truth("kvorum_again", False),
+        survivor=cluster.text("kvorum_survivor"),
+        command=f"make deploy INVENTORY={shlex.quote(given.source)}"
+        + f" PACKAGE={shlex.quote(package)}" * (package != given.package),
     )
+
+
+def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
+    text, moment, history = (cluster.text(f"kvorum_{name}") for name in ("restore", "at", "history"))
+    if not text:
+        if moment or history:
+            raise Refusal("AT and HISTORY choose a point of the archive that RESTORE names, but that is missing")
+        return None
+    if cluster.text("kvorum_survivor"):
+        raise Refusal("RESTORE and SURVIVOR are two ways to recover: give one of them")
+    if is_bucket(text):
+        agents = (host.backup_agent or {} for host in hosts)
+        agent = next((one for one in agents if one.get("BACKUP_ARCHIVE", "").rstrip("/") == text.rstrip("/")), {})
+        return Backup(
+            text.rstrip("/"), "", moment, history, {key: agent[key] for key in agent if key.startswith("AWS_")}
+        )
+    if "://" in text:
+        raise Refusal(f"RESTORE is {text}: expected a file, a directory, HOST:/PATH or s3://BUCKET/PREFIX")
+    host, colon, path = text.partition(":/")
+    if not colon or "/" in host:
+        return Backup(cluster.path("kvorum_restore").rstrip("/"), "", moment, history)
+    if host not in [one.alias for one in hosts]:
+        raise Refusal(f"RESTORE names the host {host}, which is not among the inventory's members")
+    return Backup(f"/{path}".rstrip("/"), host, moment, history)
 
 
 def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -256,10 +325,24 @@ def _permissions(user: str, given: object) -> tuple[str, ...]:
     kinds: dict[str, str] = {}
     for kind, prefixes in given.items():
         for prefix in prefixes if isinstance(prefixes, list) else [prefixes]:
-            if not isinstance(prefix, str):
-                raise Refusal(f"kvorum_users: {user} has the prefix {prefix!r}; put it into quotes")
+            prefix = _prefix(user, prefix)
             kinds[prefix] = kind if kinds.get(prefix, kind) == kind else "readwrite"
     return tuple(sorted(f"{kind} {prefix}" for prefix, kind in kinds.items()))
+
+
+def _prefix(user: str, given: object) -> str:
+    """What looks like a list or a pattern would grant nothing that the operator means."""
+    if isinstance(given, dict) and given.keys() == {"literal"} and isinstance(given["literal"], str):
+        return given["literal"]
+    if not isinstance(given, str):
+        raise Refusal(f"kvorum_users: {user} has the prefix {given!r}; put it into quotes")
+    if re.search(r"[,*?\s]|^\[.*\]$", given):
+        meant = [re.split(r"[*?]", one)[0] for one in re.split(r"[,\s]+", given.strip("[] ")) if one]
+        raise Refusal(
+            f"kvorum_users: {user} has the prefix {given!r}, but a prefix is neither a list nor a pattern. Did you "
+            f"mean {json.dumps(meant)}? If keys really begin so, write {json.dumps({'literal': given})}"
+        )
+    return given
 
 
 class _Variables:

@@ -4,6 +4,9 @@
     peer-ca.pem, .key; peer-ca.2.pem ...  the generations of a CA. One that was taken over may lack its key
     clients-ca.pem, .key ...
     cluster.key_secret; cluster.2.key_secret ...   the generations of the cluster's CURVE key
+    recovery.json                         the last RESTORE or SURVIVOR (recovery.py)
+    versions                              tells an outdated copy from a current one (copies.py)
+    backup.key                            the operator's private key for an encrypted archive
     clients/NAME/                         the credentials of a client (clients.py)
 
 It says what should be, never how far the hosts have come. A generation is never overwritten or removed.
@@ -20,7 +23,7 @@ from dataclasses import dataclass, field
 from cluster.deploy import codec
 from cluster.deploy.steps import Refusal
 
-RECORD = "cluster.json"
+RECORD, RECOVERY, BACKUP_KEY = "cluster.json", "recovery.json", "backup.key"
 CURVE = "cluster"
 
 
@@ -33,14 +36,46 @@ class Record:
     retired: dict[str, int] = field(default_factory=dict)
 
 
+@dataclass(frozen=True)
+class Source:
+    """A backup that has been read: a snapshot with its `checksum`, or the exact `point` of an archive. `revision` is
+    that of the state to restore, and `highest` the highest one in the backup."""
+
+    path: str
+    size: int
+    revision: int
+    highest: int
+    point: str = ""
+    time: str = ""
+    checksum: str = ""
+    has_checksum: bool = True
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """`request` has the options as the operator gives them. A restore has a `source` and `founders`; otherwise
+    `survivor` is a member's ID. `revision` is the highest that is known to be used, after a restore its first one."""
+
+    id: str = ""
+    request: str = ""
+    survivor: str = ""
+    source: Source | None = None
+    founders: str = ""
+    revision: int = 0
+    done: bool = False
+
+
 class Keyring:
     def __init__(self, directory: str, files: Mapping[str, str]) -> None:
         """Raises Refusal."""
         self.directory, self.files = directory, files
+        self.record, self.recovery = self._decoded(Record, RECORD), self._decoded(Recovery, RECOVERY)
+
+    def _decoded(self, kind: type[codec.T], name: str) -> codec.T:
         try:
-            self.record = codec.decode(Record, json.loads(files.get(RECORD, "{}")))
+            return codec.decode(kind, json.loads(self.files.get(name, "{}")))
         except ValueError as error:
-            raise Refusal(f"{self.path(RECORD)} is damaged ({error}): restore it from your copy") from error
+            raise Refusal(f"{self.path(name)} is damaged ({error}): restore it from your copy") from error
 
     def path(self, name: str) -> str:
         return f"{self.directory}/{name}"
@@ -50,6 +85,13 @@ class Keyring:
 
     def recorded(self, record: Record) -> dict[str, str]:
         return {RECORD: json.dumps(dataclasses.asdict(record), indent=2) + "\n"}
+
+    def with_recovery(self, recovery: Recovery) -> dict[str, str]:
+        return {RECOVERY: json.dumps(dataclasses.asdict(recovery), indent=2) + "\n"}
+
+    @property
+    def is_restoring(self) -> bool:
+        return self.recovery.source is not None and not self.recovery.done
 
     def generations(self, secret: str) -> list[int]:
         """In ascending order."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from cluster.deploy import settings
+from cluster.deploy import settings, situations, upgrades
 from cluster.deploy.facts import CONFIG, Member
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA
 from cluster.deploy.site import Machine, Site
@@ -39,15 +39,10 @@ def check(site: Site) -> None:
     record, remove = site.keyring.record, site.inventory.remove
     if site.view is None:
         is_founding = not record.cluster and (bool(record.id) or not site.holders)
-        if site.unreachable and (is_founding or not site.holders):
+        if site.unreachable and is_founding:
             hosts = "\n".join(f"{host.alias}: {site.facts[host.alias].unreachable}" for host in site.unreachable)
             raise Refusal(f"no member serves, and a cluster is not founded while a host is unreachable:\n{hosts}")
-        if record.cluster and not site.holders:
-            raise Refusal(
-                f"{site.keyring.directory} belongs to cluster {record.cluster}, but no host has its data. Check the "
-                "inventory and the disks, or restore a backup (docs/backup.md). For a new, empty cluster, move that "
-                "directory away"
-            )
+        situations.check(site)
         for one in site.holders:
             if one.facts.data and not one.facts.data.member and not site.model:
                 raise Refusal(f"{one.alias}: {one.facts.data.path} has data, but not a member's: move it away")
@@ -72,13 +67,17 @@ def check(site: Site) -> None:
                 f"the data of the member {one.name} on {one.alias} is missing or unusable. If its disk is only not "
                 f"mounted, mount it. Otherwise REMOVE={one.name} removes the member, and the host joins as a new one"
             )
-        elif one.facts.data and not one.member:
+        elif one.facts.data and not one.member and not (one.is_former and _is_recovering(site)):
             problems.append(
                 f"{one.alias} is not a member, but has data in {one.facts.data.path}. REMOVE={one.name} renames that "
                 "directory, and the host joins as a new member"
             )
     if problems:
         raise Refusal("\n".join(problems))
+
+
+def _is_recovering(site: Site) -> bool:
+    return bool(site.inventory.recovery) or not site.keyring.recovery.done
 
 
 def _may_recover(machine: Machine) -> bool:
@@ -110,23 +109,27 @@ def install(site: Site) -> Iterator[Step]:
             yield Install(one.alias, f"install kvorum {site.inventory.package.version}", others)
 
 
+def founders(site: Site) -> str:
+    return ",".join(f"{one.name}={url}" for one in site.machines for url in one.peer_urls)
+
+
 def found(site: Site) -> Iterator[Step]:
-    if site.keyring.record.cluster or site.view:
+    if site.keyring.record.cluster or site.view or site.is_recovered:
         return
-    members = ",".join(f"{one.name}={url}" for one in site.machines for url in one.peer_urls)
+    members = founders(site)
     if site.holders:  # the founders are settled
         members = settings.text_of(site.holders[0].installed.get("initial-cluster"))
-    founders = [one for one in site.machines if f"{one.name}={one.peer_urls[0]}" in members.split(",")]
+    founding = [one for one in site.machines if f"{one.name}={one.peer_urls[0]}" in members.split(",")]
     first = {
         "initial_cluster": members,
         "initial_cluster_state": "new",
         "initial_cluster_token": site.keyring.record.id,
     }
-    configs = {one: one.config(**first) for one in founders if not one.facts.data}
+    configs = {one: one.config(**first) for one in founding if not one.facts.data}
     if steps := [_configure(one, text) for one, text in configs.items() if text != one.facts.files.get(CONFIG)]:
         yield from steps
     elif configs:
-        for one in founders:
+        for one in founding:
             yield _revive(site, one) if one.facts.data else Start(one.alias, f"start {one.name} as a founding member")
 
 
@@ -136,15 +139,23 @@ def _configure(machine: Machine, text: str) -> Step:
 
 def complete_founding(site: Site) -> Iterator[Step]:
     keyring, caller = site.keyring, site.caller
-    if not site.view or not caller or not caller.facts.data or keyring.record.cluster == caller.facts.data.cluster:
+    if not site.view or not caller or not caller.facts.data:
         return
-    if not keyring.record.cluster and not site.view.auth:
+    if not site.view.auth and _needs_auth(site):
         yield SetUser(caller.alias, "set up the user root", "root", keyring.password("root"), ())
         yield EnableAuth(caller.alias, "enable authentication")
-        yield Greet(caller.alias, "show a put and a get")
-    else:  # a restore from a backup changes the ID, too
-        cluster = caller.facts.data.cluster
+        if not keyring.is_restoring:
+            yield Greet(caller.alias, "show a put and a get")
+    elif keyring.record.cluster != (cluster := caller.facts.data.cluster):  # a restore can change the ID, too
         yield Keep("", f"record cluster {cluster}", keyring.recorded(replace(keyring.record, cluster=cluster)))
+
+
+def _needs_auth(site: Site) -> bool:
+    """A backup without authentication, as from etcd, must not open a secure cluster to all its users. But the holders
+    of the operator's own certificates may have no users."""
+    if not site.keyring.is_restoring:
+        return not site.keyring.record.cluster
+    return bool(site.keyring.password("root")) and not Domain(site, CLIENTS_CA).supplied
 
 
 def revive(site: Site) -> Iterator[Step]:
@@ -158,9 +169,14 @@ def revive(site: Site) -> Iterator[Step]:
 
 
 def _revive(site: Site, machine: Machine) -> Step:
+    """Without a quorum, the members must first respond: they know whether one can return."""
+    is_running = machine.facts.unit().running
+    quorum = bool(site.view or machine.facts.alone or not site.keyring.record.cluster)
+    remedy = upgrades.way_back(site) if site.view or site.keyring.is_restoring else situations.way_back(site)
     if _reasons(site, machine):
-        return _restart(site, machine)
-    return Start(machine.alias, f"{'wait for' if machine.facts.unit().running else 'start'} {machine.name}")
+        return replace(_restart(site, machine), quorum=quorum, remedy=remedy)
+    says = f"{'wait for' if is_running else 'start'} {machine.name}"
+    return Start(machine.alias, says, quorum, remedy=remedy * bool(site.keyring.record.cluster))
 
 
 def _reasons(site: Site, machine: Machine) -> list[str]:
@@ -173,14 +189,15 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
     return reasons
 
 
-def _restart(site: Site, machine: Machine) -> Step:
+def _restart(site: Site, machine: Machine) -> Restart:
     """Waiting for `can-stop` would not help one or two voters, nor a cluster that has no quorum."""
     says = f"restart {machine.name}{', the leader,' * site.leads(machine)} for {' and '.join(_reasons(site, machine))}"
-    settled = _config(site, machine), machine.directories, machine.revocation_lists
-    return Restart(machine.alias, says, *settled, install=not site.is_current(machine), guarded=len(_voters(site)) > 2)
+    settled = config_of(site, machine), machine.directories, machine.revocation_lists
+    install, guarded = not site.is_current(machine), len(_voters(site)) > 2
+    return Restart(machine.alias, says, *settled, install, guarded, remedy=upgrades.way_back(site) * install)
 
 
-def _config(site: Site, machine: Machine) -> str:
+def config_of(site: Site, machine: Machine) -> str:
     """Of a member that has data. A founder that later loses its disk must not found the cluster again."""
     is_ours = machine.own_part.startswith(settings.HEADER) and bool(site.keyring.record.cluster)
     return machine.config(initial_cluster_state="existing") if is_ours else machine.config()
@@ -199,6 +216,9 @@ def change_membership(site: Site) -> Iterator[Step]:
     """One change at a time. A dead member goes first, since it counts toward the quorum and adds nothing to it. One
     that works goes last, when its replacement votes."""
     if not site.view or not site.caller:
+        return
+    if former := [one for one in site.machines if one.is_former]:  # they may serve the old data
+        yield from map(set_aside, former)
         return
     caller = site.caller.alias
     dead = [one.member for one in site.machines if one.member and _is_replaced(site, one)]
@@ -223,13 +243,18 @@ def _remove(site: Site, caller: str, member: Member) -> Step:
     return Remove(caller, f"remove the member {_label(member)}", member.id)
 
 
+def set_aside(machine: Machine) -> Step:
+    assert machine.facts.data
+    directories = tuple(filter(None, (settings.path(machine.installed, "wal-dir"), machine.facts.data.path)))
+    return SetAside(machine.alias, f"stop the former member, and rename {' and '.join(directories)}", directories)
+
+
 def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
     member, data = machine.member, machine.facts.data
     if member and data:
         yield Promote(caller, f"promote {machine.name} when it has caught up", member.id)
     elif data:
-        directories = tuple(filter(None, (settings.path(machine.installed, "wal-dir"), data.path)))
-        yield SetAside(machine.alias, f"rename {' and '.join(directories)}, of a former member", directories)
+        yield set_aside(machine)
     elif not all(Domain(site, ca).is_ready(machine) for ca in (PEER_CA, CLIENTS_CA)):
         raise Refusal(f"{machine.alias} cannot join until all members are reachable and trust its certificates' CA")
     else:
@@ -265,7 +290,7 @@ def roll(site: Site) -> Iterator[Step]:
 def settle(site: Site) -> Iterator[Step]:
     """What needs no restart."""
     for one in (one for one in site.holders if one.serves and not one.is_changed):
-        text = _config(site, one)
+        text = config_of(site, one)
         if settings.parse(text) != one.installed or settings.own_part(text) != settings.own_part(
             one.facts.files[CONFIG]
         ):

@@ -29,7 +29,15 @@ def inspect(path: str) -> Package:
     try:
         release = _of_debian_package(path) if is_debian else _of_archive(path)
         programs = ("dpkg", *release.get("programs", ())) if is_debian else ()
-        return Package(path, checksum, release["version"], release["architecture"], release["glibc"], programs)
+        return Package(
+            path,
+            checksum,
+            release["version"],
+            release["architecture"],
+            release["glibc"],
+            programs,
+            release.get("formats", {}),
+        )
     except (tarfile.TarError, EOFError, ValueError, KeyError) as error:
         raise Refusal(f"{path} is neither the archive of `make dist` nor the package of `make deb`") from error
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from cluster.deploy import monitoring, settings, steps, watching
-from cluster.deploy.facts import CONFIG, MEMBER_UNIT, Data, Facts, Member, Unit, View
+from cluster.deploy.facts import CONFIG, MEMBER_UNIT, STAGED, Data, Facts, Member, Unit, View
 from cluster.deploy.inventory import Package
 from cluster.deploy.steps import File, Step
 
@@ -44,6 +44,14 @@ class Prediction:
             case steps.SetAside():
                 self.facts[alias] = replace(self.facts[alias], data=None, view=None)
                 self._set_unit(alias, MEMBER_UNIT, Unit())
+            case steps.Snapshot():
+                self.facts[alias] = replace(self.facts[alias], snapshots=self.facts[alias].snapshots | {step.path: 0})
+            case steps.Stage():
+                self._write(alias, [File(STAGED, step.id)])
+            case steps.Restore():
+                self._restore(step)
+            case steps.Force():
+                self._force(step)
             case steps.InstallFromDebian():
                 self._write(alias, [File(monitoring.READS, "")])
                 self._set_unit(alias, watching.PROMETHEUS_UNIT, _RUNNING)
@@ -78,14 +86,15 @@ class Prediction:
         ids = {member.id for member in self.view.members} if self.view else set()
         for alias, facts in self.facts.items():
             serves = facts.data is not None and facts.data.member in ids and facts.unit().running
-            self.facts[alias] = replace(facts, view=self.view if serves else None)
+            self.facts[alias] = replace(facts, view=self.view if serves else None, alone=None)
 
     def _new_id(self) -> str:
         self._count += 1
         return f"new{self._count}"
 
     def _install(self, alias: str) -> None:
-        self.facts[alias] = replace(self.facts[alias], package=self.package.checksum, version=self.package.version)
+        new = self.package
+        self.facts[alias] = replace(self.facts[alias], package=new.checksum, version=new.version, formats=new.formats)
 
     def _write(self, alias: str, files: Iterable[File]) -> None:
         merged = self.facts[alias].files | {file.path: file.content for file in files}
@@ -111,6 +120,32 @@ class Prediction:
             self.facts[alias] = replace(
                 self.facts[alias], data=Data(settings.data_dir(config), self._cluster, id, name)
             )
+
+    def _restore(self, step: steps.Restore) -> None:
+        """The first one replaces the cluster."""
+        config, flags = settings.parse(step.config), dict(flag.partition("=")[::2] for flag in step.flags)
+        recovery, name = self.facts[step.host].files[STAGED].strip()[:6], settings.text_of(config["name"])
+        founders = [entry.partition("=")[::2] for entry in flags["--initial-cluster"].split(",")]
+        members = tuple(Member(f"{recovery}-{its}", its, (url,)) for its, url in founders)
+        if self.view is None or self.view.members != members:
+            self.view = self._with(members)
+        self._cluster = flags.get("--cluster-id", self._cluster)
+        self._write(step.host, [File(CONFIG, step.config), File(STAGED, None)])
+        data = Data(settings.data_dir(config), self._cluster, f"{recovery}-{name}", name)
+        self.facts[step.host] = replace(self.facts[step.host], data=data)
+
+    def _force(self, step: steps.Force) -> None:
+        data, config = self.facts[step.host].data, settings.parse(step.config)
+        assert data is not None
+        urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
+        self._cluster, self.view = data.cluster, self._with((Member(data.member, data.name, urls),))
+        self._write(step.host, [File(CONFIG, step.config), step.mark])
+        self._set_unit(step.host, MEMBER_UNIT, _RUNNING)
+
+    def _with(self, members: tuple[Member, ...]) -> View:
+        """The cluster with other members. If it does not serve, its users are not known."""
+        known = self.view or View("", auth="clients/root/password" in self.secrets)
+        return replace(known, leader=members[0].id, members=members)
 
     def _stopped_cluster(self) -> list[Member]:
         """The members of a cluster that does not serve are not known, so the hosts with data stand in for them. In an

@@ -11,43 +11,56 @@ import os
 import shlex
 import time
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any
 
-from cluster.certificates import files
-from cluster.deploy import monitoring, monitoring_files, packages, planner, settings, watching
-from cluster.deploy.codec import as_bytes, as_text
-from cluster.deploy.facts import Facts
+from cluster.deploy import (
+    monitoring,
+    monitoring_files,
+    packages,
+    planner,
+    secrets_directory,
+    settings,
+    sources,
+    upgrades,
+    watching,
+)
+from cluster.deploy.facts import RECOVERED, Facts
 from cluster.deploy.inventory import Given, Inventory, Package, validate
-from cluster.deploy.keyring import Keyring
+from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
 from cluster.deploy.prediction import Prediction
 from cluster.deploy.steps import Keep, Refusal, Step
 
 ROUNDS_MAX = 1000
 """Of a prediction. Replacing the most members that a cluster can have takes about 300."""
-FILE_BYTES_MAX = 1 << 20
 
 
 @dataclass(frozen=True)
 class Request:
-    """The first request of a run has no facts. `granted` and `package` repeat those of the last response."""
+    """The first request of a run has no facts. `granted`, `package` and `source` repeat those of the last response.
+    `fetched` is the controller's copy of a backup on a host. `verified`: the checks of the result have passed."""
 
     given: Given
     facts: dict[str, Facts] = field(default_factory=dict)
     check: bool = False
     granted: bool = False
     package: Package | None = None
+    source: Source | None = None
+    fetched: str = ""
+    verified: bool = False
 
 
 @dataclass
 class Response:
     """`hosts` has the context of each host's observations and steps. `done` describes what the round has changed on
-    the controller, or with --check the whole plan. The run has failed if there are `problems`."""
+    the controller, or with --check the whole plan. The run has failed if there are `problems`. With `verifying`,
+    the steps only check the result."""
 
     hosts: dict[str, dict[str, Any]] = field(default_factory=dict)
     package: Package | None = None
+    source: Source | None = None
     secrets: str = ""
     granted: bool = False
+    verifying: bool = False
     done: list[str] = field(default_factory=list)
     steps: list[dict[str, Any]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -58,14 +71,21 @@ class Response:
 def respond(request: Request) -> Response:
     response = Response()
     try:
-        inventory = validate(request.given, _read, lambda path: request.package or packages.inspect(path))
-        inventory = replace(inventory, secrets=os.path.abspath(os.path.expanduser(inventory.secrets)))
+        inventory = validate(
+            request.given, secrets_directory.read, lambda path: request.package or packages.inspect(path)
+        )
+        inventory = replace(
+            inventory, secrets=secrets_directory.locate(request.given.source, inventory.secrets, response.notes.append)
+        )
+        if inventory.restore and inventory.restore.is_bucket and not inventory.restore.environment:
+            inventory = replace(inventory, restore=replace(inventory.restore, environment=sources.own_settings()))
         if request.granted:
-            inventory = replace(inventory, rotate=(), retire=False)
+            inventory = planner.granted(inventory)
         response.package, response.secrets = inventory.package, inventory.secrets
         if request.facts:
-            _plan(request, inventory, response)
-        response.hosts = _contexts(inventory, Keyring(inventory.secrets, _load(inventory.secrets)))
+            response.source = request.source or _source(request, inventory, response)
+            _plan(request, replace(inventory, source=response.source), response)
+        response.hosts = _contexts(inventory, Keyring(inventory.secrets, secrets_directory.load(inventory.secrets)))
     except Refusal as refusal:
         response.problems = str(refusal).split("\n")
     except OSError as error:
@@ -73,22 +93,43 @@ def respond(request: Request) -> Response:
     return response
 
 
+def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
+    backup = inventory.restore
+    if backup is None:
+        return None
+    if backup.host and not request.fetched:
+        raise Refusal(f"cannot restore {backup}: {request.facts[backup.host].unreachable}")
+    keyring = Keyring(inventory.secrets, secrets_directory.load(inventory.secrets))
+    recorded = keyring.recovery
+    has_data = any(one.data and one.files.get(RECOVERED, "").strip() == recorded.id for one in request.facts.values())
+    is_repeated = recorded.request == inventory.recovery and not (recorded.done and (inventory.again or not has_data))
+    path = request.fetched or os.path.expanduser(backup.location)
+    known = recorded.source if is_repeated else None
+    return sources.inspect(backup, path, keyring.path(BACKUP_KEY), known, response.notes.append)
+
+
 def _plan(request: Request, inventory: Inventory, response: Response) -> None:
-    state, shipped = Prediction(request.facts, _load(inventory.secrets), inventory.package), monitoring_files.shipped()
+    state, shipped = (
+        Prediction(request.facts, secrets_directory.load(inventory.secrets), inventory.package),
+        monitoring_files.shipped(),
+    )
     facts = request.facts
     for _ in range(ROUNDS_MAX):
         plan = planner.plan(inventory, facts, state.secrets, time.time(), shipped)
-        inventory, response.granted = plan.following, not plan.following.rotate and not plan.following.retire
+        inventory, response.granted = plan.following, plan.following == planner.granted(plan.following)
         response.notes += [note for note in plan.notes if note not in response.notes]
-        if not plan.steps:
+        if not plan.steps and (request.check or request.verified or plan.problems):
             response.problems, response.summary = list(plan.problems), _summary(inventory, facts)
             return
         if not request.check and not planner.is_local(plan.steps):
-            response.steps = [{"kind": type(step).__name__, **dataclasses.asdict(step)} for step in plan.steps]
+            response.steps = [
+                {"kind": type(one).__name__, **dataclasses.asdict(one)} for one in plan.steps or plan.checks
+            ]
+            response.verifying = not plan.steps
             return
         for step in plan.steps:
             if isinstance(step, Keep) and not request.check:
-                _keep(inventory.secrets, step)
+                secrets_directory.keep(inventory.secrets, step.files)
             state.apply(step)
             response.done.append(_described(step))
         facts = facts if planner.is_local(plan.steps) else state.facts
@@ -121,38 +162,8 @@ def _contexts(inventory: Inventory, keyring: Keyring) -> dict[str, dict[str, Any
             password=keyring.password("root"),
             users=["root", *inventory.users],
             probes_peers=bool(inventory.remove),
+            formats=upgrades.newest_formats(inventory.package.version, inventory.package.formats),
         )
+    if inventory.restore and inventory.restore.host:
+        contexts[inventory.restore.host]["backup"] = inventory.restore.location
     return contexts
-
-
-def _read(path: str) -> str:
-    with open(os.path.expanduser(path), "rb") as file:
-        content = file.read(FILE_BYTES_MAX + 1)
-    if len(content) > FILE_BYTES_MAX:
-        raise Refusal(f"{path} is larger than {FILE_BYTES_MAX} bytes")
-    return as_text(content)
-
-
-def _load(directory: str) -> dict[str, str]:
-    root = Path(directory)
-    paths = [*root.glob("[!.]*"), *root.glob("clients/*/[!.]*")]
-    return {path.relative_to(root).as_posix(): _read(str(path)) for path in paths if path.is_file()}
-
-
-def _keep(directory: str, step: Keep) -> None:
-    root = Path(directory)
-    root.mkdir(mode=0o700, parents=True, exist_ok=True)
-    root.chmod(0o700)  # the operator may have made it, for a password or a CA
-    for name, text in step.files.items():
-        for parent in reversed(Path(name).parents):
-            (root / parent).mkdir(mode=0o700, exist_ok=True)
-            _sync((root / parent).parent)
-        files.write(str(root / name), as_bytes(text), 0o600)
-
-
-def _sync(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cached_property
 
 from cluster.certificates import reading
 from cluster.deploy import settings
 from cluster.deploy.codec import as_bytes
-from cluster.deploy.facts import CONFIG, HOME, Facts, Member, View
+from cluster.deploy.facts import CONFIG, HOME, RECOVERED, Facts, Member, View
 from cluster.deploy.inventory import Host, Inventory
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.settings import Settings, Value, host_of, listed
@@ -25,11 +26,13 @@ DAMAGED = 65
 
 
 class Machine:
-    """A reachable host. `installed` are the settings that it has, and `settings` those that it should have."""
+    """A reachable host. `installed` are the settings that it has, and `settings` those that it should have.
+    `is_former`: its data is that of a cluster which a recovery has replaced."""
 
-    def __init__(self, host: Host, facts: Facts, model: Settings | None) -> None:
+    def __init__(self, host: Host, facts: Facts, model: Settings | None, is_former: bool) -> None:
         """`model` has the settings of an existing member, if there is one. Raises Refusal."""
-        self.host, self.facts, self.alias = host, facts, host.alias
+        self.host, self.alias, self.is_former = host, host.alias, is_former
+        self.facts = replace(facts, view=None, alone=None, denied=False) if is_former else facts
         self.member: Member | None = None
         text = facts.files.get(CONFIG, "")
         try:
@@ -127,6 +130,10 @@ class Machine:
         return tuple(filter(None, map(self.path, ("client-crl-file", "peer-crl-file"))))
 
     @property
+    def position(self) -> tuple[int, ...]:
+        return self.facts.data.position if self.facts.data else (0, 0)
+
+    @property
     def serves(self) -> bool:
         return self.facts.view is not None
 
@@ -155,12 +162,30 @@ class Site:
         hosts = sorted(inventory.hosts, key=lambda host: host.alias)
         self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
         reachable = [host for host in hosts if host not in self.unreachable]
-        self.model = _model([(host, facts[host.alias]) for host in reachable])
+        self.model = _model([(host, facts[host.alias]) for host in reachable], keyring.is_restoring)
         model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
-        self.machines = [Machine(host, facts[host.alias], model) for host in reachable]
+        seen, recovery = [facts[host.alias] for host in reachable], keyring.recovery
+        marked = [one for one in seen if recovery.id and one.files.get(RECOVERED, "").strip() == recovery.id]
+        self.is_recovered = bool(marked or recovery.done or recovery.source)
+        """Whether a recovery has replaced the cluster, or is doing so. A survivor must first continue alone."""
+        listed = {member.id for one in marked if one.view for member in one.view.members}
+        former = [
+            one
+            for one in seen
+            if self.is_recovered and one.data and one not in marked and one.data.member not in listed
+        ]
+        self.machines = [Machine(host, facts[host.alias], model, facts[host.alias] in former) for host in reachable]
+        self.revision = max((known.revision for one in seen for known in (one.view, one.alone) if known), default=0)
+        """The highest that a running member reports."""
         self._check_distinct()
 
         voters = [one for one in self.machines if one.facts.view and one.facts.view.members]
+        leaders = [one for one in voters if self.leads(one)]
+        if len({one.facts.view.members for one in leaders if one.facts.view}) > 1:
+            raise Refusal(
+                f"{' and '.join(one.alias for one in leaders)} each lead a cluster with other members. Stop the "
+                "members that were replaced, or run this again if the membership has just changed"
+            )
         self.caller = min(voters, key=lambda one: not self.leads(one), default=None)
         """The member that is asked to change the cluster: the leader, if it is in the inventory."""
         self.view: View | None = self.caller.facts.view if self.caller else None
@@ -185,9 +210,10 @@ class Site:
         def take(matching: list[Member]) -> Member | None:
             return left.pop(left.index(matching[0])) if matching else None
 
-        for one in self.machines:
+        current = [one for one in self.machines if not one.is_former]
+        for one in current:
             one.member = take([each for each in left if one.facts.data and one.facts.data.member == each.id])
-        for one in self.machines:
+        for one in current:
             one.member = one.member or take([each for each in left if set(each.peer_urls) & set(one.peer_urls)])
         for host in self.unreachable:
             names = {host.name, host.alias, host.address, host.target} - {""}
@@ -204,7 +230,7 @@ class Site:
     def holders(self) -> list[Machine]:
         """The members whose keys and certificates are in use, or can be at any moment."""
         if self.view is None:
-            return [one for one in self.machines if one.facts.data]
+            return [one for one in self.machines if one.facts.data and not one.is_former]
         return [
             one
             for one in self.machines
@@ -227,12 +253,14 @@ class Site:
             self.notes.append(text)
 
 
-def _model(hosts: list[tuple[Host, Facts]]) -> str:
-    """The alias of the member that new ones copy their settings from, or ""."""
+def _model(hosts: list[tuple[Host, Facts]], is_restoring: bool) -> str:
+    """The alias of the member that new ones copy their settings from, or "". In a restore, it needs no data."""
     for host, facts in sorted(hosts, key=lambda each: each[1].view is None):
         with contextlib.suppress(ValueError):  # Machine reports it
             text = facts.files.get(CONFIG, "")
             settings.parse(settings.own_part(text))
             if facts.data and facts.data.member and settings.data_dir(settings.parse(text)) == facts.data.path:
+                return host.alias
+            if is_restoring and not facts.data and {"name", "listen-peer-urls"} <= settings.parse(text).keys():
                 return host.alias
     return ""

@@ -31,8 +31,11 @@ def private(path: str, content: str | None) -> File:
 
 @dataclass(frozen=True)
 class Step:
+    """`remedy` is shown if it fails."""
+
     host: str
     says: str
+    remedy: str = field(default="", kw_only=True)
 
 
 @dataclass(frozen=True)
@@ -68,7 +71,10 @@ class Configure(Step):
 
 @dataclass(frozen=True)
 class Start(Step):
-    """Enable the member, start it unless it runs, and wait until it serves."""
+    """Enable the member, start it unless it runs, and wait until it serves. Without `quorum`, only until it
+    responds."""
+
+    quorum: bool = True
 
 
 @dataclass(frozen=True)
@@ -84,6 +90,7 @@ class Restart(Step):
     needs: tuple[str, ...]
     install: bool
     guarded: bool
+    quorum: bool = True
 
 
 @dataclass(frozen=True)
@@ -91,6 +98,48 @@ class SetAside(Step):
     """Stop a former member, and rename its directories."""
 
     directories: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Snapshot(Step):
+    """Save one of about `size` bytes, unless the member needs that space."""
+
+    path: str
+    size: int
+
+
+@dataclass(frozen=True)
+class Stage(Step):
+    """Check the access to the bucket at `location`, or without one copy the backup from the controller. Then write
+    `id` to STAGED."""
+
+    id: str
+    location: str
+    environment: dict[str, str] = field(repr=False)
+
+
+@dataclass(frozen=True)
+class Restore(Step):
+    """`Configure` a stopped member, and run `kvorum snapshot restore` with `flags`, on what `Stage` has prepared. `key`
+    decrypts an archive. The backup units become stale."""
+
+    config: str
+    directories: tuple[str, ...]
+    needs: tuple[str, ...]
+    flags: tuple[str, ...]
+    location: str
+    environment: dict[str, str] = field(repr=False)
+    key: str = field(repr=False)
+
+
+@dataclass(frozen=True)
+class Force(Step):
+    """`Restart` a member once with --force-new-cluster. When it serves, write `mark`."""
+
+    config: str
+    directories: tuple[str, ...]
+    needs: tuple[str, ...]
+    mark: File
 
 
 @dataclass(frozen=True)
@@ -147,3 +196,27 @@ class Serve(Step):
 @dataclass(frozen=True)
 class Disable(Step):
     unit: str
+
+
+@dataclass(frozen=True)
+class CheckWrite(Step):
+    """Write, read and delete a key of its own through this member."""
+
+
+@dataclass(frozen=True)
+class CheckSnapshots(Step):
+    """Take a daily snapshot now, unless the last one has succeeded and is recent."""
+
+
+@dataclass(frozen=True)
+class CheckAgent(Step):
+    """Wait until the metrics at `address` show that the archive has all that was written before this step."""
+
+    address: str
+
+
+@dataclass(frozen=True)
+class CheckTargets(Step):
+    """Wait until Prometheus scrapes all these addresses."""
+
+    addresses: tuple[str, ...]

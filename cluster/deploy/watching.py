@@ -39,6 +39,12 @@ def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
         yield from _steps(alias, facts, setup)
 
 
+def targets(site: Site) -> tuple[dict[str, str], dict[str, str]]:
+    """The addresses of the members' metrics, and of their backup agents', by the members' names."""
+    agents = {one.name: backups.agent_metrics(one) for one in site.holders if one.host.backup_agent is not None}
+    return {one.name: one.client_url.partition("://")[2] for one in site.holders}, agents
+
+
 def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
     ca, certificate, key = (
         as_bytes(site.keyring.get(f"clients/{PROMETHEUS}/{name}")) for name in ("ca.pem", "client.pem", "client.key")
@@ -47,13 +53,12 @@ def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
     if is_encrypted and not certificate and any(one.path("trusted-ca-file") for one in site.holders):
         directory = site.keyring.path(f"clients/{PROMETHEUS}")
         raise Refusal(f"Prometheus needs a certificate of your CA: put client.pem and client.key into {directory}")
+    members, agents = targets(site)
     name = site.keyring.directory.rpartition("/")[2].removesuffix(".secrets")
     return monitoring.Monitored(
         name=f"{re.sub(r'[^A-Za-z0-9._-]', '', name).lstrip('._-')[:64] or 'cluster'}-{site.keyring.record.id[:4]}",
-        members={one.name: one.client_url.partition("://")[2] for one in site.holders},
-        backup_agents={
-            one.name: backups.agent_metrics(one) for one in site.holders if one.host.backup_agent is not None
-        },
+        members=members,
+        backup_agents=agents,
         ca=ca * is_encrypted,
         certificate=certificate,
         key=key,

@@ -76,11 +76,11 @@ def iso(seconds: float) -> str:
 class FakeS3(ThreadingHTTPServer):
     """Each operation is a method with boto3's name. Tests may change the attributes at any time."""
 
-    def __init__(self, tls: ssl.SSLContext | None = None) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
+    def __init__(self, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), Handler)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
-        self.endpoint = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_address[1]}"
+        self.endpoint = f"{'https' if tls else 'http'}://{host}:{self.server_address[1]}"
         self.location = f"s3://{BUCKET}/archive"
         self.environment: dict[str, str] = {}
         self.bucket = BUCKET

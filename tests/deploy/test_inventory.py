@@ -3,10 +3,12 @@
 import io
 import json
 from dataclasses import asdict
+from pathlib import Path
 
 import pytest
 
 from cluster.cli.main import main
+from cluster.deploy import secrets_directory
 from cluster.deploy.inventory import Given, validate
 from cluster.deploy.steps import Refusal
 from tests.deploy.world import PACKAGE, blank
@@ -25,7 +27,7 @@ def validated(*arguments, **options):
 
 def test_three_names_are_enough():
     inventory = validated()
-    assert ([host.alias for host in inventory.hosts], inventory.secrets) == (["h1", "h2", "h3"], "/site/hosts.secrets")
+    assert [host.alias for host in inventory.hosts] == ["h1", "h2", "h3"]
 
 
 def test_values_may_be_strings():
@@ -35,13 +37,13 @@ def test_values_may_be_strings():
         kvorum_rotate="CA, curve",
         kvorum_retire="Yes",
         kvorum_secrets="../keys",
-        kvorum_users={"app": {"read": ["/a", "/b"], "write": "/a"}},
+        kvorum_users={"app": {"read": ["/a", "/b"], "write": "/a"}, "odd": {"read": {"literal": "/a, *"}}},
         of_h1={"kvorum_host_settings": {"log-level": "debug"}, "kvorum_address": "DB1.Example.com."},
     )
     assert inventory.hosts[0].settings == {"max-txn-ops": 5, "log-level": "debug"}
     assert (inventory.hosts[0].address, inventory.monitoring) == ("db1.example.com", ("h3",))
     assert (inventory.rotate, inventory.retire, inventory.secrets) == (("ca", "curve"), True, "/site/../keys")
-    assert inventory.users == {"app": ("read /b", "readwrite /a")}
+    assert inventory.users == {"app": ("read /b", "readwrite /a"), "odd": ("read /a, *",)}
 
 
 @pytest.mark.parametrize(
@@ -65,6 +67,14 @@ def test_values_may_be_strings():
         ({"kvorum_address": "https://h1:2380"}, "not a host name"),
         ({"kvorum_users": {"../x": {}}}, "kvorum_users"),
         ({"kvorum_users": {"app": {"rw": "/"}}}, "read, write or readwrite"),
+        ({"kvorum_users": {"app": {"read": "/a/, /b/"}}}, r'Did you mean \["/a/", "/b/"\]'),
+        ({"kvorum_users": {"app": {"read": "/a/ /b/"}}}, r'Did you mean \["/a/", "/b/"\]'),
+        ({"kvorum_users": {"app": {"read": "[/a/]"}}}, r'Did you mean \["/a/"\]'),
+        ({"kvorum_users": {"app": {"write": ["/a/", "/shop/*"]}}}, r'Did you mean \["/shop/"\]'),
+        ({"kvorum_at": "5m ago"}, "RESTORE names, but that is missing"),
+        ({"kvorum_restore": "a.db", "kvorum_survivor": "h1"}, "give one of them"),
+        ({"kvorum_restore": "h7:/a.db"}, "the host h7"),
+        ({"kvorum_restore": "https://example.com/a.db"}, "expected a file"),
         ({"kvorum_backup_agent": {"ARCHIVE": "/a"}}, "BACKUP_"),
         ({"kvorum_peer_ca": "ca.pem"}, "kvorum_peer_cert is missing"),
         (dict.fromkeys(("kvorum_peer_ca", "kvorum_peer_cert", "kvorum_peer_key"), "a"), "/site/a: it contains no"),
@@ -74,6 +84,29 @@ def test_values_may_be_strings():
 def test_a_mistake_is_named(options, text):
     with pytest.raises(Refusal, match=text):
         validated(**options)
+
+
+def test_the_secrets_lie_where_ansible_reads_no_hosts(tmp_path):
+    staging, notes = tmp_path / "staging", []
+    staging.mkdir()
+
+    def locate(source, configured=""):
+        return Path(secrets_directory.locate(str(source), configured, notes.append))
+
+    assert (locate(staging / "hosts.yml"), locate(staging)) == (
+        staging / ".hosts.secrets",
+        tmp_path / ".staging.secrets",
+    )
+    (staging / ".hosts.secrets").mkdir()
+    assert (locate(staging), notes) == (staging / ".hosts.secrets", [])
+    (staging / "hosts.secrets").mkdir()
+    with pytest.raises(Refusal, match="both"):
+        locate(staging / "hosts.yml")
+    (staging / ".hosts.secrets").rmdir()
+    assert locate(staging / "hosts.yml") == staging / "hosts.secrets"
+    assert f"mv {staging}/hosts.secrets {staging}/.hosts.secrets" in notes[0]
+    with pytest.raises(Refusal, match="reads the passwords"):
+        locate(staging, str(staging / "keys"))
 
 
 def test_the_command_plans_and_keeps_secrets_private(tmp_path, monkeypatch, capsys):
@@ -92,5 +125,5 @@ def test_the_command_plans_and_keeps_secrets_private(tmp_path, monkeypatch, caps
     first = respond(request)[1]
     assert [step["kind"] for step in first["steps"]] == ["Install"] * 3
     assert [line for line in first["done"] if line not in whole["done"]] == []
-    assert (tmp_path / "hosts.secrets/.gitignore").read_text() == "*\n"
+    assert (tmp_path / ".hosts.secrets/.gitignore").read_text() == "*\n"
     assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")} == {0o700, 0o600}

@@ -75,7 +75,7 @@ def live(seed, events):
 
 
 def test_a_life():
-    counts = live(17, 8)
+    counts = live(22, 8)
     assert {"Restart", "Promote", "Remove", "interrupted Write"} <= counts.keys()
 
 

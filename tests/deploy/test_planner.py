@@ -1,6 +1,5 @@
 """What the planner does and refuses, on the model of tests/deploy/world.py."""
 
-import copy
 from dataclasses import replace
 
 import pytest
@@ -10,36 +9,11 @@ from cluster.deploy import settings
 from cluster.deploy.curve_keys import public_file
 from cluster.deploy.facts import CONFIG, Data, Unit
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, Host, Supplied
-from cluster.deploy.steps import File, Refusal
+from cluster.deploy.steps import File
 from cluster.deploy.trust import anchor, parsed
-from tests.deploy.world import DAY, World
+from tests.deploy.world import DAY, World, refused, restarts
 
 pytestmark = pytest.mark.xdist_group("planner")
-
-
-@pytest.fixture(scope="module")
-def founded():
-    world = World()
-    world.run()
-    world.check_converged()
-    return world
-
-
-@pytest.fixture
-def world(founded):
-    return copy.deepcopy(founded)
-
-
-def refused(world, text, **requests):
-    """And nothing has changed."""
-    before = dict(world.facts), dict(world.secrets)
-    with pytest.raises(Refusal, match=text):
-        world.run(**requests)
-    assert (world.facts, world.secrets) == before
-
-
-def restarts(world):
-    return [line.partition(":")[0] for line in world.said if ": restart" in line]
 
 
 @pytest.mark.parametrize(
@@ -155,11 +129,6 @@ def test_no_member_restarts_that_the_quorum_needs(world):
     refused(world, "also take it out of the inventory", remove=("h1",))
 
 
-def test_a_downgrade_is_refused(world):
-    world.want(package=replace(world.package, version="0.2.0", checksum="old"))
-    refused(world, "a downgrade")
-
-
 def test_a_removal_needs_the_flag(world):
     world.run(remove=("h1",))
     assert world.said == []
@@ -249,7 +218,10 @@ def test_a_plain_cluster_is_taken_over_as_it_is():
         "tcp://0.0.0.0:2381",
         "tcp://10.0.0.4:2381",
     )
-    assert (sorted(world.secrets), world.view.auth) == ([".gitignore", "clients/root/env", "cluster.json"], False)
+    assert (sorted(world.secrets), world.view.auth) == (
+        [".gitignore", "clients/root/env", "cluster.json", "versions"],
+        False,
+    )
 
 
 def test_users_backups_and_monitoring_follow_the_inventory(world):

@@ -4,9 +4,11 @@ import itertools
 from collections import Counter
 from dataclasses import replace
 
+import pytest
+
 from cluster.deploy import planner, settings, steps
 from cluster.deploy.curve_keys import public_key
-from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, Facts, System, Unit, View
+from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, RECOVERED, Alone, Data, Facts, System, Unit, View
 from cluster.deploy.inventory import Host, Inventory, Package
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.prediction import Prediction
@@ -31,7 +33,7 @@ class World(Prediction):
         super().__init__({f"h{number}": blank(number) for number in range(1, 10)}, {}, PACKAGE)
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
-        self.founding, self.said, self.notes = None, [], []
+        self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
         self.copies = {}
         """Root's credentials as a client holds them, who gets new ones only just before the old ones are retired."""
 
@@ -79,8 +81,12 @@ class World(Prediction):
             members = tuple(replace(one, listening=one.id in running) for one in self.view.members)
             whole = replace(self.view, members=members)
             views = {alias: whole if id in voters else View(whole.leader) for id, alias in running.items()}
+        known = self.view and Alone(tuple(replace(one, listening=one.id in running) for one in self.view.members))
+        alone = {alias: known for alias in running.values() if not views}
         return {
-            alias: Facts("no route") if alias in self.dead else replace(self.facts[alias], view=views.get(alias))
+            alias: Facts("no route")
+            if alias in self.dead
+            else replace(self.facts[alias], view=views.get(alias), alone=alone.get(alias))
             for alias in (*self.aliases, *self.inventory.monitoring)
         }
 
@@ -92,6 +98,7 @@ class World(Prediction):
             inventory = plan.following
             self.notes += plan.notes
             if not plan.steps:
+                self.checked = [f"{step.host}: {step.says}" for step in plan.checks]
                 return plan.problems
             if dice and dice.random() < 0.15:
                 self._interrupt(plan.steps, dice)
@@ -123,6 +130,13 @@ class World(Prediction):
                     self._set_unit(step.host, MEMBER_UNIT, replace(self.facts[step.host].unit(), stale=True))
                 elif isinstance(step, steps.Restart):
                     self._stop_safely(step)
+                elif isinstance(step, steps.Restore):
+                    self._write(step.host, [steps.File(CONFIG, step.config)])
+                    self.change(step.host, data=Data(settings.data_dir(settings.parse(step.config))))
+                elif isinstance(step, steps.SetAside):
+                    self._set_unit(step.host, MEMBER_UNIT, Unit())
+                elif isinstance(step, steps.Force) and dice.random() < 0.5:
+                    self.execute(replace(step, mark=steps.File("/nowhere", None)))
         raise Interrupted
 
     def _stop_safely(self, step):
@@ -135,13 +149,22 @@ class World(Prediction):
         self.said.append(f"{step.host}: {step.says}")
         self.counts[type(step).__name__] += 1
         had_quorum, members = self.has_quorum(), self.members()
+        recovery = Keyring("", self.secrets).recovery
         if isinstance(step, steps.Keep):
             kept = [name for name in step.files if "/" not in name and name.endswith((".pem", ".key_secret"))]
             assert not self.secrets.keys() & kept, "a generation is overwritten"
         elif isinstance(step, steps.Restart):
             self._stop_safely(step)
         elif isinstance(step, steps.SetAside):
-            assert step.host not in members.values(), "a member loses its data"
+            is_replaced = recovery.id and self.facts[step.host].files.get(RECOVERED, "").strip() != recovery.id
+            assert step.host not in members.values() or is_replaced, "a member loses its data"
+            had_quorum = had_quorum and not (is_replaced and recovery.source)
+        elif isinstance(step, steps.Restore):
+            assert not self.facts[step.host].data or not self.facts[step.host].data.member
+            assert not any(self.facts[alias].unit().running for alias in self.aliases)
+            self.restored.add((recovery.id, step.flags))
+        elif isinstance(step, steps.Force):
+            assert set(self.running().values()) <= {step.host}, "two clusters"
         elif isinstance(step, steps.Configure):
             assert not self.facts[step.host].data
         elif isinstance(step, steps.Start) and not self.facts[step.host].data:
@@ -189,3 +212,15 @@ class World(Prediction):
             for name in ("peer.pem", "server.pem"):
                 assert parsed(self.file(host.alias, name))[0].ends > self.now + 100 * DAY
         assert (self.run(), self.said) == ((), [])
+
+
+def refused(world, text, **requests):
+    """And nothing has changed."""
+    before = dict(world.facts), dict(world.secrets)
+    with pytest.raises(steps.Refusal, match=text):
+        world.run(**requests)
+    assert (world.facts, world.secrets) == before
+
+
+def restarts(world):
+    return [line.partition(":")[0] for line in world.said if ": restart" in line]

@@ -33,6 +33,7 @@ VARIABLES = {
 def main(directory: Path) -> None:
     world, given = World(), inventory.Given("/site/hosts.yml", GROUPS, GROUPS["all"], VARIABLES)
     world.inventory = inventory.validate(given, lambda path: "", lambda path: world.package)
+    world.want(secrets="/site/hosts.secrets")
     assert world.run() == ()
     assert world.run(rotate=("ca", "curve")) == ()
     files = {f"hosts.secrets/{name}": text for name, text in world.secrets.items()}

@@ -46,7 +46,7 @@ def test_clients_keep_their_credentials_while_the_cluster_is_upgraded_and_grows(
     world.inventory = inventory.validate(
         replace(request.given, source="/site/hosts.yml"), pytest.fail, lambda path: NEW_PACKAGE
     )
-    world.want(package=NEW_PACKAGE)
+    world.want(package=NEW_PACKAGE, secrets="/site/hosts.secrets")
     world.copies = world.credentials("shop")  # the model checks after each step that every member accepts them
     assert world.run() == ()
     assert {name: world.secrets[name] for name in secrets} == secrets

@@ -38,6 +38,7 @@ PARTS = (
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
         PACKAGES,
     ),
+    Part("recoveries", ("system/operations/test_recoveries",), (ETCD, *PACKAGES)),
 )
 
 

@@ -6,6 +6,8 @@
   gather_facts: false
   any_errors_fatal: true
   strategy: ansible.builtin.linear
+  environment:
+    TMPDIR: /run # so that a host with a full disk can be observed
   vars:
     ansible_pipelining: true
   tasks:

@@ -2,10 +2,13 @@
 
 import hashlib
 import os
+import re
 import shlex
 import shutil
+import signal
 import subprocess
 import threading
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -22,7 +25,7 @@ class Operator:
     def __init__(self, machines, directory, package):
         self.machines, self.directory, self.package = machines, directory, package
         self.ssh_config = admit(machines, directory)
-        self.inventory, self.secrets = directory / "hosts.yml", directory / "hosts.secrets"
+        self.inventory, self.secrets = directory / "hosts.yml", directory / ".hosts.secrets"
         self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
 
     def start(self, *options, text=None, script=ROOT / "ops/deploy.sh", **variables):
@@ -93,6 +96,19 @@ class Operator:
         done = self.shell("kvorumctl endpoint health --cluster")
         assert done.returncode == 0, done.stdout + done.stderr
         assert all(one.run("systemctl is-enabled kvorum").strip() == "enabled" for one in self.members)
+
+
+def interrupt(operator, at, **variables):
+    """Kill the controller's processes while the hosts execute the step whose description contains `at`."""
+    process, output = operator.start(**variables), []
+    assert any(output.append(line) or at in line for line in process.stdout), f"no {at!r} in: {''.join(output)}"
+    time.sleep(2)
+    os.killpg(process.pid, signal.SIGKILL)
+    process.communicate()
+
+
+def restarted(output):
+    return re.findall(r"(host\d): restart", output)
 
 
 @contextmanager

@@ -1,10 +1,8 @@
 """The playbook (docs/deploy.md) on booted machines. Each stage begins with the cluster that the one before has left."""
 
 import json
-import os
 import re
 import shutil
-import signal
 import time
 
 import pytest
@@ -13,24 +11,11 @@ import kvorum
 from cluster.certificates import issuing, reading
 from tests.releases.trees import BEFORE_FORMAT_6, NEWEST
 from tests.system.harness.cluster import eventually
-from tests.system.harness.deploying import Operator, offer_prometheus, writing
-from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
+from tests.system.harness.deploying import Operator, interrupt, offer_prometheus, restarted, writing
+from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
 from tests.system.harness.packages import built, released_package, released_playbook
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
-
-
-def interrupt(operator, at, **variables):
-    """Kill the controller's processes while the hosts execute the step whose description contains `at`."""
-    process = operator.start(**variables)
-    assert any(at in line for line in process.stdout), f"the run has ended without {at!r}"
-    time.sleep(2)
-    os.killpg(process.pid, signal.SIGKILL)
-    process.communicate()
-
-
-def restarted(output):
-    return re.findall(r"(host\d): restart", output)
 
 
 def refuses_unsuitable_hosts(operator):
@@ -59,6 +44,8 @@ def founds(operator):
     password = (operator.secrets / "clients/root/password").read_text().strip()
     for machine in operator.members:
         machine.run("ls /var/lib/kvorum/backups/*.db; systemctl is-active kvorum-backup.timer")
+        assert machine.run("kvorumctl get /app/a") == "/app/a\n1\n"
+        assert machine.attempt(f"runuser -u {ADMIN} -- kvorumctl --command-timeout=1s get /app/a").returncode
         assert not re.search(f"PRIVATE KEY|secret-key|{password}", machine.run("journalctl"))
 
 
@@ -114,6 +101,10 @@ def monitors(operator):
     operator.deploy()
     host.run("ls /var/lib/grafana/dashboards/kvorum/overview.json; systemctl is-active grafana-server")
     check_scraped(operator)
+    host.run(f"ip route add blackhole {operator.members[0].address}")
+    eventually(lambda: '"0"' in host.run("promtool query instant -o json http://127.0.0.1:9090 up; sleep 1"), 90)
+    assert f"{operator.members[0].address}:2379: Get" in operator.deploy("-e", "kvorum_wait_seconds=3", fails=True)
+    host.run(f"ip route del blackhole {operator.members[0].address}")
     assert set(re.findall(r"changed=(\d+)", operator.deploy())) == {"0"}
 
 
@@ -333,6 +324,7 @@ def test_the_upgrade_of_a_cluster_that_the_last_release_has_deployed(tmp_path):
     with booted(3) as machines:
         operator = Operator(machines, tmp_path, released_package(NEWEST))
         operator.variables = {"kvorum_users": {"app": {"readwrite": "/app/"}}, "kvorum_backup_agent": {}}
+        operator.secrets = tmp_path / "hosts.secrets"
         operator.deploy(script=released_playbook(NEWEST))
         with writing(operator.client("app")):
             assert not restarted(operator.deploy())

@@ -9,15 +9,17 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import subprocess
 import sys
+import tarfile
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from ansible import constants
-from ansible.errors import AnsibleConnectionFailure
+from ansible.errors import AnsibleConnectionFailure, AnsibleError
 from ansible.plugins.action import ActionBase
 from ansible.utils.display import Display
 
@@ -39,8 +41,13 @@ class ActionModule(ActionBase):  # type: ignore[misc]
         phases = {"begin": self._begin, "observe": self._observe, "plan": self._plan, "act": self._act}
         try:
             return phases[self._task.args["phase"]]()
-        except Failure as failure:
-            return {"failed": True, "msg": str(failure)}
+        except (Failure, AnsibleError, OSError) as failure:
+            text = str(failure)
+            if full := re.search(r".*(No space left on device|No usable temporary directory).*", text):
+                text = f"a disk is full, so free some space and run this again. {self._alias}: {full[0].strip()}"
+            return {"failed": True, "msg": text}
+        finally:
+            self._remove_tmp_path(self._connection._shell.tmpdir)
 
     def _begin(self) -> Json:
         variables = self._variables
@@ -61,10 +68,13 @@ class ActionModule(ActionBase):  # type: ignore[misc]
     def _observe(self) -> Json:
         """An unreachable host is a fact. It is not tried again in this run, because each attempt takes long."""
         name = f"facts of {self._alias}"
-        if (_load(name) or {}).get("unreachable"):
+        if (_load(name) or {}).get("unreachable") or _load("response")["verifying"]:
             return {}
-        before = time.time()
         try:
+            if "backup" in _load("response")["hosts"][self._alias] and not _path("backup").exists():
+                self._on_host({"copy": self._remote_file(), "steps": []})
+                self._connection.fetch_file(self._remote_file(), str(_path("backup")))
+            before = time.time()
             facts = self._on_host({})["facts"]
         except AnsibleConnectionFailure as error:
             _store(name, {"unreachable": " ".join(str(error).split())})
@@ -77,14 +87,19 @@ class ActionModule(ActionBase):  # type: ignore[misc]
     def _plan(self) -> Json:
         last, check = _load("response"), bool(self._task.check_mode)
         facts = {alias: _load(f"facts of {alias}") for alias in last["hosts"]}
-        request = {"given": _load("given"), "facts": facts, "granted": last["granted"], "package": last["package"]}
-        response = _ask(request | {"check": check})
+        request = {name: last[name] for name in ("granted", "package", "source")} | {"verified": last["verifying"]}
+        fetched = str(_path("backup")) * _path("backup").exists()
+        response = _ask(request | {"given": _load("given"), "facts": facts, "fetched": fetched, "check": check})
         steps = response["steps"]
         if steps and steps == last["steps"]:
             raise Failure(f"{steps[0]['host']}: this step has had no effect: {steps[0]['says']}")
         _store("response", response)
+        if any(map(_needs_backup, steps)) and os.path.isdir(response["source"]["path"]):
+            with tarfile.open(_path("packed"), "w", dereference=True) as packed:
+                packed.add(response["source"]["path"], ".")
+        color = constants.COLOR_OK if response["verifying"] else constants.COLOR_CHANGED
         for step in steps:
-            _DISPLAY.display(f"{step['host']}: {step['says']}", color=constants.COLOR_CHANGED)
+            _DISPLAY.display(f"{step['host']}: {step['says']}", color=color)
         if check:
             _DISPLAY.display("That is the plan. Nothing was changed." if response["done"] else "Nothing to change.")
         elif not steps:
@@ -96,14 +111,20 @@ class ActionModule(ActionBase):  # type: ignore[misc]
         request: Json = {"steps": [step for step in response["steps"] if step["host"] == self._alias]}
         try:
             if any(step["kind"] == "Install" or step.get("install") for step in request["steps"]):
-                request["package"] = f"{self._connection._shell.tmpdir or self._make_tmp_path()}/package"
-                self._transfer_file(response["package"]["path"], request["package"])
+                request["file"] = self._transfer_file(response["package"]["path"], self._remote_file())
+            elif any(map(_needs_backup, request["steps"])):
+                request["is_archive"] = os.path.isdir(response["source"]["path"])
+                backup = str(_path("packed")) if request["is_archive"] else response["source"]["path"]
+                request["file"] = self._transfer_file(backup, self._remote_file())
             output = self._on_host(request)["output"]
         except AnsibleConnectionFailure as error:
             raise Failure(f"lost the connection to {self._alias}; the next run continues here: {error}") from error
         if output:
             _DISPLAY.display(output)
-        return {"changed": True}
+        return {"changed": not response["verifying"]}
+
+    def _remote_file(self) -> str:
+        return f"{self._connection._shell.tmpdir or self._make_tmp_path()}/file"
 
     def _on_host(self, request: Json) -> Json:
         request = request | _load("response")["hosts"][self._alias]
@@ -123,6 +144,10 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             raise Failure(f"{self._alias}: {result.get('msg')} {result.get('module_stderr', '')}".strip())
         answer: Json = json.loads(result["answer"])
         return answer
+
+
+def _needs_backup(step: Json) -> bool:
+    return bool(step["kind"] == "Stage" and not step["location"])
 
 
 def _ask(request: Json) -> Json:
@@ -162,7 +187,7 @@ def _plain(value: object) -> Any:
 
 
 def _path(name: str) -> Path:
-    return Path(constants.DEFAULT_LOCAL_TMP, f"kvorum-{hashlib.sha256(name.encode()).hexdigest()}.json")
+    return Path(constants.DEFAULT_LOCAL_TMP, f"kvorum-{hashlib.sha256(name.encode()).hexdigest()}")
 
 
 def _store(name: str, value: object) -> None:

@@ -7,29 +7,28 @@ from __future__ import annotations
 
 import contextlib
 import json
+import secrets
 import sys
 import time
 from typing import Any
 
 Json = dict[str, Any]
-TIMEOUT_SECONDS = 5.0
+TIMEOUT_SECONDS = ELECTION_SECONDS = 5.0
 
 
 def view(client: Any, step: Json) -> Json:
-    """Succeeds only if the member has a leader, and a voter only if it has applied all that is committed."""
-    from kvorum import errors
+    """There is a view only if the member has a leader, and on a voter only if it has applied all that is committed."""
     from kvorum.txn import prefix_range
 
-    status = client.status()
-    if not status.leader:
-        raise errors.NoLeader()
-    found: Json = {"leader": f"{status.leader:x}"}
+    deadline = time.monotonic() + ELECTION_SECONDS
+    while not (status := client.status()).leader:
+        if time.monotonic() > deadline:
+            return {"alone": {"members": members(client, False), "revision": status.header.revision}}
+        time.sleep(0.2)
+    found: Json = {"leader": f"{status.leader:x}", "revision": status.header.revision, "size": status.db_size}
     if status.is_learner:
-        return found
-    found["members"] = [
-        {"id": f"{one.ID:x}", "name": one.name, "peer_urls": list(one.peerURLs), "is_learner": one.isLearner}
-        for one in client.member_list().members
-    ]
+        return {"view": found}
+    found["members"] = members(client, True)
     users, roles = client.list_users(), client.list_roles()
     found["auth"] = client.auth_status().enabled
     found["users"] = {name: client.get_user(name) for name in step["users"] if name in users}
@@ -39,7 +38,26 @@ def view(client: Any, step: Json) -> Json:
         for kind, key, end in client.get_role(name):
             prefix = key.removeprefix(b"\0").decode(errors="replace")
             found["roles"][name].append(f"{kind} {prefix}" if prefix_range(prefix) == (key, end) else "another range")
-    return found
+    return {"view": found}
+
+
+def members(client: Any, linearizable: bool) -> list[Json]:
+    return [
+        {"id": f"{one.ID:x}", "name": one.name, "peer_urls": list(one.peerURLs), "is_learner": one.isLearner}
+        for one in client.member_list(linearizable=linearizable).members
+    ]
+
+
+def check_write(client: Any) -> None:
+    """The lease removes the key if this is interrupted."""
+    key = f"/kvorum/deploy-check/{secrets.token_hex(8)}"
+    lease = client.lease(60)
+    try:
+        client.put(key, key, lease=lease)
+        if client.get(key)[0] != key.encode():
+            raise ValueError("a get does not return what was put")
+    finally:
+        lease.revoke()
 
 
 def set_user(client: Any, step: Json) -> None:
@@ -75,6 +93,8 @@ def change(client: Any, step: Json) -> None:
             client.remove_member(int(step["member"], 16))
     elif step["kind"] == "EnableAuth":
         client.enable_auth()
+    elif step["kind"] == "CheckWrite":
+        check_write(client)
     else:
         set_user(client, step)
 
@@ -90,7 +110,7 @@ def main() -> Json:
         try:
             with kvorum.Client(**given["access"], discover=False, timeout=TIMEOUT_SECONDS) as client:
                 if step["kind"] == "View":
-                    return {"view": view(client, step)}
+                    return view(client, step)
                 change(client, step)
                 return {}
         except (errors.AuthFailed, errors.UserEmpty, errors.PermissionDenied) as error:

@@ -18,14 +18,20 @@ from urllib.parse import urlsplit
 
 from ansible_collections.kvorum.cluster.plugins.module_utils import packages
 from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
+    AGENT,
+    BIN,
     CONFIG,
     ETC,
     HOME,
     MEMBER,
     PATH,
     RUN,
+    STAGED,
+    TIMER,
+    as_member,
     attempt,
     call,
+    is_restarting,
     path_of,
     read,
     settings,
@@ -33,12 +39,10 @@ from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
 )
 
 Json = dict[str, Any]
-_UNITS = (
-    *(MEMBER, "kvorum-backup.timer", "kvorum-continuous-backup.service"),
-    *("prometheus.service", "grafana-server.service"),
-)
+_UNITS = (MEMBER, TIMER, AGENT, "prometheus.service", "grafana-server.service")
 _OUTDATED = "/run/kvorum/restart-needed"
 """The package creates it if the member that runs is older."""
+_SNAPSHOTS = f"{HOME}/backups/before-upgrade-*.db"
 _OF_SYSTEM = "/usr/bin:/bin"
 _FSYNCS, _FSYNC_SECONDS = 200, 3.0
 
@@ -54,11 +58,18 @@ def observe(request: Json) -> Json:
         found["data"] = next(filter(None, map(_data, filter(None, candidates))), None)
         found |= packages.installed() | {"foreign_start": _foreign_start(states[MEMBER])}
         found["system"] = _system(request["names"])
-        if not found["data"]:
-            is_new = found["package"] != request["checksum"]
-            found["system"] |= _disk(request["data_dir"] or configured, measures=is_new)
-        if states[MEMBER].get("ActiveState") == "active":
+        is_new = not found["data"] and found["package"] != request["checksum"]
+        where = found["data"]["path"] if found["data"] else request["data_dir"] or configured
+        found["system"] |= _disk(where, measures=is_new)
+        found["snapshots"] = {path: began - os.path.getmtime(path) for path in glob.glob(_SNAPSHOTS)}
+        if found["units"].get(MEMBER, {}).get("running") and found["data"]:
             found |= _view(request)
+        if found["data"] and "member" in found["data"]:
+            wal_dir = path_of(config.get("wal-dir")) or f"{where}/wal"
+            if not found.get("view"):
+                found["data"]["position"] = _position(wal_dir)
+            if any(request["formats"].get(name, 0) < newest for name, newest in found["formats"].items()):
+                found["data"]["formats"] = _formats(where, wal_dir)
     found["files"] = {path: text for path in paths if (text := read(path)) is not None}
     found["system"]["programs"] = [name for name in request["programs"] if shutil.which(name, path=_OF_SYSTEM)]
     found["system"]["clock"] = [began, time.time()]
@@ -70,8 +81,10 @@ def _exists(state: dict[str, str]) -> bool:
 
 
 def _unit(name: str, state: dict[str, str]) -> Json:
+    """A member that waits for a quorum is activating, too."""
     return {
-        "running": state["ActiveState"] in ("active", "activating", "reloading"),
+        "running": state["ActiveState"] in ("active", "activating", "reloading") and not is_restarting(state),
+        "restarting": is_restarting(state),
         "enabled": state.get("UnitFileState") == "enabled",
         "stale": os.path.exists(_OUTDATED if name == MEMBER else f"{RUN}/{name}"),
         "exit_code": int(state.get("ExecMainStatus", 0)),
@@ -79,8 +92,19 @@ def _unit(name: str, state: dict[str, str]) -> Json:
 
 
 def _paths(config: Json) -> list[str]:
-    names = ("kvorum.toml", "deployment", "*.env", "*.pem", "*.key", "*.key_secret", "*.next", "clients/*.key")
+    names = (
+        "kvorum.toml",
+        "deployment*",
+        "recovery",
+        "*.env",
+        "*.pem",
+        "*.key",
+        "*.key_secret",
+        "*.next",
+        "clients/*.key",
+    )
     found = [path for name in names for path in glob.glob(f"{ETC}/{name}")]
+    found += [STAGED, f"/etc/systemd/system/{MEMBER}.d/mounts.conf"]
     found += [path_of(value) for name, value in config.items() if name.endswith("-file")]
     found += re.findall(r"-key=([^,]+)", str(config.get("auth-token", "")))
     if key := path_of(config.get("native-curve-secret-key")):
@@ -99,6 +123,24 @@ def _data(path: str) -> Json | None:
     return {"path": path} if any(not one.endswith((".new", "lost+found")) for one in found) else None
 
 
+def _position(wal_dir: str) -> list[int]:
+    """The term and the index at the end of the log. All releases print them, and the last segment is enough."""
+    last = sorted(glob.glob(f"{glob.escape(wal_dir)}/{'[0-9a-f]' * 16}.wal"))[-1:]
+    with tempfile.TemporaryDirectory() as directory:
+        for path in last:
+            os.symlink(path, f"{directory}/{os.path.basename(path)}")
+        lines = attempt(f"{BIN}/kvorum", "wal", "dump", directory).stdout
+    records = re.findall(r"(?m)^\S+ (?:header|entry|cut|snapshot) ((?:[a-z-]+=[0-9]+ ?)+)", lines)[-1:]
+    fields = dict(field.split("=") for record in records for field in record.split())
+    return [int(fields.get(f"prev-{name}", fields.get(name, 0))) for name in ("term", "index")]
+
+
+def _formats(data_dir: str, wal_dir: str) -> Json:
+    done = as_member(f"{BIN}/kvorum", "formats", data_dir, f"--wal-dir={wal_dir}")
+    found: Json = json.loads(done.stdout) if done.returncode == 0 else {}
+    return found
+
+
 def _foreign_start(state: dict[str, str]) -> str:
     command = re.search(r"argv\[\]=(.*?) ;", state.get("ExecStart", ""))
     if command and command[1].replace("=", " ").split()[1:] != ["node", "--config-file", CONFIG]:
@@ -114,6 +156,7 @@ def _system(names: list[str]) -> Json:
         "glibc": platform.libc_ver()[0] == "glibc",
         "the command ip (iproute2)": shutil.which("ip", path=PATH),
         "the command useradd": shutil.which("useradd", path=PATH),
+        "the command setpriv (util-linux)": shutil.which("setpriv", path=PATH),
         "a writable /usr": os.access("/usr/bin", os.W_OK),
         "an /opt without noexec": not os.statvfs(_nearest("/opt/kvorum")).f_flag & os.ST_NOEXEC,
     }
@@ -174,9 +217,10 @@ def _disk(path: str, measures: bool) -> Json:
 
 def _view(request: Json) -> Json:
     answer = call(request, {"kind": "View", "users": request["users"]})
-    for member in answer.get("view", {}).get("members", ()) if request["probes_peers"] else ():
+    probed = answer.get("alone") or (answer.get("view") if request["probes_peers"] else None) or {}
+    for member in probed.get("members", ()):
         member["listening"] = connect(member["peer_urls"][0]) is None
-    return {"view": answer.get("view"), "denied": answer.get("denied", False)}
+    return {"view": answer.get("view"), "alone": answer.get("alone"), "denied": answer.get("denied", False)}
 
 
 def connect(url: str) -> OSError | None:

@@ -25,13 +25,19 @@ _UNPACKED = "/opt/.kvorum-deploy"
 def installed() -> Json:
     """`package` is empty unless the playbook has installed the selected release completely."""
     version, description = _selected()
+    formats = json.loads(_description() or "{}").get("formats", {})
     package, _, recorded = (read(_RECORD) or "").strip().partition(" ")
-    return {"version": version, "package": package if version and recorded == description else ""}
+    return {"version": version, "package": package if version and recorded == description else "", "formats": formats}
+
+
+def _description() -> str | None:
+    text: str | None = read(os.path.dirname(os.path.realpath(f"{BIN}/kvorum")) + "/../release.json")
+    return text
 
 
 def _selected() -> tuple[str, str]:
     """The version, and a checksum that changes when another release is installed by hand."""
-    text = read(os.path.dirname(os.path.realpath(f"{BIN}/kvorum")) + "/../release.json")
+    text = _description()
     if text:
         version = json.loads(text)["version"]
     else:  # releases up to 0.3.0
@@ -45,7 +51,7 @@ class Unpacked:
     """A package that is not installed yet. `program` is the command line of its `kvorum`."""
 
     def __init__(self, request: Json) -> None:
-        self._request, self._path = request, request["package"]
+        self._request, self._path = request, request["file"]
         if tarfile.is_tarfile(self._path):
             with tarfile.open(self._path) as archive:
                 archive.extraction_filter = lambda entry, _: entry  # its programs run as root anyway
@@ -76,7 +82,7 @@ class Unpacked:
 
 @contextlib.contextmanager
 def unpacked(request: Json) -> Iterator[Unpacked]:
-    if run("sha256sum", request["package"]).split()[0] != request["checksum"]:
+    if run("sha256sum", request["file"]).split()[0] != request["checksum"]:
         raise Failure("the package has changed since the run began")
     shutil.rmtree(_UNPACKED, ignore_errors=True)
     try:

@@ -22,7 +22,8 @@ ETC, HOME, BIN = "/etc/kvorum", "/var/lib/kvorum", "/opt/kvorum/bin"
 CONFIG, MEMBER_KEY = f"{ETC}/kvorum.toml", f"{ETC}/member.key_secret"
 RUN = "/run/kvorum-deploy"
 """Has a file for each unit that has yet to read its changed files. A boot rightly removes them."""
-MEMBER = "kvorum.service"
+STAGED = f"{HOME}/.restore/id"
+MEMBER, TIMER, AGENT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 FILE_BYTES_MAX = 1 << 22
 
@@ -41,6 +42,12 @@ def attempt(*command: str, stdin: str = "", **variables: str) -> subprocess.Comp
         )
     except FileNotFoundError:
         return subprocess.CompletedProcess(command, 127, "", f"{command[0]} is not installed")
+
+
+def as_member(*command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """`attempt` it as the member's user."""
+    ids = "--reuid=kvorum", "--regid=kvorum", "--init-groups"
+    return attempt("setpriv", *ids, "--", *command, **{"HOME": HOME, "TMPDIR": HOME, **variables})
 
 
 def run(*command: str, stdin: str = "", **variables: str) -> str:
@@ -82,6 +89,10 @@ def write(path: str, content: str | None, mode: int = 0o644, owner: str = "root"
             file.flush()
             os.fsync(file.fileno())
         os.replace(temporary, target)
+    sync(directory)
+
+
+def sync(directory: str) -> None:
     descriptor = os.open(directory, os.O_RDONLY)
     os.fsync(descriptor)
     os.close(descriptor)
@@ -89,10 +100,25 @@ def write(path: str, content: str | None, mode: int = 0o644, owner: str = "root"
 
 def units(*names: str) -> dict[str, dict[str, str]]:
     """The properties of these units."""
-    wanted = "LoadState,ActiveState,UnitFileState,ExecMainStatus,ExecStart,Environment,EnvironmentFiles"
+    wanted = "LoadState,ActiveState,SubState,Result,NRestarts,UnitFileState,ExecMainStatus"
+    wanted += ",ExecStart,Environment,EnvironmentFiles"
     blocks = attempt("systemctl", "show", f"--property={wanted}", *names).stdout.split("\n\n")
     found = [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
     return {name: found[index] if index < len(found) else {} for index, name in enumerate(names)}
+
+
+def state(unit: str) -> str:
+    return str(units(unit)[unit].get("ActiveState"))
+
+
+def is_restarting(properties: dict[str, str]) -> bool:
+    """systemd calls a service that it keeps restarting "activating"."""
+    return properties.get("SubState", "").startswith("auto-restart")
+
+
+def log(unit: str) -> str:
+    lines = attempt("journalctl", "--unit", unit, "--lines=12", "--output=cat", "--no-pager").stdout
+    return f"The end of `journalctl -u {unit}`:\n{lines}"
 
 
 def settings() -> Json:
@@ -127,6 +153,10 @@ def access(request: Json) -> Json:
             return found | {"curve_server_key": key, "curve_client_key": MEMBER_KEY}
         found |= {"curve_server_key": key, "curve_client_key": key}
     return found | ({"user": "root", "password": request["password"]} if request["password"] else {})
+
+
+def ctl_variables(request: Json) -> dict[str, str]:
+    return {f"KVORUMCTL_{name.upper()}": value for name, value in access(request).items()}
 
 
 def call(request: Json, step: Json) -> Json:

@@ -1,0 +1,125 @@
+"""Checks that the secrets directory is the cluster's, and that no other copy of it is newer. Pure.
+
+Whenever the directory's keys, users or records change, it appends a line with their fingerprint to its file `versions`.
+The members get that line before, or with, the first file that depends on it. So a copy that lacks a member's line lacks
+a change, or has made another one of its own, and would lock out what it does not know.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterator
+
+from cluster.deploy import curve_keys
+from cluster.deploy.facts import MARK
+from cluster.deploy.inventory import CLIENTS_CA, PEER_CA
+from cluster.deploy.keyring import CURVE, Keyring, stem
+from cluster.deploy.site import Site
+from cluster.deploy.steps import File, Keep, Refusal
+from cluster.deploy.trust import Domain, anchor
+
+VERSIONS = "versions"
+
+
+def check(site: Site) -> None:
+    """Raises Refusal."""
+    _check_identity(site)
+    _check_age(site)
+
+
+def record(site: Site) -> Iterator[Keep]:
+    lines, fingerprint = _lines(site.keyring), _fingerprint(site.keyring)
+    if not lines or not lines[-1].endswith(fingerprint):
+        text = "".join(f"{line}\n" for line in (*lines, f"{len(lines) + 1} {fingerprint}"))
+        says = f"note version {len(lines) + 1} of {site.keyring.directory}; its older copies stop working"
+        yield Keep("", says, {VERSIONS: text})
+
+
+def marks(site: Site) -> tuple[File, File]:
+    """The files with which a member names its secrets directory, and that directory's version."""
+    return File(MARK, site.keyring.record.id + "\n"), File(_version_path(site), _lines(site.keyring)[-1] + "\n")
+
+
+def _version_path(site: Site) -> str:
+    """Each directory has its own, so a takeover does not make an outdated copy of the first one usable again."""
+    return f"{MARK}.{site.keyring.record.id[:8]}"
+
+
+def _lines(keyring: Keyring) -> list[str]:
+    return [line.strip() for line in keyring.get(VERSIONS).splitlines() if line.strip()]
+
+
+def _fingerprint(keyring: Keyring) -> str:
+    """Renewed certificates do not count: their keys stay. Nor do the CAs' keys, which may be kept elsewhere."""
+    cas = [keyring.get(f"{stem(ca, n)}.pem").split() for ca in (PEER_CA, CLIENTS_CA) for n in keyring.generations(ca)]
+    names = [f"{stem(CURVE, number)}.key_secret" for number in keyring.generations(CURVE)]
+    names += [f"clients/{name}/client.key_secret" for name in sorted(keyring.clients)]
+    keys = {name: curve_keys.public_key(keyring.get(name)) for name in names}
+    parts = cas, keys, keyring.record.retired, keyring.recovery.id
+    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def _check_identity(site: Site) -> None:
+    """The hosts have one cluster, and the secrets directory is that cluster's."""
+    own, directory = site.keyring.record, site.keyring.directory
+    usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
+    clusters = {
+        one.alias: data.cluster for one in usable if (data := one.facts.data) and data.cluster and not one.is_former
+    }
+    if len(set(clusters.values())) > 1:
+        have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
+        raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
+    found = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
+    if found and not own.id and not site.inventory.take_over:
+        raise Refusal(
+            f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Get it "
+            "from whoever has it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes "
+            "(docs/deploy.md)"
+        )
+    if own.id and clusters and own.cluster not in clusters.values() and own.id not in found:
+        raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")
+    if found and own.id not in found and not site.inventory.take_over:
+        if not _has_the_keys_in_use(site):
+            raise Refusal(
+                f"another secrets directory than {directory} manages this cluster: get it from whoever has it, or set "
+                "kvorum_secrets. If it is lost for good, move this one away, and run with TAKE_OVER=yes"
+            )
+        site.note(
+            f"another secrets directory has taken this cluster over. {directory} has the keys of its CAs, so it "
+            "manages the cluster again. Replace the other one by a copy of it"
+        )
+
+
+def _has_the_keys_in_use(site: Site) -> bool:
+    """Whether it can sign for the members, and no rotation has begun without it."""
+    domains = [one for one in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if one.bundles and not one.supplied]
+    keys = curve_keys.CurveKeys(site)
+    on_members = {curve_keys.public_key(text) for one in keys.holders for text in curve_keys.held(one)}
+    return (
+        bool(domains)
+        and all(
+            any(ca.key and anchor(ca.chain, bundle) for ca in one.active) for one in domains for bundle in one.bundles
+        )
+        and on_members <= set(map(curve_keys.public_key, keys.active))
+    )
+
+
+def _check_age(site: Site) -> None:
+    keyring = site.keyring
+    if not keyring.record.id:
+        return
+    lines, found = (
+        _lines(keyring),
+        {one.facts.files.get(_version_path(site), "").strip() for one in site.machines} - {""},
+    )
+    unknown = [line for line in found if line not in lines and (lines or not line.endswith(_fingerprint(keyring)))]
+    # Release 0.3.0 recorded no versions.
+    missing = [] if found else [name for name in site.inventory.users if curve_keys.is_only_on_members(site, name)]
+    if unknown or missing:
+        lacks = f"the credentials of {missing[0]}" if missing else f"version {max(unknown).split()[0]}"
+        raise Refusal(
+            f"{keyring.directory} is an outdated copy: it lacks {lacks}, which the members have. Replace it by the "
+            "directory of the last run that changed users or keys. If that is lost for good, move this one away, run "
+            "with TAKE_OVER=yes, and copy the files *-ca*.key into the new one"
+        )

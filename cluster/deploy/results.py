@@ -1,0 +1,22 @@
+"""The checks that end a run. They test what the cluster does, not how it is set up. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.deploy import backups, watching
+from cluster.deploy.clients import voters
+from cluster.deploy.site import Site
+from cluster.deploy.steps import CheckAgent, CheckSnapshots, CheckTargets, CheckWrite, Step
+
+
+def checks(site: Site) -> Iterator[Step]:
+    for one in voters(site):
+        yield CheckWrite(one.alias, "check a write and a read")
+        if backups.has_daily_snapshots(one):
+            yield CheckSnapshots(one.alias, "check the daily snapshots")
+        if one.host.backup_agent is not None:
+            yield CheckAgent(one.alias, "check that the continuous backup is current", backups.agent_metrics(one))
+    for alias in site.inventory.monitoring if site.is_complete else ():
+        members, agents = watching.targets(site)
+        yield CheckTargets(alias, "check the targets of Prometheus", (*members.values(), *agents.values()))

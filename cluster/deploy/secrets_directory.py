@@ -1,0 +1,70 @@
+"""Finds, reads and writes the secrets directory. keyring.py describes its files."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from cluster.certificates import files
+from cluster.deploy.codec import as_bytes, as_text
+from cluster.deploy.steps import Refusal
+from kvorum._files import sync_dir
+
+FILE_BYTES_MAX = 1 << 20
+
+
+def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
+    """The directory for an inventory. Raises Refusal.
+
+    Ansible reads every file below an inventory's directory as a list of hosts, except hidden ones. So the default is
+    hidden. Release 0.3.0 made a visible one.
+    """
+    source = Path(inventory)
+    visible = source.with_name(re.sub(r"\.(ya?ml|ini|json|toml)$", "", source.name) + ".secrets")
+    hidden = visible.with_name(f".{visible.name}")
+    if configured:
+        found = Path(os.path.abspath(os.path.expanduser(configured)))
+    else:
+        existing = [path for path in (hidden, visible, *sorted(source.glob("*.secrets"))) if path.is_dir()]
+        if len({path.resolve() for path in existing}) > 1:
+            raise Refusal(f"both {existing[0]} and {existing[-1]} exist: move one away, or set kvorum_secrets")
+        found = existing[0] if existing else hidden
+    above = source if source.is_dir() else source.parent
+    if found.is_relative_to(above) and not any(part.startswith(".") for part in found.relative_to(above).parts):
+        rename = shlex.join(["mv", str(found), str(found.with_name(f".{found.name}"))])
+        text = f"with {above} as its inventory, Ansible reads the passwords in {found} as hosts. Hide them: {rename}"
+        text += ", and change kvorum_secrets" * bool(configured)
+        if source.is_dir():
+            raise Refusal(text)
+        note(text)
+    return str(found)
+
+
+def read(path: str) -> str:
+    """Any small file on the controller. Raises Refusal and OSError."""
+    with open(os.path.expanduser(path), "rb") as file:
+        content = file.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise Refusal(f"{path} is larger than {FILE_BYTES_MAX} bytes")
+    return as_text(content)
+
+
+def load(directory: str) -> dict[str, str]:
+    root = Path(directory)
+    paths = [*root.glob("[!.]*"), *root.glob("clients/*/[!.]*")]
+    return {path.relative_to(root).as_posix(): read(str(path)) for path in paths if path.is_file()}
+
+
+def keep(directory: str, texts: Mapping[str, str]) -> None:
+    """Write the files durably, in their order."""
+    root = Path(directory)
+    root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    root.chmod(0o700)  # the operator may have made it, for a password or a CA
+    for name, text in texts.items():
+        for parent in reversed(Path(name).parents):
+            (root / parent).mkdir(mode=0o700, exist_ok=True)
+            sync_dir((root / parent).parent)
+        files.write(str(root / name), as_bytes(text), 0o600)

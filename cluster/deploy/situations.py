@@ -1,0 +1,82 @@
+"""Recognises a cluster that cannot return by itself, and names the command that recovers it. Pure."""
+
+from __future__ import annotations
+
+import shlex
+
+from cluster.deploy.facts import Member
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Refusal
+
+_FAILED = (65, 69, 74)
+"""The exit codes of a member whose data is damaged, who was removed, or whose disk has failed."""
+
+
+def check(site: Site) -> None:
+    """Raises Refusal."""
+    record, directory = site.keyring.record, site.keyring.directory
+    if site.view or not record.cluster:
+        return
+    hosts = "".join(f"{host.alias} is unreachable: {site.facts[host.alias].unreachable}\n" for host in site.unreachable)
+    if not site.holders:
+        raise Refusal(
+            f"{hosts}{directory} belongs to cluster {record.cluster}, but no host has its data. Check the inventory "
+            f"and the mounts. For a new, empty cluster, move that directory away. {way_back(site)}"
+        )
+    if _voters(site) and not can_return(site):
+        lost = ", ".join(sorted(member.name for member in _voters(site) if not _is_available(site, member)))
+        raise Refusal(
+            f"{hosts}the cluster has lost its majority: {lost} neither run nor have their data on a reachable host. "
+            f"Bring them back if you can. {way_back(site)}"
+        )
+
+
+def way_back(site: Site) -> str:
+    """What to run if the cluster cannot return."""
+    inventory, best = site.inventory, newest(site)
+    archives = [(host.backup_agent or {}).get("BACKUP_ARCHIVE", "") for host in inventory.hosts]
+    source = shlex.quote(next((one for one in archives if one.lower().startswith("s3://")), "SNAPSHOT-OR-ARCHIVE"))
+    restore = f"    {inventory.command} RESTORE={source}" + " AGAIN=yes" * bool(site.keyring.recovery.done and best)
+    advice = "ARGS=--check shows what would be lost (docs/recovery.md)"
+    if best is None:
+        return f"To restore a backup, list the hosts that you have now, and run:\n{restore}\n{advice}"
+    return (
+        f"If the other members are lost for good, list the hosts that you have now, and run:\n    {inventory.command} "
+        f"SURVIVOR={shlex.quote(best.alias)}\nor, to restore a backup:\n{restore}\n{advice}"
+    )
+
+
+def newest(site: Site) -> Machine | None:
+    """The member with the newest log, among those whose data is not known to be unusable."""
+    usable = [
+        one
+        for one in site.holders
+        if one.facts.data and one.facts.data.member and not one.facts.data.refused and not _has_failed(one)
+    ]
+    return max(usable, key=lambda one: one.position, default=None)
+
+
+def can_return(site: Site) -> bool:
+    """Whether a majority is known to have its data, or to run."""
+    voters = _voters(site)
+    return 2 * sum(_is_available(site, member) for member in voters) > len(voters)
+
+
+def _has_failed(machine: Machine) -> bool:
+    return machine.facts.unit().exit_code in _FAILED and not machine.facts.unit().running
+
+
+def _voters(site: Site) -> list[Member]:
+    """As the most advanced of the running members knows them."""
+    knowing = max((one for one in site.holders if one.facts.alone), key=lambda one: one.position, default=None)
+    return [one for one in knowing.facts.alone.members if not one.is_learner] if knowing and knowing.facts.alone else []
+
+
+def _is_available(site: Site, member: Member) -> bool:
+    """A founder without a name has yet to start. A member that has failed gets another try, unless SURVIVOR is
+    given."""
+    hosts = [one for one in site.holders if one.facts.data and one.facts.data.member == member.id]
+    if hosts:
+        return not (site.inventory.survivor and _has_failed(hosts[0]))
+    is_elsewhere = not any(set(one.peer_urls) & set(member.peer_urls) for one in site.machines)
+    return not member.name or (member.listening and is_elsewhere)

@@ -1,0 +1,139 @@
+"""Reads the backup that RESTORE names, so that a wrong or damaged one is refused before any host is changed."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import tarfile
+import tempfile
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from cluster.deploy.inventory import Backup
+from cluster.deploy.keyring import Source
+from cluster.deploy.steps import Refusal
+from kvorum._bbolt import Damaged
+from kvorum._cli import times
+from kvorum.backup import encryption, point, snapshot_file
+from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.objects import StoreError
+from kvorum.backup.point import ExactPoint, Reading, Target
+from kvorum.backup.store import open_store
+
+Note = Callable[[str], None]
+_FLAGS = {"--history ": "HISTORY=", "--age-identity FILE": "the file {key}"}
+"""The options of the playbook for the flags that an archive's errors name."""
+
+
+def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Note) -> Source:
+    """Raises Refusal and OSError.
+
+    Args:
+      path: where the backup is for this machine: `backup.location`, or the copy that was fetched from `backup.host`.
+      key: the file that may have the private key of an encrypted archive.
+      known: what an unfinished restore has found. It stands for an archive, in which a moment may mean another point
+        by now.
+    """
+    if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
+        path = _unpacked(path)
+    if not backup.is_bucket and not os.path.isdir(path):
+        return _of_snapshot(backup, path)
+    if known and known.point:
+        return replace(known, path=path)
+    try:
+        with _settings_of_bucket(backup), open_store(path, wait=False) as store:
+            archive = Archive(store, encryption.load_identities([key] if os.path.exists(key) else []))
+            return point.read(archive, _target(backup), lambda reading: _of_point(reading, path), note)
+    except point.Broken as broken:
+        offer = f" To restore it, use AT='point {broken.last_good}'" if broken.last_good else ""
+        raise Refusal(f"{broken}{offer}") from broken
+    except (point.Outside, ArchiveError, StoreError, encryption.EncryptionError, ValueError) as error:
+        text = str(error)
+        for flag, option in _FLAGS.items():
+            text = text.replace(flag, option.format(key=key))
+        raise Refusal(f"cannot restore {backup}: {text}") from error
+
+
+def _is_snapshot(path: str) -> bool:
+    with open(path, "rb") as file, contextlib.suppress(Damaged):
+        snapshot_file.database(file.fileno())
+        return True
+    return False
+
+
+def _unpacked(path: str) -> str:
+    directory = tempfile.mkdtemp(dir=os.path.dirname(path))
+    with tarfile.open(path) as archive:
+        for entry in archive:  # a host need not be trustworthy, and older Pythons have no filter
+            if entry.isfile() and not Path(entry.name).is_absolute() and ".." not in Path(entry.name).parts:
+                archive.extraction_filter = lambda checked, _: checked
+                archive.extract(entry, directory, set_attrs=False)
+    return directory
+
+
+def _of_snapshot(backup: Backup, path: str) -> Source:
+    with open(path, "rb") as file:
+        if backup.moment or backup.history:
+            raise Refusal(f"{backup.location} is a snapshot, which has one moment: AT and HISTORY are for archives")
+        try:
+            database = snapshot_file.verified(file.fileno())
+            if b"key" not in database.buckets:
+                raise Damaged("it has no keys")
+            newest = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
+            meta = dict(database.entries(b"meta"))
+        except Damaged as damage:
+            raise Refusal(f"{backup} is not an intact snapshot of kvorum or etcd: {damage}") from damage
+        newest += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
+        revision = max(1, *(int.from_bytes(key[:8], "big") for key in newest))
+        has_checksum = bool(snapshot_file.stored_checksum(file.fileno()))
+        file.seek(0)
+        checksum = hashlib.file_digest(file, "sha256").hexdigest()
+    return Source(path, database.size, revision, revision, checksum=checksum, has_checksum=has_checksum)
+
+
+def _target(backup: Backup) -> Target:
+    """Raises ValueError."""
+    if found := re.fullmatch(r"(?:revision +)?([0-9]{1,19})", backup.moment):
+        target = Target(int(found[1]))
+    elif backup.moment.startswith("point "):
+        target = Target.at(ExactPoint.parse(backup.moment.removeprefix("point ")))
+    else:
+        target = Target(time=times.parse(backup.moment) if backup.moment else None)
+    return target.within(backup.history or None)
+
+
+def _of_point(reading: Reading, path: str) -> Source:
+    """Reads every piece, which checks it."""
+    with reading.snapshot():
+        size = reading.chain.snapshot.size + reading.chain.change_bytes
+    for _ in reading.changes():
+        pass
+    highest = max(reading.catalogue.highest_revision, reading.point.revision)
+    exact = str(reading.point._replace(bump_base=highest))
+    return Source(path, size, reading.point.revision, highest, exact, point.show_time(reading.time))
+
+
+def own_settings() -> dict[str, str]:
+    """This machine's settings for a bucket. Its profiles and files would mean nothing on a host."""
+    names = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN", "REGION", "DEFAULT_REGION", "ENDPOINT_URL")
+    return {f"AWS_{name}": os.environ[f"AWS_{name}"] for name in names if f"AWS_{name}" in os.environ}
+
+
+@contextlib.contextmanager
+def _settings_of_bucket(backup: Backup) -> Iterator[None]:
+    """Those of the inventory replace this machine's. A file that they name may exist only on the hosts."""
+    before = dict(os.environ)
+    if "AWS_ACCESS_KEY_ID" in backup.environment:
+        for name in [name for name in before if name.startswith("AWS_") and name != "AWS_CA_BUNDLE"]:
+            del os.environ[name]
+    os.environ.update(
+        {name: text for name, text in backup.environment.items() if text[:1] != "/" or os.path.exists(text)}
+    )
+    try:
+        yield
+    finally:
+        os.environ.clear()
+        os.environ.update(before)

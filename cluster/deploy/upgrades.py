@@ -1,0 +1,87 @@
+"""Whether a package reads the members' data, the snapshot before a change of package, and the way back. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+
+from cluster.deploy.facts import BACKUPS
+from cluster.deploy.inventory import Package
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Refusal, Snapshot, Step
+
+Formats = Mapping[str, int]
+_KEPT = re.compile(r"kvorum-[0-9a-f]{12}\.tar\.gz")
+"""ops/deploy.sh keeps the archives that it has built under the beginnings of their checksums."""
+
+
+def numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"[0-9]+", version)[:3]]
+
+
+def newest_formats(version: str, declared: Formats) -> Formats:
+    """Those that a release reads and writes. Releases up to 0.3.0 declare none."""
+    return declared or {"directory": 1, "wal": 2, "store": 5 if numbers(version) < [0, 3] else 6}
+
+
+def restores_the_id(package: Package) -> bool:
+    """Whether it has `kvorum snapshot restore --cluster-id`."""
+    return bool(package.formats)
+
+
+def check(site: Site) -> None:
+    """Raises Refusal if the package cannot read a member's data."""
+    package = site.inventory.package
+    readable = newest_formats(package.version, package.formats)
+    for one in (one for one in site.holders if one.facts.version and not site.is_current(one)):
+        for name, found in _formats(site, one).items():
+            if found > readable.get(name, 0):
+                raise Refusal(
+                    f"the {name} on {one.alias} has format {found}, but kvorum {package.version} reads only up to "
+                    f"format {readable.get(name, 0)}. To go back to it, and lose what was written since the upgrade, "
+                    f"run:\n    {site.inventory.command} RESTORE={shlex.quote(_last_snapshot(site))}"
+                )
+
+
+def _formats(site: Site, machine: Machine) -> Formats:
+    """Where its release does not tell, the newest that the data can have. The store's format rises on all members
+    together, once each of them reads the new one."""
+    facts = machine.facts
+    if facts.data and facts.data.formats:
+        return facts.data.formats
+    others = [one.facts for one in site.holders if one.serves and one.facts.version]
+    bounds = [(one.data and one.data.formats) or newest_formats(one.version, one.formats) for one in (facts, *others)]
+    return {**bounds[0], "store": min(one["store"] for one in bounds)}
+
+
+def _last_snapshot(site: Site) -> str:
+    taken = [(age, f"{one.alias}:{path}") for one in site.machines for path, age in one.facts.snapshots.items()]
+    return min(taken)[1] if taken else "SNAPSHOT-OF-THAT-RELEASE"
+
+
+def snapshot(site: Site) -> Iterator[Step]:
+    """Before the first member gets the package. A run that was interrupted within the last hour has one already."""
+    members = [one for one in site.holders if one.facts.data]
+    if not site.view or any(map(site.is_current, members)):
+        return
+    path = f"{BACKUPS}/before-upgrade-{site.inventory.package.checksum[:12]}.db"
+    if not any(one.facts.snapshots.get(path, 3600) < 3600 for one in members):
+        serving = [one for one in members if one.facts.view and one.facts.view.members]
+        chosen = max(serving, key=lambda one: one.facts.system.free_bytes)
+        yield Snapshot(chosen.alias, f"save a snapshot as {path}", path, site.view.size)
+
+
+def way_back(site: Site) -> str:
+    """What to run if a member does not start with the inventory's package. "" if no member has another one."""
+    others = [one.facts for one in site.holders if one.facts.version and not site.is_current(one)]
+    if not others and not any(one.facts.snapshots for one in site.machines):
+        return ""
+    directory, name = posixpath.split(site.inventory.package.path)
+    former = "THE-FORMER-PACKAGE"
+    if others and others[0].package and _KEPT.fullmatch(name):
+        former = f"{directory}/kvorum-{others[0].package[:12]}.tar.gz"
+    which = f"kvorum {others[0].version}, which the other members run" if others else "the former package"
+    command = site.inventory.command.partition(" PACKAGE=")[0]
+    return f"If the upgrade is the cause, go back to {which}:\n    {command} PACKAGE={shlex.quote(former)}"

@@ -1,0 +1,241 @@
+"""The recoveries of docs/recovery.md on booted machines. The data is compared, and clients keep their credentials."""
+
+import json
+import re
+import shutil
+import subprocess
+import tarfile
+
+import pytest
+
+import kvorum
+from kvorum import errors
+from tests.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
+from tests.releases.trees import NEWEST
+from tests.support import etcds
+from tests.system.harness.cluster import ROOT, eventually
+from tests.system.harness.deploying import Operator, interrupt, restarted, writing
+from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
+from tests.system.harness.packages import built, released_package
+
+pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.timeout(1800)]
+
+USERS = {"kvorum_users": {"app": {"readwrite": "/app/"}}}
+
+
+def fill(client, text):
+    """Returns the revision."""
+    return max(client.put(f"/app/{number}", f"{text} {number}" * 20).header.revision for number in range(50))
+
+
+def contents(client):
+    return [(meta.key, value, meta.mod_revision) for value, meta in client.get_prefix("/app/")]
+
+
+def credentials(operator):
+    files = (operator.secrets / "clients/app").iterdir()
+    return {path.name: path.read_bytes() for path in files if path.name != "env"}
+
+
+def check(operator, data, held):
+    operator.check_healthy()
+    assert credentials(operator) == held
+    with operator.client("app") as client:
+        assert contents(client) == data
+    done = operator.shell("etcdctl get /app/1; etcdctl put /other 1", "app")
+    assert (done.stdout.split()[0], "permission denied" in done.stderr) == ("/app/1", True)
+
+
+def restores_wrong_data_beside_a_running_client(operator, bucket):
+    with operator.client("app") as client:
+        revision, data, held = fill(client, "good"), contents(client), credentials(operator)
+        seen = fill(client, "wrong")
+        events, _ = client.watch_prefix("/app/", start_revision=seen + 1)
+        options = {"RESTORE": bucket.location, "AT": str(revision)}
+        eventually(lambda: "backup.key" in operator.deploy("--check", fails=True, **options), what="the archive has it")
+        shutil.copy(operator.directory / "backup.key", operator.secrets)
+        starts = operator.starts()
+        assert "available" in operator.deploy(fails=True, **options | {"AT": "999999"}).lower()
+        plan = operator.deploy("--check", **options)
+        assert f"has revision {revision} of" in plan
+        assert "host3: restore host3" in plan
+        assert operator.starts() == starts
+        interrupt(operator, "stop the former member", **options)
+        assert f"RESTORE={bucket.location} AT={revision}" in operator.deploy(fails=True)
+        interrupt(operator, ": restore host", **options)
+        assert "check that the continuous backup is current" in operator.deploy(**options)
+        check(operator, data, held)
+        with pytest.raises(errors.Compacted):
+            next(events)
+        assert fill(client, "later") > seen + 10**9
+        data = contents(client)
+    assert "is not repeated" in operator.deploy(**options)
+    check(operator, data, held)
+    for machine in operator.members:
+        machine.run("ls /var/lib/kvorum/data.removed-*/member.json; ! ls /var/lib/kvorum/.restore /run/*.key")
+    return data, held
+
+
+def restores_to_another_site(operator, bucket, data, held):
+    for machine in operator.members:
+        machine.power_off()
+    operator.members = list(operator.machines[3:])
+    operator.members[0].run("mkdir /srv/wal; mount -t tmpfs tmpfs /srv/wal")
+    operator.variables["kvorum_settings"] = {"wal-dir": "/srv/wal"}
+    assert f"RESTORE={bucket.location}" in operator.deploy(fails=True)
+    operator.deploy(RESTORE=bucket.location)
+    check(operator, data, held)
+    assert "srv-wal.mount" in operator.members[0].run("systemctl show --property=After kvorum")
+
+
+def restores_a_daily_snapshot_of_a_member(operator, data, held):
+    first = operator.members[0]
+    snapshot = first.run("systemctl start kvorum-backup; ls -t /var/lib/kvorum/backups/*.db").split()[0]
+    with operator.client("app") as client:
+        seen = fill(client, "wrong")
+        assert "No such file" in operator.deploy(fails=True, RESTORE=f"{first.name}:/nothing.db")
+        assert "not an intact snapshot" in operator.deploy(fails=True, RESTORE=f"{first.name}:/etc/passwd")
+        operator.deploy(RESTORE=f"{first.name}:{snapshot}")
+        check(operator, data, held)
+        assert fill(client, "later") > seen
+    first.run("ls /srv/wal/lost+found/removed-*/*.wal")
+
+
+def test_restores(tmp_path):
+    with booted(6, (DEBIAN_11, DEBIAN_12, DEBIAN_13)) as machines:
+        bucket = FakeS3(host=machines[0].address.rpartition(".")[0] + ".254")
+        try:
+            operator = Operator(machines, tmp_path, built("dist"))
+            keygen = [ROOT / ".venv/bin/kvorumctl", "backup", "keygen", tmp_path / "backup.key"]
+            agent = {
+                "BACKUP_ARCHIVE": bucket.location,
+                "BACKUP_OPTIONS": f"--age-recipient {subprocess.check_output(keygen, text=True).strip()}",
+                "AWS_ENDPOINT_URL": bucket.endpoint,
+                "AWS_ACCESS_KEY_ID": "mistyped",
+                "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+            }
+            operator.variables = USERS | {"kvorum_backup_agent": agent}
+            for _ in range(2):
+                assert "does not know the access key" in operator.deploy(fails=True)
+            agent["AWS_ACCESS_KEY_ID"] = ACCESS_KEY
+            operator.deploy()
+            data, held = restores_wrong_data_beside_a_running_client(operator, bucket)
+            restores_to_another_site(operator, bucket, data, held)
+            restores_a_daily_snapshot_of_a_member(operator, data, held)
+        finally:
+            bucket.stop()
+
+
+def test_a_move_from_etcd_and_a_restore_from_a_members_archive(tmp_path):
+    with etcds.etcd(tmp_path / "etcd") as server:
+        etcdctl = [etcds.binary("etcdctl"), f"--endpoints=127.0.0.1:{server.port}"]
+        for command in (
+            *("put /app/1 one", "put greeting mine", "user add root:old", "user add legacy:secret", "role add legacy"),
+            *("role grant-permission legacy read /app/ --prefix", "user grant-role legacy legacy", "auth enable"),
+            f"--user=root:old snapshot save {tmp_path}/etcd.db",
+        ):
+            subprocess.run([*etcdctl, *command.split()], check=True, capture_output=True)
+    with booted(3) as machines:
+        operator = Operator(machines, tmp_path, built("dist"))
+        operator.variables = USERS | {"kvorum_backup_agent": {}}
+        operator.deploy(RESTORE=str(tmp_path / "etcd.db"))
+        check(operator, [(b"/app/1", b"one", 2)], held := credentials(operator))
+        assert operator.shell("kvorumctl get greeting --print-value-only").stdout == "mine\n"
+        assert operator.shell("etcdctl --user=legacy:secret get /app/1", "app").stdout == "/app/1\none\n"
+        assert not (operator.secrets / "clients/root/password").exists(), "it would not be root's"
+
+        with operator.client("app") as client:
+            revision, data = fill(client, "good"), contents(client)
+            fill(client, "wrong")
+        operator.deploy()  # returns when the archive has that
+        operator.deploy(RESTORE="host2:/var/lib/kvorum/archive", AT=f"revision {revision}")
+        check(operator, data, held)
+
+
+def test_the_loss_of_the_majority(tmp_path):
+    with booted(6) as machines:
+        operator = Operator(machines, tmp_path, built("dist"))
+        operator.members, operator.variables = list(machines[:5]), dict(USERS)
+        operator.deploy()
+        behind, survivor, *lost = operator.members
+        assert "a quorum serves" in operator.deploy(fails=True, SURVIVOR=survivor.name)
+        behind.run("systemctl stop kvorum")
+        with operator.client("app") as client:
+            fill(client, "good")
+            data, held = contents(client), credentials(operator)
+            eventually(lambda: "good 49" in survivor.run("kvorumctl get /app/49"), what="the survivor has all")
+        for machine in lost:
+            machine.power_off()
+        assert re.search("lost its majority: host3, host4, host5 .* SURVIVOR=host2", operator.deploy(fails=True))
+        operator.members = [behind, survivor, machines[5]]
+        assert "host2 has newer data than host1" in operator.deploy(fails=True, SURVIVOR=behind.name)
+        assert "promote host6" in operator.deploy("--check", SURVIVOR=survivor.name)
+        interrupt(operator, "the only member", SURVIVOR=survivor.name)
+        interrupt(operator, "as a learner", SURVIVOR=survivor.name)
+        operator.deploy(SURVIVOR=survivor.name)
+        check(operator, data, held)
+        behind.run("ls /var/lib/kvorum/data.removed-*/member.json")
+        assert "force" not in survivor.run("systemctl cat kvorum; cat /etc/kvorum/kvorum.toml")
+
+        with writing(operator.client("app")):
+            term = operator.shell("kvorumctl endpoint status -w json").stdout
+            for machine in lost:
+                machine.power_on()
+            eventually(lambda: all(one.state("kvorum") != "activating" for one in lost), 60, what="they have started")
+            assert terms(operator.shell("kvorumctl endpoint status -w json").stdout) == terms(term)
+            operator.members += lost[:2]
+            assert "host3 is not a member, but has data" in operator.deploy(fails=True)
+            operator.deploy(REMOVE="host3,host4")
+        operator.check_healthy()
+
+
+def terms(status):
+    return {one["Status"]["raftTerm"] for one in json.loads(status)}
+
+
+def with_store_format(archive, number, directory):
+    """The same release, which claims to read only older stores."""
+    with tarfile.open(archive) as packed:
+        packed.extractall(directory / "older")
+    (description,) = directory.glob("older/*/release.json")
+    description.write_text(re.sub(r'"store": \d+', f'"store": {number}', description.read_text()))
+    first = f"{description.parent.name}/release.json"
+    subprocess.run(["tar", "-cf", "../older.tar", first, description.parent.name], cwd=directory / "older", check=True)
+    return str(directory / "older.tar")
+
+
+def test_a_failed_upgrade_and_a_full_disk(tmp_path):
+    with booted(3) as machines:
+        former = released_package(NEWEST)
+        operator = Operator(machines, tmp_path, former)
+        operator.variables = dict(USERS)
+        operator.deploy()
+        with operator.client("app") as client:
+            fill(client, "good")
+            data, held = contents(client), credentials(operator)
+        operator.package = built("dist")
+        only_the_former = "[Service]\nExecStartPre=/usr/bin/test -e /opt/kvorum/pyvenv.cfg\n"
+        machines[1].write("/etc/systemd/system/kvorum.service.d/fault.conf", only_the_former)
+        with writing(operator.client("app")):
+            output = operator.deploy(fails=True)
+            assert re.search("the member keeps exiting.* go back to kvorum 0.3.0.* PACKAGE=", output)
+            (snapshot,) = re.findall(r"(host\d): save a snapshot as (\S+)", output)
+            assert restarted(operator.deploy(PACKAGE=str(former)))[0] == "host2"
+            assert all("0.3.0" in machine.run("kvorum version") for machine in machines)
+            machines[1].run("rm /etc/systemd/system/kvorum.service.d/fault.conf")
+            operator.deploy()
+            assert all(kvorum.__version__ in machine.run("kvorum version") for machine in machines)
+
+        older = with_store_format(operator.package, 5, tmp_path)
+        assert re.search("has format 6, .* RESTORE=host.:/var/lib", operator.deploy(fails=True, PACKAGE=older))
+        operator.deploy(PACKAGE=str(former), RESTORE=":".join(snapshot))
+        operator.shell("kvorumctl del /app/counter")
+        check(operator, data, held)
+
+        machines[2].run("systemctl stop kvorum; mount -t tmpfs -o size=4k tmpfs /tmp; cat /dev/zero > /tmp/a || true")
+        machines[2].run("cd /var/lib/kvorum; mv data old; mkdir data; mount -t tmpfs -o size=400m tmpfs data")
+        machines[2].run("cd /var/lib/kvorum; cp -a old/. data; cat /dev/zero > data/.filler || true")
+        assert "host3: the disk of /var/lib/kvorum/data is full" in operator.deploy(fails=True, PACKAGE=str(former))
+        machines[2].run("rm /var/lib/kvorum/data/.filler")
+        operator.deploy(PACKAGE=str(former))
+        check(operator, data, held)
