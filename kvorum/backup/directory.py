@@ -16,7 +16,7 @@ import re
 import sys
 import tempfile
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -48,8 +48,10 @@ _PUBLISH_ATTEMPTS = 5
 
 
 class DirectoryStore(Store):
-    def __init__(self, location: str, *, create: bool = False) -> None:
-        self.location = location
+    """`admit` is called with a number of bytes before they are written, and refuses them by raising OSError."""
+
+    def __init__(self, location: str, *, create: bool = False, admit: Callable[[int], None] | None = None) -> None:
+        self.location, self._admit = location, admit
         self._root = Path(location).absolute()
         with self._errors("open"):
             if create:
@@ -64,10 +66,12 @@ class DirectoryStore(Store):
         with self._errors("write", name):
             descriptor, partial = tempfile.mkstemp(prefix=PARTIAL_PREFIX, dir=self._root)
         try:
-            with self._errors("write", name), _if_supported():
+            with self._errors("write", name), if_supported():
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
             for chunk in as_chunks(data):  # outside _errors(): an OSError of the source is not the store's
                 with self._errors("write", name):
+                    if self._admit is not None:
+                        self._admit(max(len(chunk), expected_bytes - size))
                     _write_all(descriptor, chunk)
                 size += len(chunk)
             with self._errors("write", name):
@@ -131,7 +135,7 @@ class DirectoryStore(Store):
                 with suppress(FileNotFoundError, BlockingIOError, PermissionError), path.open("r+b") as file:
                     if time.time() - os.fstat(file.fileno()).st_mtime < PARTIAL_IDLE_SECONDS:
                         continue
-                    with _if_supported():
+                    with if_supported():
                         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     path.unlink()
                     removed += 1
@@ -153,7 +157,7 @@ class DirectoryStore(Store):
         path = self._root / name
         if not replace:
             try:
-                with _if_supported():
+                with if_supported():
                     os.link(partial, path)
                     return True
             except FileExistsError:
@@ -230,7 +234,8 @@ def _first_entries(folder: Path, start: str, count: int) -> list[str]:
 
 
 @contextmanager
-def _if_supported() -> Iterator[None]:
+def if_supported() -> Iterator[None]:
+    """Ignore the error of a file system that lacks the operation."""
     try:
         yield
     except OSError as error:

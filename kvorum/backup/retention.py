@@ -140,6 +140,13 @@ class _Remover:
                 break
         return self.refused == refused
 
+    def finish(self) -> int:
+        """The number of objects that were removed. Raises StoreError if any deletion was refused."""
+        if self.refused:
+            counts = f"{self.refused} deletions were refused, and {self.removed} succeeded"
+            raise StoreError(f"{counts}; the first: {self.first_refusal}")
+        return self.removed
+
 
 class Retention:
     """With `adopt`, the histories of other clusters expire without exception."""
@@ -171,10 +178,23 @@ class Retention:
             self._remove_before(base, index, ended, files, heads, remover)
         # The last two are the newest dated head and the plain one.
         remover.remove_all([each.name for each in heads if layout.parse_head_name(each.name) == own][:-2])
-        if remover.refused:
-            counts = f"{remover.refused} deletions were refused, and {remover.removed} succeeded"
-            raise StoreError(f"{counts}; the first: {remover.first_refusal}")
-        return remover.removed
+        return remover.finish()
+
+    def shorten(self, now: float, on_damage: Callable[[DamagedPiece], None], own: History) -> Snapshot | None:
+        """Give up the oldest snapshot of `own` and its changes, even within the period, if a later one is intact.
+
+        Returns the new base, or None if nothing can be removed. Raises StoreError.
+        """
+        index = self._archive.index()
+        files, heads = list(self._store.list(layout.SNAPSHOTS)), list(self._store.list(layout.HEADS))
+        candidates = plan(index, last_writes(self._archive, index, heads, own), set(), own, 0.0, now).bases
+        for candidate in candidates[1:]:
+            if (base := self._base([candidate], set(), on_damage)) is not None:
+                remover = _Remover(self._store)
+                self._remove_before(base, index, set(), files, heads, remover)
+                remover.finish()
+                return base
+        return None
 
     def _base(
         self, bases: list[Snapshot], ended: set[History], on_damage: Callable[[DamagedPiece], None]

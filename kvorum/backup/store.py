@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 from kvorum.backup.directory import DirectoryStore
 from kvorum.backup.objects import Store, StoreError
@@ -12,10 +13,12 @@ OUTAGE_SECONDS = 300.0
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|s3:", re.IGNORECASE)
 
 
-def open_store(location: str, *, create: bool = False, wait: bool = True) -> Store:
+def open_store(
+    location: str, *, create: bool = False, wait: bool = True, admit: Callable[[int], None] | None = None
+) -> Store:
     """Open a directory or `s3://bucket/prefix`. With `create`, a missing directory is created; a bucket never is.
 
-    With `wait`, each request to a bucket outlasts an outage of OUTAGE_SECONDS.
+    With `wait`, each request to a bucket outlasts an outage of OUTAGE_SECONDS. `admit` is for a DirectoryStore.
     """
     if is_bucket(location):
         from kvorum.backup.s3 import S3Store
@@ -24,7 +27,7 @@ def open_store(location: str, *, create: bool = False, wait: bool = True) -> Sto
         return S3Store(location, Patience(outage_seconds=OUTAGE_SECONDS if wait else 0))
     if not location or _SCHEME.match(location):
         raise StoreError("an archive is a directory or s3://BUCKET/PREFIX; the server's URL goes into AWS_ENDPOINT_URL")
-    return DirectoryStore(location, create=create)
+    return DirectoryStore(location, create=create, admit=admit)
 
 
 def is_bucket(location: str) -> bool:

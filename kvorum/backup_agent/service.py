@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from kvorum import errors
 from kvorum.backup import layout
@@ -17,13 +18,17 @@ from kvorum.backup.archive import Archive, DamagedPiece
 from kvorum.backup.objects import Store, StoreError, StoreUnavailable
 from kvorum.backup.retention import Retention, SteadyClock
 from kvorum.backup.store import open_store
+from kvorum.backup.targets import show_time
 from kvorum.backup_agent.agent import Agent
 from kvorum.backup_agent.failures import Failures, log
 from kvorum.backup_agent.metrics import BackupMetrics, Task
 from kvorum.backup_agent.source import ClusterSource
+from kvorum.backup_agent.space import MemberSpace
 
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
+SPACE_SECONDS = 30.0
+"""How often the members are asked what they need on the disk of an archive that is a directory."""
 FOLLOW_RETRY_SECONDS_MAX = 0.5
 RETRY_SECONDS_MAX = 15.0
 STOP_SECONDS = 3.0
@@ -31,13 +36,15 @@ STOP_SECONDS = 3.0
 _FINAL = (errors.PermissionDenied, errors.AuthFailed, errors.UserEmpty, errors.VersionMismatch)
 
 
-def await_archive(location: str, metrics: BackupMetrics, should_stop: Callable[[], bool]) -> Archive | None:
+def await_archive(
+    location: str, metrics: BackupMetrics, should_stop: Callable[[], bool], space: MemberSpace | None = None
+) -> Archive | None:
     """Open an archive as soon as its store is available, or return None if `should_stop()` first."""
     failures = Failures(metrics, time.monotonic)
     while not should_stop():
         store: Store | None = None
         try:
-            store = open_store(location, create=True, wait=False)
+            store = open_store(location, create=True, wait=False, admit=space.check if space else None)
             return Archive(store)
         except BaseException as error:
             if store is not None:
@@ -50,13 +57,22 @@ def await_archive(location: str, metrics: BackupMetrics, should_stop: Callable[[
 
 
 class Service:
+    """`space` is None for an archive in a bucket."""
+
     def __init__(
-        self, agent: Agent, archive: Archive, source: ClusterSource, retention: Retention, metrics: BackupMetrics
+        self,
+        agent: Agent,
+        archive: Archive,
+        source: ClusterSource,
+        retention: Retention,
+        metrics: BackupMetrics,
+        space: MemberSpace | None = None,
     ) -> None:
         self._agent, self._store, self._source, self._retention = agent, archive.store, source, retention
         self._reports = Failures(metrics, time.monotonic)
         self._clock = SteadyClock(time.time, time.monotonic)
         self._retention_pause = min(RETENTION_SECONDS, max(retention.seconds / 10, 1.0))
+        self._space, self._retention_due = space, 0.0
         self._following = threading.Event()
         self._stopping = threading.Event()
         self._failures: list[BaseException] = []
@@ -82,7 +98,7 @@ class Service:
             raise self._failures[0]
 
     def _tasks(self) -> list[Callable[[], None]]:
-        agent, pause = self._agent, self._retention_pause
+        agent, pause = self._agent, min(self._retention_pause, SPACE_SECONDS)
         return [
             self._follow,
             lambda: self._once_following("snapshot", agent.take_snapshot, POLL_SECONDS, RETRY_SECONDS_MAX),
@@ -113,6 +129,9 @@ class Service:
             self._source.close()
 
     def _follow_step(self) -> float:
+        if self._space is not None and not self._following.is_set():
+            with _disk_errors(self._space):
+                self._space.measure()
         try:
             more = self._agent.follow()
         except errors.KvorumError:
@@ -124,8 +143,19 @@ class Service:
     def _remove_old(self) -> None:
         if (history := self._agent.history) is None:
             return
-        if removed := self._retention.run(self._clock.now(), lambda damage: log.warning("%s", damage), history):
-            log.info("removed %d old objects", removed)
+        if self._space is not None:
+            with _disk_errors(self._space):
+                self._make_room(self._space, history)
+        if time.monotonic() >= self._retention_due:
+            if removed := self._retention.run(self._clock.now(), _warn, history):
+                log.info("removed %d old objects", removed)
+            self._retention_due = time.monotonic() + self._retention_pause
+
+    def _make_room(self, space: MemberSpace, history: layout.History) -> None:
+        with suppress(errors.KvorumError):  # the last need still applies, and the task "changes" reports the outage
+            space.measure()
+        if space.is_short() and (base := self._retention.shorten(self._clock.now(), _warn, history)):
+            log.warning("a member needs the disk's space, so the archive now begins at %s", show_time(base.point.time))
 
     def _remove_unfinished(self) -> None:
         self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
@@ -162,6 +192,18 @@ class Service:
             else:
                 self._reports.succeeded(task)
                 retry_seconds = 0.0
+
+
+def _warn(damage: DamagedPiece) -> None:
+    log.warning("%s", damage)
+
+
+@contextmanager
+def _disk_errors(space: MemberSpace) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StoreUnavailable(f"cannot read the free space of {space.directory}: {error.strerror}") from error
 
 
 def _is_older_release(error: Exception) -> bool:

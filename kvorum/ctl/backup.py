@@ -9,21 +9,25 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import click
 
 from kvorum import errors
 from kvorum.backup import encryption
 from kvorum.backup.retention import Retention
+from kvorum.backup.store import is_bucket
 from kvorum.backup.writer import Writer
 from kvorum.backup_agent import agent, metrics
 from kvorum.backup_agent.failures import log
 from kvorum.backup_agent.service import Service, await_archive
-from kvorum.backup_agent.source import ClusterSource
+from kvorum.backup_agent.source import POLL_TIMEOUT, ClusterSource
+from kvorum.backup_agent.space import MemberSpace
 from kvorum.ctl.backup_keygen import keygen
 from kvorum.ctl.backup_list import list_chains
 from kvorum.ctl.backup_options import archive_errors
 from kvorum.ctl.backup_verify import verify
+from kvorum.ctl.connections import asking
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
 
@@ -74,14 +78,17 @@ def run(
                 stack.enter_context(metrics.serve(counters, metrics_listen))
             except (OSError, ValueError) as error:
                 raise Failure(Exit.BAD_ARGS, str(error)) from None
-        archive = await_archive(location, counters, lambda: bool(signals))
+        space = None
+        if not is_bucket(location):
+            space = MemberSpace(Path(location), settings.endpoints, lambda: asking(settings, POLL_TIMEOUT))
+        archive = await_archive(location, counters, lambda: bool(signals), space)
         if archive is None:
             raise Failure(Exit.IO, "stopped while the archive's storage was unavailable; nothing was backed up")
         store = stack.enter_context(archive.store)
         source = ClusterSource(settings.endpoints, settings.working_client, settings.client)
         policy = agent.Policy(snapshot_interval, adopt)
         worker = agent.Agent(archive, Writer(store, recipients), source, policy, time.monotonic, counters)
-        service = Service(worker, archive, source, Retention(archive, retention, adopt=adopt), counters)
+        service = Service(worker, archive, source, Retention(archive, retention, adopt=adopt), counters, space)
         try:
             service.run(lambda: bool(signals))
         except (errors.PermissionDenied, errors.UserEmpty) as error:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from kvorum import errors
 from kvorum.core.api import Request
 from kvorum.ctl.errors import Failure
 from kvorum.ctl.options import Settings
+from kvorum.overview.roster import Ask
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 
@@ -43,3 +46,10 @@ class Connections:
     def __exit__(self, *_: object) -> None:
         for client in self._clients.values():
             client.close()
+
+
+@contextmanager
+def asking(settings: Settings, seconds: float) -> Iterator[Ask]:
+    """The `ask` of new connections."""
+    with Connections(settings, seconds) as connections:
+        yield connections.ask

@@ -1,4 +1,4 @@
-"""The `snapshot save` and `snapshot status` commands. The files have etcd's snapshot format.
+"""The commands `snapshot save`, `rotate` and `status`. The files have etcd's snapshot format.
 
 save writes to NAME.part, checks the checksum, syncs the file and then renames it. So after a crash NAME is complete or
 does not exist. status also reads files that etcd's tools have saved.
@@ -6,9 +6,12 @@ does not exist. status also reads files that etcd's tools have saved.
 
 from __future__ import annotations
 
+import fcntl
 import os
+import signal
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -19,9 +22,13 @@ from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
 from kvorum._cli import progress
 from kvorum._files import sync_dir
-from kvorum.backup import snapshot_file
-from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.backup import daily_record, snapshot_file
+from kvorum.backup.directory import if_supported
+from kvorum.backup_agent.rotation import Rotation
+from kvorum.backup_agent.space import MemberSpace
+from kvorum.ctl.connections import asking
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
 from kvorum.ctl.printer import SnapshotStatus
 
 _DELETED = b"t"
@@ -43,27 +50,120 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
     settings.ignore_format()
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "snapshot save expects one argument")
+    try:
+        _save(_one_endpoint(settings), filename[0])
+    except OSError as error:
+        raise Failure(Exit.IO, str(error)) from None
+
+
+@snapshot.command("rotate", cls=Command, short_help="Adds a snapshot to a directory, and removes old ones")
+@click.argument("directory", type=click.Path(path_type=Path))
+@click.option("--retention", default="7d", type=Duration(), help="How long snapshots are kept.  [default: 7d]")
+@click.option(
+    "--record",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Record the outcome there, for the member's metrics.",
+)
+@with_settings
+def rotate(settings: Settings, directory: Path, retention: float, record: Path | None) -> None:
+    """Saves a snapshot as DIRECTORY/TIME.db, and then removes the *.db files there that are older than --retention.
+
+    If space is short, it first removes the oldest ones, but never the newest intact one. On a disk that a member uses,
+    it fails rather than take the space that the member needs. --endpoints must name exactly one endpoint.
+    """
+    settings.ignore_format()
+    try:
+        with _recorded(record), _interrupted_by_sigterm():
+            _rotate(_one_endpoint(settings), directory, retention)
+    except OSError as error:
+        reason = str(error) if error.filename else error.strerror
+        raise Failure(Exit.IO, f"cannot keep snapshots in {directory}: {reason}") from None
+
+
+def _rotate(settings: Settings, directory: Path, retention: float) -> None:
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    space = MemberSpace(directory, settings.endpoints, lambda: asking(settings, settings.command_timeout))
+    rotation = Rotation(space, print)
+    with rotation.locked():
+        rotation.remove_partial()
+        try:
+            space.measure()
+        except errors.KvorumError as error:
+            raise Failure(Exit.BAD_CONNECTION, f"cannot ask {settings.endpoints[0]}: {error.text}") from None
+        has_room = False
+
+        def admit(remaining: int) -> None:
+            nonlocal has_room
+            (space.check if has_room else rotation.make_room)(remaining)
+            has_room = True
+
+        rotation.verify()
+        target = directory / time.strftime("%Y-%m-%dT%H%M%SZ.db", time.gmtime())
+        _save(settings, target, admit)
+        rotation.expire(target, target.stat().st_mtime - retention)
+
+
+@contextmanager
+def _recorded(directory: Path | None) -> Iterator[None]:
+    succeeded = False
+    try:
+        yield
+        succeeded = True
+    finally:
+        if directory is not None:
+            try:
+                daily_record.write(directory, succeeded=succeeded)
+            except OSError as error:
+                if succeeded:
+                    raise
+                warn(f"cannot record the failure: {error}")
+
+
+@contextmanager
+def _interrupted_by_sigterm() -> Iterator[None]:
+    """So that `systemctl stop` leaves no partial file."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _one_endpoint(settings: Settings) -> Settings:
     settings = settings.last_endpoints_only()
     if len(settings.endpoints) != 1:
         listed = " ".join(settings.endpoints)
         raise Failure(Exit.BAD_ARGS, f"snapshot must be requested to one selected node, not multiple [{listed}]")
-    (target,) = filename
+    return settings
+
+
+def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None = None) -> None:
+    """`admit` is called after each chunk with the number of bytes that remain. Raises OSError and Failure."""
     part = target.with_name(target.name + ".part")
     try:
         with settings.connected() as client, open(part, "wb", opener=_private) as file:
+            with if_supported():
+                fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files without a lock
             version = client.status_response().storageVersion
             with progress.bar("Saving") as show:
-                client.snapshot(file, progress=show)
+
+                def advance(written: int, total: int) -> None:
+                    show(written, total)
+                    if admit is not None and written:
+                        admit(total - written)
+
+                client.snapshot(file, progress=advance)
             file.flush()
             os.fsync(file.fileno())
-        part.rename(target)
+            part.rename(target)
         sync_dir(target.parent)
-    except OSError as error:
-        part.unlink(missing_ok=True)
-        raise Failure(Exit.IO, str(error)) from None
-    except errors.KvorumError as error:
-        part.unlink(missing_ok=True)
-        raise Failure(Exit.INTERRUPTED, error.text) from None
+    except BaseException as error:
+        with suppress(OSError):  # the first error is the one to report
+            part.unlink()
+        if isinstance(error, errors.KvorumError):
+            raise Failure(Exit.INTERRUPTED, error.text) from None
+        raise
     print(f"Snapshot saved at {target}")
     print(f"Server version {version}")
 

@@ -1,0 +1,116 @@
+"""A directory of snapshot files, from which the oldest are removed for their age or for space.
+
+    remove_partial() ──▶ verify() ──▶ make_room(size) ──▶ the caller writes NAME.part and renames it ──▶ expire(NAME)
+
+Every regular file *.db counts as a snapshot, and its modification time as its age. Other files stay.
+
+Why a kill between any two lines is harmless: make_room() spares the newest snapshot that verify() has found intact,
+and expire() the one that was just made durable. So an intact snapshot remains if there was one. A lock on the directory
+keeps two runs from each removing the snapshot that the other spares.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from kvorum._bbolt import Damaged
+from kvorum.backup import snapshot_file
+from kvorum.backup.directory import if_supported
+from kvorum.backup_agent.space import MemberSpace
+
+
+class _File(NamedTuple):
+    modified: float
+    path: Path
+    freed_bytes: int
+    """What its removal frees."""
+
+
+class Rotation:
+    """Its methods raise OSError. `report` gets a line for each file that is removed or damaged."""
+
+    def __init__(self, space: MemberSpace, report: Callable[[str], None]) -> None:
+        self._space, self._directory, self._report = space, space.directory, report
+        self._dispensable: list[_File] = []
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        descriptor = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            try:
+                with if_supported():
+                    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise OSError(errno.EBUSY, "another `snapshot rotate` is using it") from None
+            yield
+        finally:
+            os.close(descriptor)
+
+    def remove_partial(self) -> None:
+        """A writer that still runs holds a lock on its file."""
+        for one in self._files("*.db.part"):
+            with suppress(FileNotFoundError, BlockingIOError):
+                with suppress(PermissionError), open(one.path, "rb") as file, if_supported():
+                    fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                self._remove(one, "it is unfinished")
+
+    def verify(self) -> None:
+        """Find the newest intact snapshot. Call it before the transfer, which a member abandons if it pauses."""
+        files = self._files("*.db")
+        good = next((one for one in reversed(files) if self._is_intact(one.path)), None)
+        newer = files[files.index(good) + 1 :] if good else files
+        # A file that this user cannot read may be intact.
+        spared = {good, *[one for one in newer if not os.access(one.path, os.R_OK)][-1:]}
+        self._dispensable = [one for one in files if one not in spared]
+
+    def make_room(self, count: int) -> None:
+        """Remove old snapshots for a new one of `count` bytes. None is given up for one that cannot fit anyway."""
+        need, free = self._space.need, self._space.free_bytes()
+        fits = free + sum(one.freed_bytes for one in self._dispensable) - count >= need.least
+        self._free(self._dispensable, need.wanted + (count if fits else 0) - free)
+        self._space.check(count)
+
+    def expire(self, newest: Path, before: float) -> None:
+        """Remove the snapshots from `before` that time, and then those whose space a member wants."""
+        for one in self._files("*.db"):
+            if one.path != newest and one.modified < before:
+                self._remove(one, "it has expired")
+        others = [one for one in self._files("*.db") if one.path != newest]
+        self._free(others, self._space.need.wanted - self._space.free_bytes())
+
+    def _free(self, files: list[_File], count: int) -> None:
+        """It adds up sizes, because some file systems show freed space only later."""
+        for one in files:
+            if count > 0 and one.freed_bytes:
+                self._remove(one, "the disk is short of space")
+                count -= one.freed_bytes
+
+    def _files(self, pattern: str) -> list[_File]:
+        """The oldest first."""
+        found = []
+        for path in self._directory.glob(pattern):
+            with suppress(FileNotFoundError):
+                if stat.S_ISREG((status := path.lstat()).st_mode):
+                    found.append(_File(status.st_mtime, path, status.st_size if status.st_nlink == 1 else 0))
+        return sorted(found)
+
+    def _is_intact(self, path: Path) -> bool:
+        """Without a checksum, a file that was cut off at a page's end would pass."""
+        try:
+            with open(path, "rb") as file:
+                snapshot_file.verified(file.fileno())
+                return bool(snapshot_file.stored_checksum(file.fileno()))
+        except (OSError, Damaged) as error:
+            self._report(f"Cannot rely on {path}: {error}")
+            return False
+
+    def _remove(self, one: _File, reason: str) -> None:
+        one.path.unlink(missing_ok=True)
+        self._report(f"Removed {one.path}: {reason}")

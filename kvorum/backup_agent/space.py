@@ -1,0 +1,130 @@
+"""The free space that backups leave to a member whose disk they share. Daily snapshots and the agent both use it.
+
+    free on the disk    below it
+    ------------------  ---------------------------------------------------------------------------------
+    Need.wanted         the oldest backups are removed, so that they cause no warning of a full disk
+    Need.least          no backup is written: the member's store can still double, or reach its quota
+    the member's own    it refuses writes (storage/disk_space.py)
+
+A directory shares a member's disk if both have the same free space at the same moment. Unlike paths and device numbers,
+that also holds across containers, and for subvolumes of one pool, and every release reports it. Another disk that
+happens to match is only treated with more care. A member that does not respond cannot be compared, so it is assumed to
+share the disk if its peer address is one of this machine's.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum._files import free_bytes
+from kvorum.overview.diagnosis import size
+from kvorum.overview.roster import Ask, RollCall
+from kvorum.overview.thresholds import DISK_SPARE_BYTES
+from kvorum.wire import Method
+
+RESERVE_BYTES = 64 << 20
+"""The least that a member keeps free, and also the size of a WAL segment."""
+MATCH_BYTES, MATCH_ATTEMPTS = 16 << 20, 3
+"""Other programs write and delete during a comparison, so it is inexact, and is repeated before it fails."""
+
+_STATUS = pb.StatusRequest(metrics=True).SerializeToString()
+_FREE = 'kvorum_disk_free_bytes{{directory="{}"}}'
+
+
+class Need(NamedTuple):
+    """Free bytes. All are 0 on a disk without a member."""
+
+    least: int = 0
+    wanted: int = 0
+    store: int = 0
+    """The size of the member's store, which is about that of a snapshot."""
+
+
+def need_of(status: pb.StatusResponse) -> Need:
+    metrics, store = {one.name: one.value for one in status.metrics}, status.dbSize
+    growth = min(store, status.dbSizeQuota - status.dbSizeInUse) if status.dbSizeQuota > 0 else store
+    growth = max(growth, RESERVE_BYTES)
+    reserved = RESERVE_BYTES + store  # members before 0.3.0 report no headroom
+    if (headroom := metrics.get("kvorum_disk_headroom_bytes")) is not None:
+        # With much free space, a member reports the reserve of the largest store instead of its own.
+        reported = int(metrics[_FREE.format("data")] - headroom)
+        reserved = min(max(reported, RESERVE_BYTES), RESERVE_BYTES + 2 * store)
+    # The grown store must not be reported either: neither for its reserve, nor for the space of a peer's snapshot.
+    return Need(reserved + growth, growth + max(reserved, store) + growth + 2 * DISK_SPARE_BYTES, store)
+
+
+class MemberSpace:
+    """What the members need on the disk of `directory`. One thread at a time may measure, and any may check."""
+
+    def __init__(
+        self, directory: Path, endpoints: Sequence[str], connect: Callable[[], AbstractContextManager[Ask]]
+    ) -> None:
+        self.directory, self._connect = directory, connect
+        self._given, self._endpoints = list(endpoints), list(endpoints)
+        self.need = Need()
+
+    def measure(self) -> None:
+        """Update `need`. Raises KvorumError if no member responds, and OSError."""
+        needs: list[Need] = []
+        sharing: list[Need] = []
+        silent, failure = 0, errors.KvorumError("kvorum: no member reports its disk")
+        with self._connect() as ask:
+            entries = RollCall(ask, self._endpoints).take().entries
+            for entry in (each for each in entries if each.endpoint):
+                try:
+                    if entry.error:
+                        raise errors.Unreachable(entry.error)
+                    status, is_shared = self._compare(ask, entry.endpoint)
+                except errors.KvorumError as error:
+                    silent, failure = silent + any(map(_is_local, entry.member.peerURLs)), error
+                else:
+                    needs.append(need_of(status))
+                    sharing += needs[-1:] * is_shared
+        if not needs:
+            raise failure
+        self._endpoints = self._given + [each.endpoint for each in entries if each.endpoint]
+        sharing += [max(needs)] * silent
+        self.need = Need(*map(sum, zip(*sharing, strict=True)))
+
+    def _compare(self, ask: Ask, endpoint: str) -> tuple[pb.StatusResponse, bool]:
+        """A member's status, and whether its data or its WAL is on this disk."""
+        for _ in range(MATCH_ATTEMPTS):
+            before = self.free_bytes()
+            status = pb.StatusResponse.FromString(ask(endpoint, Method.STATUS, _STATUS))
+            low, high = sorted((before, self.free_bytes()))
+            theirs = [one.value for one in status.metrics if one.name in map(_FREE.format, ("data", "wal"))]
+            if any(low - MATCH_BYTES <= free <= high + MATCH_BYTES for free in theirs):
+                return status, True
+        return status, False
+
+    def free_bytes(self) -> int:
+        return free_bytes(self.directory)
+
+    def is_short(self) -> bool:
+        """Whether the next snapshot would leave a member less than it wants."""
+        return self.free_bytes() < self.need.wanted + self.need.store
+
+    def check(self, count: int) -> None:
+        """Raise OSError unless `count` more bytes fit, and leave the members what they need."""
+        free, least = self.free_bytes(), self.need.least
+        if free - count < least:
+            kept = f", of which a member on this disk needs {size(least)}" if least else ""
+            raise OSError(errno.ENOSPC, f"no space for {size(count)}: {size(free)} are free{kept}")
+
+
+def _is_local(url: str) -> bool:
+    """Whether the URL's host is an address of this machine, which it is if a socket can be bound to it."""
+    with suppress(OSError, ValueError):
+        for family, kind, _, _, address in socket.getaddrinfo(urlsplit(url).hostname, 0, type=socket.SOCK_DGRAM):
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                probe.bind(address)
+                return True
+    return False

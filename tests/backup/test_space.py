@@ -1,0 +1,161 @@
+"""Backups leave a member its space, and keep their last intact snapshot."""
+
+import fcntl
+import hashlib
+import os
+import random
+from collections import Counter
+from contextlib import nullcontext
+from unittest.mock import Mock
+
+import pytest
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.backup.objects import StoreUnavailable
+from kvorum.backup.retention import Retention
+from kvorum.backup.store import open_store
+from kvorum.backup_agent import space as spaces
+from kvorum.backup_agent.rotation import Rotation
+from kvorum.backup_agent.space import MemberSpace, Need, need_of
+from kvorum.overview.diagnosis import problems
+from kvorum.overview.roster import Entry, Roster
+from kvorum.overview.survey import Survey
+from storage import disk_space
+from tests.backup.archived import Archived
+from tests.client.snapshot_files import SAMPLE
+from tests.support.surveys import DISK, seen
+
+MIB, GIB = 1 << 20, 1 << 30
+GOOD = SAMPLE + hashlib.sha256(SAMPLE).digest()
+SIZE = len(GOOD)
+
+
+class SmallDisk(MemberSpace):
+    """A disk of `capacity` bytes that holds only this directory."""
+
+    def __init__(self, directory, capacity, need):
+        super().__init__(directory, [], nullcontext)
+        self.capacity, self.need = capacity, need
+
+    def free_bytes(self):
+        return self.capacity - sum(path.stat().st_size for path in self.directory.rglob("*") if path.is_file())
+
+
+def add(path, content, time):
+    path.write_bytes(content)
+    os.utime(path, (time, time))
+    return path
+
+
+def test_rotation_agrees_with_a_model(tmp_path):
+    """The model counts in snapshots, and removes one at a time."""
+    reached = Counter()
+    for seed in range(300):
+        chance = random.Random(seed)
+        (directory := tmp_path / str(seed)).mkdir()
+        intact = [chance.random() < 0.7 for _ in range(chance.randrange(6))]
+        for day, is_intact in enumerate(intact):
+            add(directory / f"{chance.random()}-{day}.db", GOOD if is_intact else GOOD[:-1] + b"?", day)
+        free, least, expiry = chance.randrange(5), chance.randrange(3), chance.randrange(-3, 4)
+        wanted = least and least + chance.randrange(4)
+        disk = SmallDisk(directory, (len(intact) + free) * SIZE, Need(least * SIZE, wanted * SIZE))
+
+        kept = list(range(len(intact)))
+        good = max((day for day in kept if intact[day]), default=None)
+        spare = [day for day in kept if day != good]
+        fits = free + len(spare) - 1 >= least
+        while spare and free - fits < wanted:
+            kept.remove(spare.pop(0))
+            free += 1
+
+        def days(directory=directory):
+            return sorted(path.stat().st_mtime for path in directory.iterdir())
+
+        rotation = Rotation(disk, lambda _: None)
+        rotation.verify()
+        with nullcontext() if fits else pytest.raises(OSError, match="no space for"):
+            rotation.make_room(SIZE)
+        assert days() == kept, seed
+        reached.update(refused=not fits, pruned=len(kept) < len(intact), damaged=good in kept[:-1])
+        if fits:
+            rotation.expire(add(directory / "new.db", GOOD, 9), expiry)
+            young = [day for day in kept if day >= expiry]
+            short = max(wanted - (free - 1 + len(kept) - len(young)), 0)
+            assert days() == [*young[short:], 9], seed
+            assert disk.free_bytes() >= disk.need.least
+            reached.update(expired=young != kept, yielded=bool(young and short))
+    assert min(reached.values()) >= 10, reached
+
+
+def test_only_snapshots_and_abandoned_partial_files_are_removed(tmp_path):
+    for name in ("notes.txt", "dead.db.part", "alive.db.part", "before-upgrade-1.db"):
+        add(tmp_path / name, GOOD, 0)
+    (tmp_path / "folder.db").mkdir()
+    rotation = Rotation(SmallDisk(tmp_path, GIB, Need()), print)
+    with rotation.locked(), open(tmp_path / "alive.db.part", "ab") as alive:
+        fcntl.flock(alive, fcntl.LOCK_EX)
+        rotation.remove_partial()
+        rotation.expire(add(tmp_path / "new.db", GOOD, 0), before=1)
+        with pytest.raises(OSError, match="another `snapshot rotate`"), rotation.locked():
+            pass
+    assert sorted(os.listdir(tmp_path)) == ["alive.db.part", "folder.db", "new.db", "notes.txt"]
+
+
+def member(store, free, quota=2 * GIB):
+    reserved = disk_space.DISK_RESERVE_BYTES + disk_space.rewrite_bytes(store, 0)
+    metrics = {DISK: free, "kvorum_disk_headroom_bytes": free - reserved}
+    return seen(1, metrics=metrics, dbSize=store, dbSizeInUse=store, dbSizeQuota=quota)
+
+
+@pytest.mark.parametrize("store", [MIB, 100 * MIB, GIB, 3 * GIB // 2, 2 * GIB])
+def test_what_is_left_lets_a_member_grow(store):
+    least, wanted, _ = need_of(member(store, 3 * GIB).status)
+    growth = min(store, 2 * GIB - store)
+    assert member(store, least - growth).metrics["kvorum_disk_headroom_bytes"] >= 0
+    assert problems(Survey(1, [member(store + growth, wanted - growth, quota=0)])) == []
+
+
+@pytest.mark.parametrize(
+    ("free", "silent_at", "is_shared"),
+    [(5 * GIB + MIB, None, True), (6 * GIB, None, False), (6 * GIB, "127.0.0.1", True), (6 * GIB, "[", False)],
+)
+def test_only_members_on_this_disk_count(tmp_path, monkeypatch, free, silent_at, is_shared):
+    status = member(GIB, free).status
+    entries = [Entry(pb.Member(), "n1"), Entry(pb.Member(), "")]
+    entries += [Entry(pb.Member(peerURLs=[f"http://{silent_at}:2380"]), "n2", "refused")] if silent_at else []
+    monkeypatch.setattr(spaces, "RollCall", lambda *_: Mock(take=lambda: Roster(1, entries, [])))
+    ask = Mock(return_value=status.SerializeToString())
+    space = MemberSpace(tmp_path, ["n1"], lambda: nullcontext(ask))
+    space.free_bytes = lambda: 5 * GIB
+    space.measure()
+    ask.side_effect = errors.Unreachable("gone")
+    with pytest.raises(errors.Unreachable):
+        space.measure()
+    assert space.need == (need_of(status) if is_shared else Need())
+
+
+def test_an_archive_refuses_what_would_take_the_members_space(tmp_path):
+    store = open_store(str(tmp_path), admit=SmallDisk(tmp_path, 1000, Need(600, 900)).check)
+    for chunks, expected in (([bytes(300)] * 2, 0), ([b"a"], 500)):
+        with pytest.raises(StoreUnavailable, match="a member on this disk needs 600 B"):
+            store.put("large", chunks, expected_bytes=expected)
+    store.put("small", bytes(400))
+    assert os.listdir(tmp_path) == ["small"]
+
+
+@pytest.mark.parametrize(("damaged", "left"), [(None, [3, 2, 1]), (1, [2, 1]), (3, [3, 2])])
+def test_a_short_disk_costs_an_archive_its_oldest_snapshots_but_not_the_last_intact_one(tmp_path, damaged, left):
+    archived = Archived(tmp_path)
+    for _ in range(4):
+        archived.put(b"k")
+        archived.segments()
+        archived.snapshot()
+    archive = archived.archive()
+    if damaged:
+        path = tmp_path / archive.index().snapshots[damaged].name
+        path.write_bytes(path.read_bytes()[::-1])
+    retention, counts = Retention(archive, 7 * 86400), []
+    while retention.shorten(archived.now + 1, lambda _: None, archived.history):
+        counts.append(len(archive.index().snapshots))
+    assert counts == left
