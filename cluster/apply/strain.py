@@ -1,14 +1,15 @@
 """Detects that a member stays slow or overloaded, so that `check health` agrees with the alerts.
 
-The limits are those of KvorumSlowDisk, KvorumReadsNotServed and KvorumOverloaded. A limit must be exceeded in several
-intervals in a row, because a single stall is normal. An interval without observations changes nothing, so a member with
-few writes is judged too. Pure.
+A limit must be exceeded in several intervals in a row, because a single stall is normal. An interval without
+observations changes nothing, so a member with few writes is judged too. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
+
+from kvorum.overview import thresholds
 
 INTERVAL_SECONDS = 10.0
 INTERVALS_MIN = 3
@@ -25,10 +26,12 @@ class Limit(NamedTuple):
 
 
 LIMITS = {
-    "wal": Limit("etcd_disk_wal_fsync_duration_seconds", 0.99, 0.5),
-    "store": Limit("etcd_disk_backend_commit_duration_seconds", 0.99, 0.25),
-    "reads": Limit("kvorum_apply_read_delay_seconds", 0.9, 0.25),
-    "rejections": Limit("kvorum_apply_too_many_requests_total", None, 0.0),
+    "wal": Limit("etcd_disk_wal_fsync_duration_seconds", thresholds.DISK_QUANTILE, thresholds.WAL_FSYNC_SECONDS),
+    "store": Limit(
+        "etcd_disk_backend_commit_duration_seconds", thresholds.DISK_QUANTILE, thresholds.STORE_COMMIT_SECONDS
+    ),
+    "reads": Limit("kvorum_apply_read_delay_seconds", thresholds.READ_QUANTILE, thresholds.READ_DELAY_SECONDS),
+    "rejections": Limit("kvorum_apply_too_many_requests_total", None, thresholds.REJECTIONS_PER_SECOND),
 }
 
 

@@ -423,6 +423,10 @@ class ApplyMetrics(MemberMetricSet):
         self.reclaim_too_young = self.gauge(
             "kvorum_reclaim_blocked_by_min_age", "1 while NOSPACE stays because of --auto-reclaim-min-age, else 0."
         )
+        self.reclaim_foreign_alarm = self.gauge(
+            "kvorum_reclaim_blocked_by_foreign_alarm",
+            "1 while NOSPACE stays because an operator or an earlier release raised it, else 0.",
+        )
         self.compaction_step_ms = self.histogram(
             "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
             "Duration of one compaction step, in milliseconds. Requests wait during a step.",

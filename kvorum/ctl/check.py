@@ -17,14 +17,13 @@ from kvorum.ctl import go_format, load
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.overview import thresholds
 from kvorum.overview.diagnosis import Problem, problems
 from kvorum.overview.survey import Survey, Surveyor
 
 ELECTION_SECONDS = 3.0
 """How long a member can be without a leader before that is reported: an election takes one or two timeouts of 1 s, and
 so does a restart."""
-BACKUP_SECONDS_MAX = 120.0
-"""The age of the newest restorable point at which the alert KvorumBackupBehind becomes active."""
 
 
 @click.group("check", cls=Group, short_help="Checks the health, the speed and the memory use of the cluster")
@@ -39,9 +38,10 @@ def health(settings: Settings, archive: str | None) -> None:
     """Queries every member, and reports each problem with its remedy.
 
     It detects unreachable, lagging or overloaded members, hung or crashing processes, a missing leader, alarms, a
-    damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, clock skew, settings
-    that differ, learners that were not promoted, and an even number of voting members. With --archive, it also detects
-    a backup that has stopped. Exits with 0 only if it finds no problem.
+    damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
+    daily snapshots, clock skew, settings that differ, learners that were not promoted, and an even number of voting
+    members. With --archive, it also detects a continuous backup that has stopped. Exits with 0 only if it finds no
+    problem.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     with Connections(settings, settings.command_timeout) as connections:
@@ -82,7 +82,7 @@ def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
     ends = [chain.end.time for chain in catalogue.chains if chain.snapshot.cluster_id == cluster_id]
     if not ends:
         yield Problem("", f"The archive has no backup of this cluster, whose ID is {cluster_id:x}.", doubt)
-    elif (age := began - max(ends)) > BACKUP_SECONDS_MAX:
+    elif (age := began - max(ends)) > thresholds.BACKUP_SECONDS:
         yield Problem("", f"The backup is behind: its newest restorable point is {age:,.0f} s old.", remedy)
     if catalogue.damage:
         yield Problem("", f"The archive is damaged: {catalogue.damage[0]}.", "See `kvorumctl backup verify`.")

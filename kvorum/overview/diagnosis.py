@@ -11,21 +11,8 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum._manual import RUNBOOK
-from kvorum.overview import setup
+from kvorum.overview import setup, thresholds
 from kvorum.overview.survey import Seen, Survey
-
-LAG_MAX = 5000
-"""The lag limit in Raft entries. A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
-HANG_SECONDS = 15.0
-"""Every process runs its event loop at least once per heartbeat interval."""
-QUOTA_FULL = 0.8
-DISK_WARNING_BYTES = 512 << 20
-"""A disk is reported when less is left until its member refuses writes or lacks the space for a snapshot."""
-CLOCK_SECONDS_MAX = 1.0
-CALLER_CLOCK_SECONDS_MAX = 10.0
-"""How far clocks that agree with each other may be from this machine's, which may be a less exact workstation."""
-CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.2
-"""A certificate is reported when its remaining validity is below both this many days and this share of its lifetime."""
 
 
 class Problem(NamedTuple):
@@ -52,6 +39,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_disks(survey),
         *_certificates(survey),
         *_reloads(survey),
+        *_daily_snapshots(survey),
         *_clocks(survey),
         *_settings(survey),
         *_learners(survey),
@@ -124,7 +112,8 @@ def _silent(survey: Survey) -> Iterator[Problem]:
 def _processes(survey: Survey) -> Iterator[Problem]:
     for one in survey.members:
         for _, labels, turned in setup.labelled(one, "kvorum_process_last_turn_timestamp_seconds"):
-            if turned and (seconds := one.metrics.get("kvorum_time_seconds", 0.0) - turned) > HANG_SECONDS:
+            seconds = one.metrics.get("kvorum_time_seconds", 0.0) - turned
+            if turned and seconds > thresholds.HANG_SECONDS:
                 what = f"Its {labels['process']} process has hung for {seconds:,.0f} s."
                 yield Problem(one.name, what, "Check the machine's disk and memory, and restart the member.")
         for _, labels, _ in setup.labelled(one, "kvorum_process_crash_looping"):
@@ -152,18 +141,36 @@ def _damage(survey: Survey) -> Iterator[Problem]:
 def _alarms(survey: Survey) -> Iterator[Problem]:
     names = {one.id: one.name for one in survey.members}
     found = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
-    reports = [text for _, status in survey.answering for text in status.errors if text.startswith(_NO_SPACE)]
-    for text in dict.fromkeys(reports):
-        cause, _, remedy = text.removeprefix(_NO_SPACE).partition("; ")
-        yield Problem("", f"Writes are refused: {cause}.", f"{remedy[:1].upper()}{remedy[1:]}.")
+    yield from dict.fromkeys(problem for one, status in survey.answering for problem in _obstacles(one, status))
     for text in found:
         member, _, kind = text.removeprefix("memberID:").rpartition("alarm:")
         name = names.get(int(member), member.strip()) if member.strip().isdigit() else ""
         yield Problem(name, *_ALARMS.get(kind, (f"The alarm {kind} is active.", "See `kvorumctl alarm list`.")))
 
 
+def _obstacles(one: Seen, status: pb.StatusResponse) -> Iterator[Problem]:
+    """Why --auto-reclaim does not clear a NOSPACE alarm. For a cause without a known code, the member's own words."""
+    known = [texts for code, texts in _OBSTACLES.items() if one.metrics.get(f"kvorum_reclaim_blocked_by_{code}")]
+    said = [text.removeprefix(_NO_SPACE) for text in status.errors if text.startswith(_NO_SPACE)]
+    for cause, remedy in known or [(text, f'See "Recover from a NOSPACE alarm" in {RUNBOOK}.') for text in said]:
+        yield Problem("", f"Writes are refused: {cause}.", remedy)
+
+
 _NO_SPACE = "kvorum: no space: "
-"""Begins the text in which --auto-reclaim explains why a NOSPACE alarm stays: a cause, a semicolon, and a remedy."""
+_OBSTACLES = {
+    "live_data": (
+        "live data alone fills the quota, so compaction cannot help",
+        "Find the largest keys with `kvorumctl du` and delete some, or raise --quota-backend-bytes.",
+    ),
+    "min_age": (
+        "the history that fills the quota is not yet known to be older than --auto-reclaim-min-age",
+        "Wait, lower that setting, or raise --quota-backend-bytes.",
+    ),
+    "foreign_alarm": (
+        "an operator or an earlier release raised NOSPACE, so --auto-reclaim does not clear it",
+        "Run `kvorumctl alarm disarm` when writes may resume.",
+    ),
+}
 _ALARMS = {
     "NOSPACE": (
         "The alarm NOSPACE is active: the data has reached its quota and writes are refused, or a disk is full.",
@@ -198,7 +205,7 @@ def lag(one: pb.StatusResponse, survey: Survey) -> int:
 
 def _behind(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
-        if (behind := lag(status, survey)) > LAG_MAX:
+        if (behind := lag(status, survey)) > thresholds.LAG_ENTRIES:
             kind = "This learner" if status.isLearner else "It"
             remedy = (
                 "It catches up by itself if its disk and its network are fast enough: watch `kvorumctl top`. Reads "
@@ -229,7 +236,7 @@ def _strain(survey: Survey) -> Iterator[Problem]:
 def _quota(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
         lasting = status.dbSizeInUse - one.metrics.get("kvorum_reclaim_available_bytes", 0)
-        if status.dbSizeQuota > 0 and lasting > QUOTA_FULL * status.dbSizeQuota:
+        if status.dbSizeQuota > 0 and lasting > thresholds.QUOTA_SHARE * status.dbSizeQuota:
             used = f"{status.dbSizeInUse / status.dbSizeQuota:.0%} of its quota of {size(status.dbSizeQuota)}"
             remedy = (
                 "At 100 % writes are refused. `kvorumctl du` shows what takes the space. Delete keys, run "
@@ -244,7 +251,7 @@ def _disks(survey: Survey) -> Iterator[Problem]:
         headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)  # members before 0.3.0 do not report it
         for directory, snapshot, writable in (("data", status.dbSize, headroom), ("wal", 0, math.inf)):
             free = disk_free(one, directory)
-            if free is not None and min(free - snapshot, writable) < DISK_WARNING_BYTES:
+            if free is not None and min(free - snapshot, writable) < thresholds.DISK_SPARE_BYTES:
                 remedy = (
                     f"Free space on the disk of its --{directory}-dir. It refuses writes when the rest is needed to "
                     "rewrite the store: 64 MiB to about 2 GiB. A member that was down for long receives a snapshot of "
@@ -260,7 +267,7 @@ def _certificates(survey: Survey) -> Iterator[Problem]:
         for name, labels, ends in setup.labelled(one, "kvorum_certificate_ends_seconds"):
             begins = one.metrics[name.replace("_ends_", "_begins_", 1)]
             file, days = labels.get("file", ""), (ends - now) / 86400
-            if days < min(CERTIFICATE_DAYS, CERTIFICATE_SHARE * (ends - begins) / 86400):
+            if ends - now < min(thresholds.CERTIFICATE_SECONDS, thresholds.CERTIFICATE_SHARE * (ends - begins)):
                 what = f"expires in {days:.0f} days" if days >= 1 else "expires today" if days > 0 else "has expired"
                 remedy = (
                     "Replace the file; the member reads it again without a restart. If it holds several certificates, "
@@ -276,6 +283,17 @@ def _reloads(survey: Survey) -> Iterator[Problem]:
             yield Problem(one.name, f"A reload has failed: {labels.get('reason')}.", remedy)
 
 
+def _daily_snapshots(survey: Survey) -> Iterator[Problem]:
+    remedy = "`journalctl -u kvorum-backup` has the reason. Then run `systemctl start kvorum-backup`."
+    for one in survey.members:
+        age = one.metrics.get("kvorum_daily_snapshot_age_seconds", 0.0)
+        if one.metrics.get("kvorum_daily_snapshot_failed"):
+            yield Problem(one.name, "Its last daily snapshot has failed.", remedy)
+        elif age > thresholds.DAILY_SNAPSHOT_SECONDS:
+            check = "Check that the timer runs (`systemctl status kvorum-backup.timer`). If so,"
+            yield Problem(one.name, f"It has taken no daily snapshot for {age / 3600:,.0f} hours.", f"{check} {remedy}")
+
+
 def _settings(survey: Survey) -> Iterator[Problem]:
     for name, how in setup.differences(survey.members):
         remedy = "Give all members the same value, and restart those that change, one at a time."
@@ -286,7 +304,7 @@ def _learners(survey: Survey) -> Iterator[Problem]:
     """A learner that is behind or silent is reported as such, and one that is still starting is not due."""
     for one, status in survey.answering:
         is_ready = status.leader and one.metrics.get("kvorum_member_published")
-        if one.is_learner and is_ready and lag(status, survey) <= LAG_MAX:
+        if one.is_learner and is_ready and lag(status, survey) <= thresholds.LAG_ENTRIES:
             remedy = f"Run `kvorumctl member promote {one.id:x}`, or `kvorumctl member remove {one.id:x}`."
             yield Problem(one.name, "It has caught up, but is still a learner, so it does not vote.", remedy)
 
@@ -302,10 +320,12 @@ def _clocks(survey: Survey) -> Iterator[Problem]:
         "Let NTP set the clocks (`timedatectl`). Consistency and leases do not depend on them, but the times of "
         "revisions (--to-time), certificates and the times in the logs do."
     )
-    skewed = [(one, ahead - middle) for one, ahead, error in known if abs(ahead - middle) - error > CLOCK_SECONDS_MAX]
+    skewed = [
+        (one, ahead - middle) for one, ahead, error in known if abs(ahead - middle) - error > thresholds.CLOCK_SECONDS
+    ]
     for one, skew in skewed:
         yield Problem(one.name, f"Its clock is {_skew(skew)} the others'.", remedy)
-    if not skewed and abs(middle) - middle_error > CALLER_CLOCK_SECONDS_MAX:
+    if not skewed and abs(middle) - middle_error > thresholds.OBSERVER_CLOCK_SECONDS:
         yield Problem("", f"The cluster's clock is {_skew(middle)} this machine's, so one of them is wrong.", remedy)
 
 

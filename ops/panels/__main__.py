@@ -1,19 +1,23 @@
-"""Writes the dashboards' files. tests/monitoring/test_dashboards.py fails while one is out of date."""
+"""Writes the dashboards, the alerts and the manual's table of thresholds. tests/monitoring/ fails while one is out of
+date."""
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
 
-from ops.panels import node, overview
+from ops.panels import manual, node, overview, rules
 
-DIRECTORY = Path(__file__).resolve().parents[1] / "grafana"
+ROOT = Path(__file__).resolve().parents[2]
+_MANUAL = ROOT / "docs/monitoring.md"
 FILES = {
-    DIRECTORY / f"{name}.json": json.dumps(dashboard, indent=2) + "\n"
-    for name, dashboard in (("overview", overview.DASHBOARD), ("node", node.DASHBOARD))
+    ROOT / "ops/grafana/overview.json": json.dumps(overview.DASHBOARD, indent=2) + "\n",
+    ROOT / "ops/grafana/node.json": json.dumps(node.DASHBOARD, indent=2) + "\n",
+    ROOT / "ops/prometheus/rules.yml": rules.RULES,
+    _MANUAL: manual.with_table(_MANUAL.read_text(encoding="utf-8")),
 }
 
 if __name__ == "__main__":
     for path, text in FILES.items():
         path.write_text(text, encoding="utf-8")
-        print(f"wrote ops/grafana/{path.name}")
+        print(f"wrote {path.relative_to(ROOT)}")

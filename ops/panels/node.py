@@ -50,10 +50,10 @@ TILES = (
     tile(
         "Free disk space",
         "On the fuller of the disks with the data and the WAL.",
-        f"min(kvorum_disk_free_bytes) or {_NO_DATA}",
+        f"(vector(-2) and on () {q.DISK_SHORT}) or min(kvorum_disk_free_bytes) or {_NO_DATA}",
         width=5,
         unit="bytes",
-        steps={0: "red", 1e9: "orange", 3e9: "transparent"},
+        states={-2: ("Nearly full", "orange")},
     ),
     tile("Revision", "Of this member's store.", f"max(etcd_debugging_mvcc_current_revision) or {_NO_DATA}", width=5),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvorum.overview import thresholds as t
 from ops.panels import queries as q
 from ops.panels.grafana import NO_DATA, dashboard, graph, row, tile
 from ops.panels.queries import named, quantile, rate
@@ -63,8 +64,9 @@ TILES = (
     ),
     tile(
         "Load",
-        "Whether a member has rejected requests in the last 5 minutes, or has delayed a tenth of its reads by over "
-        "250 ms in the last 2. `kvorumctl top` names the busiest clients.",
+        "Whether a member has rejected requests in the last 5 minutes, or has delayed its reads by over "
+        f"{t.READ_DELAY_SECONDS * 1000:g} ms (p{t.READ_QUANTILE * 100:g}) in the last 2. `kvorumctl top` names the "
+        "busiest clients.",
         f"""(vector(2) and on () {q.REJECTS}) or (vector(1) and on () {q.READS_LATE})
         or (vector(0) and on () {_HAS_STORE}) or {_NO_DATA}""",
         width=4,
@@ -74,35 +76,47 @@ TILES = (
         "Quota used",
         "The highest quota usage of any member, without history that auto-reclaim can free. At 100 %, writes are "
         "rejected.",
-        f"""(max((etcd_mvcc_db_total_size_in_use_in_bytes
-                - (kvorum_reclaim_available_bytes or 0 * etcd_server_quota_backend_bytes))
-            / etcd_server_quota_backend_bytes) and on () {_HAS_STORE}) or {_NO_DATA}""",
+        f"(max({q.QUOTA_USED}) and on () {_HAS_STORE}) or {_NO_DATA}",
         width=4,
         unit="percentunit",
         decimals=0,
-        steps={0: "transparent", 0.8: "orange", 0.95: "red"},
+        steps={0: "transparent", t.QUOTA_SHARE: "orange", t.QUOTA_URGENT_SHARE: "red"},
     ),
     tile(
         "Backup age",
-        "The age of the newest restorable point of the continuous backup, plus up to one scrape interval.",
-        f"""clamp_min(round(time() - (max(last_over_time({_BACKUP}[1d])) > 0)), 1)
-        or (vector(-3) and on () up{{cluster_job="$cluster"}}) or (vector({NOT_USED}) and on () up) or {_NO_DATA}""",
+        "The age of the newest restorable point of the continuous backup, plus up to one scrape interval. A daily "
+        "snapshot that has failed or is overdue on any member comes first.",
+        f"""(vector(-4) and on () {q.DAILY_FAILED}) or (vector(-5) and on () {q.DAILY_OVERDUE})
+        or clamp_min(round(time() - (max(last_over_time({_BACKUP}[1d])) > 0)), 1)
+        or (vector(-3) and on () up{{cluster_job="$cluster"}})
+        or (vector(-6) and on () kvorum_daily_snapshot_taken == 0) or (vector(-7) and on () kvorum_daily_snapshot_taken)
+        or (vector({NOT_USED}) and on () up) or {_NO_DATA}""",
         width=4,
         unit="dtdurations",
         decimals=0,
-        steps={0: "transparent", 120: "orange", 300: "red"},
-        states={NOT_USED: ("Not monitored", "transparent"), -3: ("No backup", "red")},
+        steps={0: "transparent", t.BACKUP_SECONDS: "orange", t.BACKUP_URGENT_SECONDS: "red"},
+        states={
+            NOT_USED: ("Not monitored", "transparent"),
+            -3: ("No backup", "red"),
+            -4: ("Daily failed", "red"),
+            -5: ("Daily overdue", "red"),
+            -6: ("No daily yet", "orange"),
+            -7: ("Daily on time", "transparent"),
+        },
     ),
     tile(
         "Certificate expires in",
-        "The first of the certificates and CAs that the members have loaded.",
-        f"""clamp_min(min(kvorum_certificate_ends_seconds) - time(), 0)
+        "The first of the certificates and CAs that the members have loaded. A short-lived one counts only in the last "
+        f"{t.CERTIFICATE_SHARE:.0%} of its lifetime.",
+        f"""clamp_min(min({q.CERTIFICATE_DUE}), 0)
+        or (min(kvorum_certificate_ends_seconds) - time() >= {t.CERTIFICATE_SECONDS})
+        or (vector(-3) and on () kvorum_certificate_ends_seconds)
         or (vector({NOT_USED}) and on () up == 1) or {_NO_DATA}""",
         width=4,
         unit="dtdurations",
         decimals=0,
-        steps={0: "red", 86400: "orange", 7 * 86400: "transparent"},
-        states={NOT_USED: ("No TLS", "transparent"), 0: ("Expired", "red")},
+        steps={0: "red", t.CERTIFICATE_URGENT_SECONDS: "orange", t.CERTIFICATE_SECONDS: "transparent"},
+        states={NOT_USED: ("No TLS", "transparent"), -3: ("Not due", "transparent"), 0: ("Expired", "red")},
     ),
     tile(
         "Members",
@@ -116,18 +130,19 @@ TILES = (
         name="{{name}}",
     ),
     tile(
-        "Leader changes, last hour",
+        f"Leader changes, {t.RECENT_MINUTES} min",
         "Changes of the Raft term. Several within 10 seconds count as one.",
-        f"(changes(max(kvorum_raft_term > 0)[1h:10s]) and on () up == 1) or {_NO_DATA}",
+        f"(changes(max(kvorum_raft_term > 0)[{t.RECENT_MINUTES}m:10s]) and on () up == 1) or {_NO_DATA}",
         width=4,
-        steps={0: "transparent", 4: "orange"},
+        steps={0: "transparent", t.ELECTIONS: "orange"},
     ),
     tile(
-        "Process restarts, last hour",
-        "On all members. The supervisor restarts a process that exits, while the others keep running.",
-        f"(round(sum(increase(kvorum_supervisor_restarts_total[1h]))) and on () up == 1) or {_NO_DATA}",
+        f"Process restarts, {t.RECENT_MINUTES} min",
+        "Of the process with the most. The supervisor restarts a process that exits, while the others keep running.",
+        f"""(round(max(increase(kvorum_supervisor_restarts_total[{t.RECENT_MINUTES}m]))) and on () up == 1)
+        or {_NO_DATA}""",
         width=4,
-        steps={0: "transparent", 1: "orange"},
+        steps={0: "transparent", t.RESTARTS: "orange"},
     ),
 )
 

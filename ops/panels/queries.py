@@ -1,12 +1,14 @@
-"""PromQL that both dashboards use: the members' names and states, and rates.
+"""PromQL that both dashboards use: the members' names and states, and rates. The alerts share some of it (rules.py).
 
-The dashboards need no recording rules. The limits are those of ops/prometheus/rules.yml. Members are scraped at
-different moments, so no query subtracts one member's sample from another's.
+The dashboards need no recording rules. Members are scraped at different moments, so no query subtracts one member's
+sample from another's.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
+
+from kvorum.overview import thresholds as t
 
 NAME = "kvorum_member_start_time_seconds"
 
@@ -66,10 +68,31 @@ LAG = """max by (instance) (
 """The larger of two figures, each from one scrape: the member's own backlog, and what the leader has yet to send it."""
 VOTING = f"(etcd_server_has_leader == 1 unless on (instance) ({hung('raft|apply')} or {CUT_OFF}))"
 """The members that take part in consensus, which needs neither the watch process nor the gateway."""
-REJECTS = "rate(kvorum_apply_too_many_requests_total[5m]) > 0"
-READS_LATE = f"{quantile(0.9, 'kvorum_apply_read_delay_seconds_bucket', 'instance', '2m')} > 0.25"
-SLOW_DISK = f"""{quantile(0.99, "etcd_disk_wal_fsync_duration_seconds_bucket", "instance", "5m")} > 0.5
-    or {quantile(0.99, "etcd_disk_backend_commit_duration_seconds_bucket", "instance", "5m")} > 0.25"""
+REJECTS = f"rate(kvorum_apply_too_many_requests_total[5m]) > {t.REJECTIONS_PER_SECOND}"
+_READ_DELAY = quantile(t.READ_QUANTILE, "kvorum_apply_read_delay_seconds_bucket", "instance", "2m")
+READS_LATE = f"{_READ_DELAY} > {t.READ_DELAY_SECONDS}"
+_FSYNC = quantile(t.DISK_QUANTILE, "etcd_disk_wal_fsync_duration_seconds_bucket", "instance", "5m")
+_COMMIT = quantile(t.DISK_QUANTILE, "etcd_disk_backend_commit_duration_seconds_bucket", "instance", "5m")
+SLOW_DISK = f"{_FSYNC} > {t.WAL_FSYNC_SECONDS} or {_COMMIT} > {t.STORE_COMMIT_SECONDS}"
+QUOTA_USED = """(etcd_mvcc_db_total_size_in_use_in_bytes
+    - (kvorum_reclaim_available_bytes or 0 * etcd_server_quota_backend_bytes))
+    / (etcd_server_quota_backend_bytes > 0)"""
+_DATA_FREE = 'kvorum_disk_free_bytes{directory="data"}'
+DISK_SHORT = f"""(kvorum_disk_free_bytes < {t.DISK_SPARE_BYTES}
+    or {_DATA_FREE} and ignoring (directory) (
+        kvorum_disk_headroom_bytes < {t.DISK_SPARE_BYTES} and etcd_mvcc_db_total_size_in_bytes > 0
+        or {_DATA_FREE} - ignoring (directory) etcd_mvcc_db_total_size_in_bytes < {t.DISK_SPARE_BYTES}))"""
+"""The free bytes of each disk that is nearly full. While the apply process is down, its gauges are 0."""
+_CERTIFICATE_LEFT = "kvorum_certificate_ends_seconds - time()"
+CERTIFICATE_DUE = f"""({_CERTIFICATE_LEFT} < {t.CERTIFICATE_SECONDS} unless {_CERTIFICATE_LEFT}
+    >= {t.CERTIFICATE_SHARE} * (kvorum_certificate_ends_seconds - kvorum_certificate_begins_seconds))"""
+"""The remaining seconds of each certificate that is due. Older members export no beginning, so only the time counts."""
+_RAFT_TURN = 'kvorum_process_last_turn_timestamp_seconds{process="raft"}'
+CLOCK_SKEW = f"""(abs(kvorum_clock_skew_seconds) > {t.CLOCK_SECONDS} or max without (process) (
+    abs({_RAFT_TURN} - timestamp({_RAFT_TURN})) > {t.OBSERVER_CLOCK_SECONDS} and idelta({_RAFT_TURN}[2m]) > 0))"""
+"""The second part compares with Prometheus' clock, for a single member or a whole cluster that is wrong."""
+DAILY_FAILED = "kvorum_daily_snapshot_failed == 1"
+DAILY_OVERDUE = f"kvorum_daily_snapshot_age_seconds > {t.DAILY_SNAPSHOT_SECONDS}"
 
 
 class State(NamedTuple):
@@ -87,10 +110,15 @@ FAILURES = (
 WARNINGS = (
     State("Damaged store", "orange", "kvorum_store_rebuilding == 1"),
     State("Slow disk", "orange", SLOW_DISK),
-    State("Behind", "orange", f"{LAG} > 5000"),
+    State("Behind", "orange", f"{LAG} > {t.LAG_ENTRIES}"),
     State("Overloaded", "orange", f"{REJECTS} or {READS_LATE}"),
     State("Cannot lead", "orange", "kvorum_raft_can_lead == 0"),
-    State("Certificate ends", "orange", "kvorum_certificate_ends_seconds - time() < 7 * 86400"),
+    State("Quota nearly used", "orange", f"{QUOTA_USED} > {t.QUOTA_SHARE}"),
+    State("Disk nearly full", "orange", DISK_SHORT),
+    State("Certificate ends", "orange", CERTIFICATE_DUE),
+    State("Reload failed", "orange", "kvorum_reload_failed == 1"),
+    State("Clock is off", "orange", CLOCK_SKEW),
+    State("Snapshot missing", "orange", f"{DAILY_FAILED} or {DAILY_OVERDUE}"),
 )
 ROLES = (
     State("Leader", "green", "etcd_server_is_leader == 1"),

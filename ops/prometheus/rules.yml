@@ -1,3 +1,5 @@
+# Generated from ops/panels/rules_template.yml and kvorum/overview/thresholds.py by `make docs`.
+#
 # Recording rules and alerts for kvorum. docs/monitoring.md has a section for each alert: what it means, and what to do.
 #
 # Severity "critical": requests fail or return wrong data, so page someone. "warning": handle it during working hours.
@@ -52,10 +54,36 @@ groups:
           }[5m]))
       - record: instance:etcd_mvcc_db:quota_ratio
         expr: |
-          (
-            etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"}
-              - (kvorum_reclaim_available_bytes{job=~".*kvorum.*"} or 0 * etcd_server_quota_backend_bytes{job=~".*kvorum.*"})
-          ) / etcd_server_quota_backend_bytes{job=~".*kvorum.*"}
+          (etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"} -
+            (kvorum_reclaim_available_bytes{job=~".*kvorum.*"} or 0 * etcd_server_quota_backend_bytes{job=~".*kvorum.*"}))
+            / (etcd_server_quota_backend_bytes{job=~".*kvorum.*"} > 0)
+      # The voters, from the list of the member that has applied the most. Members before 0.3.0 export no list.
+      - record: server_id:kvorum_voter
+        expr: |
+          group by (job, server_id) (
+            kvorum_cluster_member{job=~".*kvorum.*", role="voter"} and on (job, instance) topk by (job) (1,
+              etcd_server_proposals_applied_total{job=~".*kvorum.*"} and on (job, instance) kvorum_cluster_member{job=~".*kvorum.*"}
+              or on (job, instance) 0 * group by (job, instance) (kvorum_cluster_member{job=~".*kvorum.*"})
+            )
+          )
+      # Without a list, each target that is not known as a learner stands for a voter.
+      - record: instance:kvorum_voter:up
+        expr: |
+          up{job=~".*kvorum.*"} unless on (job, instance) last_over_time(etcd_server_is_learner{job=~".*kvorum.*"}[7d]) == 1
+            unless on (job) server_id:kvorum_voter
+      - record: job:kvorum_voters:count
+        expr: count by (job) (server_id:kvorum_voter or instance:kvorum_voter:up)
+      - record: job:kvorum_voters_up:count
+        expr: |
+          count by (job) (server_id:kvorum_voter and on (job, server_id) etcd_server_id{job=~".*kvorum.*"} or instance:kvorum_voter:up == 1)
+            or 0 * job:kvorum_voters:count
+      # All but those whose target is down. So it includes voters that are no targets.
+      - record: job:kvorum_voters_not_down:count
+        expr: |
+          count by (job) (server_id:kvorum_voter unless on (job, server_id) (
+            last_over_time(etcd_server_id{job=~".*kvorum.*"}[7d]) and on (job, instance) up{job=~".*kvorum.*"} == 0
+              unless on (job, server_id) etcd_server_id{job=~".*kvorum.*"}
+          ))
       # The newest point of any agent of a cluster. An agent that has gone keeps its last value for a day. After that,
       # or if it has never run, it counts as 0 for as long as it is a target.
       - record: job:kvorum_backup_restorable:age_seconds
@@ -66,12 +94,19 @@ groups:
 
   - name: kvorum
     rules:
+      # A voter that Prometheus has never reached may be up. That is assumed while a member has a leader.
       - alert: KvorumMajorityDown
-        expr: sum without (instance, member) (up{job=~".*kvorum.*"}) < (count without (instance, member) (up{job=~".*kvorum.*"}) + 1) / 2
+        expr: |
+          group without (instance, member) (up{job=~".*kvorum.*"}) * on (job) group_left () (
+            job:kvorum_voters_up:count <= job:kvorum_voters:count / 2 unless (
+              job:kvorum_voters_not_down:count > job:kvorum_voters:count / 2
+                and on (job) etcd_server_has_leader{job=~".*kvorum.*"} == 1
+            )
+          )
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.job }}: no majority is up (members up: {{ $value }})"
+          summary: "Cluster {{ $labels.job }}: no majority is up (voters up: {{ $value }})"
           runbook_url: docs/monitoring.md#kvorummajoritydown
 
       - alert: KvorumNoLeader
@@ -197,7 +232,7 @@ groups:
           runbook_url: docs/monitoring.md#kvorumprocesshangs
 
       - alert: KvorumProcessRestarts
-        expr: increase(kvorum_supervisor_restarts_total{job=~".*kvorum.*"}[15m]) > 2
+        expr: round(increase(kvorum_supervisor_restarts_total{job=~".*kvorum.*"}[15m])) >= 3
         labels: {severity: warning}
         annotations:
           summary: >-
@@ -225,11 +260,14 @@ groups:
 
       - alert: KvorumDiskNearlyFull
         expr: |
-          kvorum_disk_free_bytes{job=~".*kvorum.*"} < 20e9
+          (kvorum_disk_free_bytes{job=~".*kvorum.*"} < 536870912 or
+            kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} and ignoring (directory) (
+            kvorum_disk_headroom_bytes{job=~".*kvorum.*"} < 536870912 and
+            etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"} > 0 or
+            kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} - ignoring (directory)
+            etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"} < 536870912))
+          or kvorum_disk_free_bytes{job=~".*kvorum.*"} < 20000000000
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.1
-          or kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} < 3e9
-            and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.5
-            unless ignoring (directory) kvorum_disk_headroom_bytes{job=~".*kvorum.*"} > 1e9
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -239,7 +277,10 @@ groups:
           runbook_url: docs/monitoring.md#kvorumdisknearlyfull
 
       - alert: KvorumCertificateExpires
-        expr: kvorum_certificate_ends_seconds{job=~".*kvorum.*"} - time() < 7 * 86400
+        expr: |
+          (kvorum_certificate_ends_seconds{job=~".*kvorum.*"} - time() < 2592000 unless
+            kvorum_certificate_ends_seconds{job=~".*kvorum.*"} - time() >= 0.2 *
+            (kvorum_certificate_ends_seconds{job=~".*kvorum.*"} - kvorum_certificate_begins_seconds{job=~".*kvorum.*"}))
         labels: {severity: warning}
         annotations:
           summary: >-
@@ -328,6 +369,19 @@ groups:
           summary: "Cluster {{ or $labels.cluster_job $labels.job }}: the backup has no restorable point from the last 5 minutes"
           runbook_url: docs/monitoring.md#kvorumbackupbehind
 
+      # The metrics are absent on a member without daily snapshots.
+      - alert: KvorumDailySnapshotMissing
+        expr: |
+          kvorum_daily_snapshot_age_seconds{job=~".*kvorum.*"} and kvorum_daily_snapshot_failed{job=~".*kvorum.*"} == 1
+            or kvorum_daily_snapshot_age_seconds{job=~".*kvorum.*"} > 97200
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }}: the daily snapshot has failed or is overdue, and none has succeeded for {{ $value | humanizeDuration }}
+          runbook_url: docs/monitoring.md#kvorumdailysnapshotmissing
+
       # Unfinished uploads are left out: a key may lack that permission on purpose, and a lifecycle rule does the work.
       - alert: KvorumBackupFailing
         expr: kvorum_backup_failing{task!="uploads"} == 1
@@ -344,17 +398,13 @@ groups:
           summary: "Cluster {{ or $labels.cluster_job $labels.job }}: another cluster has written to its archive, so a restore needs a choice"
           runbook_url: docs/monitoring.md#kvorumbackupconflict
 
-      # The second part compares with Prometheus' clock, for a single member or a whole cluster that is wrong.
+      # It also compares with Prometheus' clock, for a single member or a whole cluster that is wrong.
       - alert: KvorumClockSkew
         expr: |
-          abs(kvorum_clock_skew_seconds{job=~".*kvorum.*"}) > 1
-            or max without (process) (
-              abs(
-                kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}
-                  - timestamp(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"})
-              ) > 30
-                and idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}[2m]) > 0
-            )
+          (abs(kvorum_clock_skew_seconds{job=~".*kvorum.*"}) > 1 or max without (process) (
+            abs(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"} -
+            timestamp(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"})) > 10 and
+            idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}[2m]) > 0))
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -48,7 +48,7 @@ tests:
       - {series: 'kvorum_apply_too_many_requests_total{job="kvorum-etcd", instance="a"}', values: "0x60"}
       - {series: 'process_open_fds{job="kvorum-etcd", instance="a"}', values: "400x60"}
       - {series: 'process_max_fds{job="kvorum-etcd", instance="a"}', values: "1024x60"}
-      - {series: 'kvorum_certificate_ends_seconds{job="kvorum-etcd", instance="a", file="ca.pem"}', values: "1e6x60"}
+      - {series: 'kvorum_certificate_ends_seconds{job="kvorum-etcd", instance="a", file="ca.pem"}', values: "1e7x60"}
       - {series: 'kvorum_reload_failed{job="kvorum-etcd", instance="a", file="peer.key"}', values: "0x57 1x2"}
       # a real etcd beside it, which is down: that is not for these alerts
       - {series: 'up{job="etcd", instance="x"}', values: "0x60"}
@@ -91,7 +91,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: kvorum-etcd}
             exp_annotations:
-              summary: "Cluster kvorum-etcd: no majority is up (members up: 1)"
+              summary: "Cluster kvorum-etcd: no majority is up (voters up: 1)"
               runbook_url: docs/monitoring.md#kvorummajoritydown
       - eval_time: 8m
         alertname: KvorumMemberDown
@@ -297,6 +297,7 @@ tests:
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "2684354560x20"}
       - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "10e9x20"}
       - {series: 'kvorum_disk_headroom_bytes{job="kvorum-etcd", instance="a"}', values: "5e8x20"}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="a"}', values: "2e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="b", directory="data"}', values: "2684354560x20"}
       - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="b", directory="data"}', values: "10e9x20"}
       - {series: 'kvorum_disk_headroom_bytes{job="kvorum-etcd", instance="b"}', values: "2e9x20"}
@@ -309,9 +310,11 @@ tests:
               summary: "a of cluster kvorum-etcd: 2.5GiB free on the disk of its data directory"
               runbook_url: docs/monitoring.md#kvorumdisknearlyfull
 
-  - name: a small disk is reported before the member refuses writes, unless it is mostly free or holds only the WAL
+  - name: a disk is reported if a second copy of the store hardly fits, unless it holds only the WAL
     interval: 1m
     input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="a"}', values: "2.3e9x20"}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="b"}', values: "1e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "2684354560x20"}
       - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "10e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="wal"}', values: "2684354560x20"}
@@ -651,3 +654,224 @@ tests:
       - {series: 'etcd_server_quota_backend_bytes{job="kvorum", instance="a"}', values: "2e9x20"}
     alert_rule_test:
       - {eval_time: 15m, alertname: KvorumQuotaNearlyUsed}
+
+  - name: learners that are up make no majority
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x2 stale"}
+      - {series: 'up{job="kvorum", instance="c"}', values: "1x8 0x11"}
+      - {series: 'etcd_server_id{job="kvorum", instance="c", server_id="c"}', values: "1x8 stale"}
+      - {series: 'up{job="kvorum", instance="d"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="d", server_id="d"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="e"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="e", server_id="e"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="d", name="d", role="learner"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="e", name="e", role="learner"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: KvorumMajorityDown}
+      - eval_time: 11m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 1)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+
+  - name: learners and removed members that are down cost no majority
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="c"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="c", server_id="c"}', values: "1x2 stale"}
+      - {series: 'up{job="kvorum", instance="d"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="d", server_id="d"}', values: "1x2 stale"}
+      - {series: 'up{job="kvorum", instance="e"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="e", server_id="e"}', values: "1x2 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="d", name="d", role="learner"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KvorumMajorityDown}
+
+  - name: a voter that is no target counts as up while there is a leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x2 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'etcd_server_has_leader{job="kvorum", instance="a"}', values: "1x8 0x11"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: KvorumMajorityDown}
+      - eval_time: 11m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 1)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+
+  - name: three of five voters are targets, and one of them is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="c"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="c", server_id="c"}', values: "1x2 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="d", name="d", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="e", name="e", role="voter"}', values: "1x20"}
+      - {series: 'etcd_server_has_leader{job="kvorum", instance="a"}', values: "1x8 0x11"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: KvorumMajorityDown}
+      - eval_time: 11m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 2)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+
+  - name: Prometheus loses two voters while the third has a leader, and then the third
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x8 0x11"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x8 stale"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x2 stale"}
+      - {series: 'up{job="kvorum", instance="c"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="c", server_id="c"}', values: "1x2 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x8 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x8 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x8 stale"}
+      - {series: 'etcd_server_has_leader{job="kvorum", instance="a"}', values: "1x8 stale"}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 1)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+      - eval_time: 9m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 0)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+      - eval_time: 20m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 0)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+
+  - name: a voter that is scraped twice counts once
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="alias"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="alias", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x2 stale"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: KvorumMajorityDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kvorum}
+            exp_annotations:
+              summary: "Cluster kvorum: no majority is up (voters up: 1)"
+              runbook_url: docs/monitoring.md#kvorummajoritydown
+
+  - name: the list of a member that is behind does not count
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="a", server_id="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="b", server_id="b"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="b", server_id="a", name="a", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="b", server_id="b", name="b", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="b", server_id="c", name="c", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="b", server_id="d", name="d", role="voter"}', values: "1x20"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="b", server_id="e", name="e", role="voter"}', values: "1x20"}
+      - {series: 'etcd_server_proposals_applied_total{job="kvorum", instance="a"}', values: "90x20"}
+      - {series: 'etcd_server_proposals_applied_total{job="kvorum", instance="b"}', values: "50x20"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KvorumMajorityDown}
+
+  - name: without a member list, a learner still does not count
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="a"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="b"}', values: "1x2 0x17"}
+      - {series: 'etcd_server_is_learner{job="kvorum", instance="b"}', values: "1x2 stale"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KvorumMajorityDown}
+
+  - name: a daily snapshot fails and later succeeds, one is overdue and is turned off, and one is only late
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_daily_snapshot_age_seconds{job="kvorum", instance="a"}', values: "86400x10 60x9"}
+      - {series: 'kvorum_daily_snapshot_failed{job="kvorum", instance="a"}', values: "1x10 0x9"}
+      - {series: 'kvorum_daily_snapshot_age_seconds{job="kvorum", instance="b"}', values: "172800x10 stale"}
+      - {series: 'kvorum_daily_snapshot_failed{job="kvorum", instance="b"}', values: "0x10 stale"}
+      - {series: 'kvorum_daily_snapshot_age_seconds{job="kvorum", instance="c"}', values: "90000+60x20"}
+      - {series: 'kvorum_daily_snapshot_failed{job="kvorum", instance="c"}', values: "0x20"}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: KvorumDailySnapshotMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum, instance: a}
+            exp_annotations:
+              summary: "a of cluster kvorum: the daily snapshot has failed or is overdue, and none has succeeded for 1d 0h 0m 0s"
+              runbook_url: docs/monitoring.md#kvorumdailysnapshotmissing
+          - exp_labels: {severity: warning, job: kvorum, instance: b}
+            exp_annotations:
+              summary: "b of cluster kvorum: the daily snapshot has failed or is overdue, and none has succeeded for 2d 0h 0m 0s"
+              runbook_url: docs/monitoring.md#kvorumdailysnapshotmissing
+      - {eval_time: 12m, alertname: KvorumDailySnapshotMissing}
+
+  - name: a certificate of a year is due with 20 days left, and one of a day is not with 12 hours
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_certificate_begins_seconds{job="kvorum", instance="a", file="year.pem"}', values: "-29808000x5"}
+      - {series: 'kvorum_certificate_ends_seconds{job="kvorum", instance="a", file="year.pem"}', values: "1728000x5"}
+      - {series: 'kvorum_certificate_begins_seconds{job="kvorum", instance="a", file="day.pem"}', values: "-43200x5"}
+      - {series: 'kvorum_certificate_ends_seconds{job="kvorum", instance="a", file="day.pem"}', values: "43200x5"}
+      - {series: 'kvorum_certificate_begins_seconds{job="kvorum", instance="a", file="later.pem"}', values: "-28080000x5"}
+      - {series: 'kvorum_certificate_ends_seconds{job="kvorum", instance="a", file="later.pem"}', values: "3456000x5"}
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: KvorumCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum, instance: a, file: year.pem}
+            exp_annotations:
+              summary: "a of cluster kvorum: year.pem expires in 20d 0h 0m 0s"
+              runbook_url: docs/monitoring.md#kvorumcertificateexpires

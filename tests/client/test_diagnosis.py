@@ -74,10 +74,33 @@ def test_an_alarm_is_told_once_with_its_remedy() -> None:
     assert "hashkv" in corrupt.remedy
 
 
-def test_the_reason_why_an_alarm_stays_comes_first() -> None:
-    errors = ["memberID:2 alarm:NOSPACE ", "kvorum: no space: live data fills the quota; run `kvorumctl du`"]
-    reason, _ = found(*(seen(id, errors=errors) for id in (1, 2, 3)))
-    assert (reason.what, reason.remedy) == ("Writes are refused: live data fills the quota.", "Run `kvorumctl du`.")
+@pytest.mark.parametrize(
+    ("code", "what", "remedy"),
+    [
+        ("live_data", "live data alone fills the quota", "kvorumctl du"),
+        ("min_age", "--auto-reclaim-min-age", "lower that setting"),
+        ("foreign_alarm", "an operator or an earlier release", "alarm disarm"),
+        ("of_another_release", "Writes are refused: other words; in; parts.", "Recover from a NOSPACE alarm"),
+    ],
+)
+def test_the_reason_why_an_alarm_stays_comes_first(code: str, what: str, remedy: str) -> None:
+    errors = ["memberID:2 alarm:NOSPACE ", "kvorum: no space: other words; in; parts"]
+    metrics = {f"kvorum_reclaim_blocked_by_{code}": 1.0}
+    reason, _ = found(*(seen(id, errors=errors, metrics=metrics) for id in (1, 2, 3)))
+    assert (what in reason.what, remedy in reason.remedy) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("hours", "failed", "what"),
+    [
+        (26, 0, []),
+        (1, 1, ["Its last daily snapshot has failed."]),
+        (28, 0, ["It has taken no daily snapshot for 28 hours."]),
+    ],
+)
+def test_a_daily_snapshot_that_has_failed_or_is_overdue(hours: int, failed: int, what: list[str]) -> None:
+    metrics = {"kvorum_daily_snapshot_age_seconds": hours * 3600.0, "kvorum_daily_snapshot_failed": failed}
+    assert [one.what for one in found(seen(1, metrics=metrics))] == what
 
 
 @pytest.mark.parametrize(

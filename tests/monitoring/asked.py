@@ -14,7 +14,7 @@ OPS = Path(__file__).parents[2] / "ops"
 RULES = OPS / "prometheus/rules.yml"
 DASHBOARDS = sorted((OPS / "grafana").glob("*.json"))
 
-ONLY_WITH_TLS = {"kvorum_certificate_ends_seconds", "kvorum_reload_failed"}
+ONLY_WITH_TLS = {"kvorum_certificate_begins_seconds", "kvorum_certificate_ends_seconds", "kvorum_reload_failed"}
 """tests/system/security/test_metrics_tls.py looks for these."""
 TARGET_LABELS = {"job", "instance", "member", "cluster_job"}
 """Prometheus adds them to each series."""

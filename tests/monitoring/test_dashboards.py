@@ -89,14 +89,17 @@ def healthy() -> Samples:
             "etcd_server_proposals_applied_total": 9000,
             "etcd_mvcc_db_total_size_in_use_in_bytes": 1,
             "etcd_server_quota_backend_bytes": 10,
+            "etcd_mvcc_db_total_size_in_bytes": 1,
+            "kvorum_disk_headroom_bytes": 10**10,
         }.items():
             found[series(name, member)] = f"{value}x22"
         found[series("kvorum_member_start_time_seconds", member, name=name_of(member))] = "1x22"
+        found[series("kvorum_disk_free_bytes", member, directory="data")] = "12000000000x22"
         found[series("etcd_server_id", member, server_id=f"id{member}")] = "1x22"
         for process in ("raft", "apply", "gateway"):
             found[series("kvorum_process_up", member, process=process)] = "1x22"
             found[series("kvorum_supervisor_restarts_total", member, process=process)] = "0x22"
-            found[series(LAST_TURN, member, process=process)] = "1000+15x22"  # its clock differs from Prometheus's
+            found[series(LAST_TURN, member, process=process)] = "5+15x22"  # its clock differs from Prometheus's
         for peer in "abc":
             found[series("etcd_network_known_peers", member, Remote=f"id{peer}")] = "1x22"
             found[listed(member, peer)] = "1x22"
@@ -137,13 +140,13 @@ def leaderless(members: str) -> Samples:
 def dead(members: str, process: str) -> Samples:
     """The supervisor still serves /metrics, and has reset the gauges of the process."""
     found = becomes(0, f"process_up|{LAST_TURN}", of(members), f'process="{process}"')
-    gauges = {"raft": "_leader|kvorum_raft_", "apply": "known_peers|in_use|applied"}
+    gauges = {"raft": "_leader|kvorum_raft_", "apply": "known_peers|total_size|headroom|applied"}
     return found | (becomes(0, gauges[process], of(members)) if process in gauges else {})
 
 
 def hung(members: str, process: str) -> Samples:
     """The gauges of the process keep their last values."""
-    return becomes(1290, LAST_TURN, of(members), f'process="{process}"')
+    return becomes(290, LAST_TURN, of(members), f'process="{process}"')
 
 
 def alarm(type: str, values: str = "0x19 1x2") -> Samples:
@@ -160,8 +163,16 @@ def backup(values: str) -> Samples:
     return {f"up{labels}": "1x22", f"kvorum_backup_restorable_timestamp_seconds{labels}": values}
 
 
-def certificate(days: float) -> Samples:
-    return {series("kvorum_certificate_ends_seconds", "c", file="peer.pem"): f"{330 + days * 86400:.0f}x22"}
+def daily(hours: int, *, taken: int = 1, failed: int = 0) -> Samples:
+    values = {"age_seconds": hours * 3600, "taken": taken, "failed": failed}
+    return {series(f"kvorum_daily_snapshot_{name}", "b"): f"{value}x22" for name, value in values.items()}
+
+
+def certificate(days: float, lifetime: float = 365) -> Samples:
+    return {
+        series(f"kvorum_certificate_{name}_seconds", "c", file="peer.pem"): f"{330 + left * 86400:.0f}x22"
+        for name, left in (("begins", days - lifetime), ("ends", days))
+    }
 
 
 def scraped_in_turn() -> Samples:
@@ -179,7 +190,7 @@ OLD_RELEASE = never("kvorum_member_start|kvorum_cluster_member")
 NEVER_UP = never(of("c")) | {series("up", "c"): "0x22"}
 LEARNER = never("role=", "idc") | {listed(one, "c", "learner"): "1x22" for one in "abc"}
 STATUS, TOLERANCE, CERTIFICATE = "Status", "Failure tolerance", "Certificate expires in"
-CHANGES, RESTARTS = "Leader changes, last hour", "Process restarts, last hour"
+CHANGES, RESTARTS = "Leader changes, 15 min", "Process restarts, 15 min"
 WELL = {
     STATUS: "green Healthy",
     TOLERANCE: "1",
@@ -199,6 +210,7 @@ ONE_LESS = {STATUS: "red Member down", TOLERANCE: "orange 0"}
 STOPPED = {STATUS: "red No leader", TOLERANCE: "red No quorum"}
 NO_STORE = dict.fromkeys(("Load", "Quota used"), NO_DATA)
 DEGRADED = {STATUS: "orange Degraded"}
+NO_SNAPSHOT = DEGRADED | {"node-b": "orange Snapshot missing"}
 BLIND = NO_STORE | dict.fromkeys((CERTIFICATE, CHANGES, RESTARTS), NO_DATA)
 
 
@@ -264,7 +276,32 @@ OUTAGES: dict[str, tuple[Samples, dict[str, Any]]] = {
     "a current backup": (backup("0+15x22"), {"Backup age": "1"}),
     "a stopped backup": (backup("20x2 stale"), {"Backup age": "red 310"}),
     "a backup without a snapshot": (backup("0x22"), {"Backup age": "red No backup"}),
-    "a valid certificate": (certificate(10), {CERTIFICATE: "864000"}),
+    "a daily snapshot": (daily(20), {"Backup age": "Daily on time"}),
+    "both kinds of backup": (daily(20) | backup("0+15x22"), {"Backup age": "1"}),
+    "no daily snapshot yet": (daily(20, taken=0), {"Backup age": "orange No daily yet"}),
+    "never a daily snapshot": (daily(28, taken=0), NO_SNAPSHOT | {"Backup age": "red Daily overdue"}),
+    "the timer has stopped": (daily(28) | backup("0+15x22"), NO_SNAPSHOT | {"Backup age": "red Daily overdue"}),
+    "a failed daily snapshot": (daily(1, failed=1), NO_SNAPSHOT | {"Backup age": "red Daily failed"}),
+    "daily snapshots were turned off": (dict.fromkeys(daily(1), "1x19 stale"), {}),
+    "little headroom": (becomes(10**8, "headroom", of("b")), DEGRADED | {"node-b": "orange Disk nearly full"}),
+    "a nearly full quota": (
+        becomes(9, "in_use", of("b")),
+        DEGRADED | {"Quota used": "orange 0.9", "node-b": "orange Quota nearly used"},
+    ),
+    "a wrong clock": (
+        {series("kvorum_clock_skew_seconds", "b"): "-2x22"},
+        DEGRADED | {"node-b": "orange Clock is off"},
+    ),
+    "a failed reload": (
+        {series("kvorum_reload_failed", "b", file="peer.key"): "1x22"},
+        DEGRADED | {"node-b": "orange Reload failed"},
+    ),
+    "a valid certificate": (certificate(40), {CERTIFICATE: "3456000"}),
+    "a short-lived certificate": (certificate(0.5, lifetime=1), {CERTIFICATE: "Not due"}),
+    "a certificate is due": (
+        certificate(20),
+        DEGRADED | {CERTIFICATE: "orange 1728000", "node-c": "orange Certificate ends"},
+    ),
     "a certificate ends": (
         certificate(2),
         DEGRADED | {CERTIFICATE: "orange 172800", "node-c": "orange Certificate ends"},

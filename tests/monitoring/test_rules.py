@@ -7,6 +7,8 @@ import subprocess
 
 import pytest
 
+from kvorum.overview import thresholds
+from ops.panels.__main__ import FILES
 from tests.monitoring.asked import DASHBOARDS, OPS, RULES, panels, rules
 from tests.monitoring.promtool import PROMTOOL
 
@@ -19,6 +21,17 @@ def test_the_rules_pass_their_unit_tests() -> None:
     tests = RULES.with_name("rules_test.yml")
     done = subprocess.run([PROMTOOL, "test", "rules", tests], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_generated_files_are_current() -> None:
+    assert {RULES.resolve(), OPS.resolve().parent / "docs/monitoring.md"} < FILES.keys()
+    assert [path.name for path, text in FILES.items() if path.read_text() != text] == [], "run `make docs`"
+
+
+def test_no_alert_has_a_threshold_of_its_own_and_the_manual_has_all() -> None:
+    template, manual = ((OPS / "panels" / name).read_text() for name in ("rules_template.yml", "manual.py"))
+    assert set(re.findall(r" [<>]=? (\d[\d.e]*)", template)) == {"0"}
+    assert set(re.findall(r"\bt\.([A-Z_]+)", manual)) == {name for name in vars(thresholds) if name[0].isupper()}
 
 
 def test_each_alert_has_a_unit_test_in_which_it_fires_and_one_in_which_it_does_not() -> None:

@@ -6,8 +6,10 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.diagnosis import DISK_WARNING_BYTES, problems
+from kvorum.backup_agent import space
+from kvorum.overview.diagnosis import problems
 from kvorum.overview.survey import Seen, Survey
+from kvorum.overview.thresholds import DISK_SPARE_BYTES
 from storage import disk_space
 from storage.engine.rocks_options import MEMTABLE_BYTES, MEMTABLES_MAX
 from storage.state.requests import Limits
@@ -25,13 +27,15 @@ def test_memtables_and_batches_fit_into_their_reserves():
     assert Limits().batch_bytes_max < disk_space.WAL_RESERVE_BYTES
 
 
+def test_backups_leave_the_reserve_and_a_segment():
+    assert space.RESERVE_BYTES == disk_space.DISK_RESERVE_BYTES == disk_space.SEGMENT_BYTES
+
+
 def test_warnings_come_before_refusals():
-    (alert,) = re.findall(r'directory="data"} < (\S+)', (ROOT / "ops/prometheus/rules.yml").read_text())
-    assert float(alert) > disk_space.DISK_RESERVE_BYTES + disk_space.REWRITE_BYTES_MAX
-    assert DISK_WARNING_BYTES > disk_space.TRANSFER_FREE_BYTES
+    assert DISK_SPARE_BYTES > disk_space.TRANSFER_FREE_BYTES
 
 
-@pytest.mark.parametrize(("headroom", "reports"), [(None, 0), (DISK_WARNING_BYTES, 0), (DISK_WARNING_BYTES - 1, 1)])
+@pytest.mark.parametrize(("headroom", "reports"), [(None, 0), (DISK_SPARE_BYTES, 0), (DISK_SPARE_BYTES - 1, 1)])
 def test_the_diagnosis_uses_the_headroom_if_the_member_reports_it(headroom, reports):
     values = {'kvorum_disk_free_bytes{directory="data"}': 2e9, "kvorum_disk_headroom_bytes": headroom}
     member = Seen(pb.Member(ID=1, name="n1"), "tcp://n1:2381")

@@ -36,7 +36,8 @@ RESOLUTION: Final = 1000
 URGENT: Final = 0.8
 """Above this share of the quota, the sweep does not pause, unless twice the reserve is free."""
 STATUS_PREFIX: Final = "kvorum: no space: "
-"""kvorum/overview/diagnosis.py recognizes it, and takes the text after the first semicolon as the remedy."""
+"""kvorum/overview/diagnosis.py takes the cause from the gauges kvorum_reclaim_blocked_by_*. Earlier releases of
+kvorumctl show the text instead, and split it at its first semicolon."""
 
 _LIVE_DATA: Final = (
     "live data alone fills the quota, so compaction cannot help; find the largest keys with `kvorumctl du` and delete "
@@ -236,6 +237,7 @@ class Reclaimer:
         self._obstacle = obstacle
         self._metrics.reclaim_live_data.set(int(action is Action.LIVE_DATA))
         self._metrics.reclaim_too_young.set(int(action is Action.TOO_YOUNG))
+        self._metrics.reclaim_foreign_alarm.set(int(obstacle == _NOT_OURS))
         if action is Action.TOO_YOUNG:  # under a heavy load it recurs many times a second
             self._warnings.warn(f"writes are refused: {obstacle}")
         elif obstacle:

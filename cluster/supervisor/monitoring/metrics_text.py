@@ -16,7 +16,15 @@ from prometheus_client.registry import Collector
 
 from cluster import version
 from cluster.config.node import NodeConfig
-from cluster.runtime import call_counts, crash_loops, health_checks, loaded_files, member_list, native_calls
+from cluster.runtime import (
+    call_counts,
+    crash_loops,
+    daily_snapshots,
+    health_checks,
+    loaded_files,
+    member_list,
+    native_calls,
+)
 from cluster.runtime.metric_set import OWN, MetricSet
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
@@ -176,6 +184,11 @@ class NodeMetrics:
             disk = shutil.disk_usage(path)
             free.add_metric([directory], disk.free)
             size.add_metric([directory], disk.total)
+        begins = GaugeMetricFamily(
+            "kvorum_certificate_begins_seconds",
+            "Start of the validity of the file's certificate that expires first, in seconds since the Unix epoch.",
+            labels=["file"],
+        )
         ends = GaugeMetricFamily(
             "kvorum_certificate_ends_seconds",
             "Earliest expiry among the certificates that are loaded from the file, in seconds since the Unix epoch.",
@@ -188,9 +201,13 @@ class NodeMetrics:
         )
         for one in loaded_files.merged([*loaded_files.read(self._config.run_dir), *tls.loaded(self._config)]):
             failed.add_metric([one.path], float(bool(one.error)))
-            if one.ends is not None:
+            if one.begins is not None and one.ends is not None:
+                begins.add_metric([one.path], one.begins)
                 ends.add_metric([one.path], one.ends)
-        yield from (free, size, ends, failed)
+        yield from (free, size, begins, ends, failed)
+        daily = daily_snapshots.read()
+        for name, help in daily_snapshots.HELP.items():
+            yield GaugeMetricFamily(name, f"{help} Absent unless kvorum-backup.timer is enabled.", daily.get(name))
         members = GaugeMetricFamily(
             "kvorum_cluster_member",
             "1 for each member in this member's list, also if it is down. The role is voter or learner.",

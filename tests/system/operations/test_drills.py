@@ -92,19 +92,19 @@ def test_a_healthy_cluster_under_load_raises_no_alert(tmp_path) -> None:
             assert server.alerts("pending", "firing") == []
             assert health(cluster) == []
             time.sleep(1)
-        expect(cluster, server, {}, WELL | {"Leader changes, last hour": "0"}, [])
+        expect(cluster, server, {}, WELL | {"Leader changes, 15 min": "0"}, [])
         assert cluster.metric(0, "etcd_server_proposals_committed_total") > 5000
 
 
 def test_a_dead_leader_and_then_a_lost_quorum(tmp_path) -> None:
     with Cluster(tmp_path, 3, DEFAULTS) as cluster, prometheus(cluster, hurried=True) as server:
-        eventually(lambda: server.tiles()["Leader changes, last hour"] == "0")
+        eventually(lambda: server.tiles()["Leader changes, 15 min"] == "0")
         first = cluster.leader()
         dead = cluster.places[first].name
         cluster.destroy(first)
         tiles = {"Status": "Member down", "Failure tolerance": "0", dead: "Down"}
         expect(cluster, server, {"KvorumMemberDown": [dead]}, tiles, [(dead, "does not answer")])
-        eventually(lambda: server.tiles()["Leader changes, last hour"] == "1")
+        eventually(lambda: server.tiles()["Leader changes, 15 min"] == "1")
 
         second = cluster.leader()
         cluster.destroy(second)

@@ -14,6 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from cluster import version
 from cluster.cli import can_stop, local
+from cluster.runtime import daily_snapshots
 from cluster.runtime.metrics import metric_sets
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -100,7 +101,7 @@ def test_dashboards_and_alerts_find_what_they_ask_for(pair: Cluster) -> None:
     found = asked.scraped(pair.http(0, "/metrics")[1] + BackupMetrics().render())
     for place, query in asked.queries():
         for name, wanted in asked.asked_by(query):
-            if name in asked.ONLY_WITH_TLS:
+            if name in asked.ONLY_WITH_TLS or name in daily_snapshots.HELP:  # tests/runtime/ has the latter
                 continue
             assert name in found, f"{place} asks for {name}"
             assert wanted <= found[name].labels, f"{place} asks for labels of {name}"
