@@ -7,19 +7,18 @@ from collections.abc import Iterator, Mapping
 from cluster.config import node
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import monitoring, settings, watching
-from cluster.deploy.facts import BACKUPS, CONFIG, Facts
+from cluster.deploy.facts import BACKUPS, CONFIG, HOME, Facts
 from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
 from cluster.deploy.upgrades import numbers
+from kvorum.overview import thresholds
 
 GIB = 1 << 30
 FREE_BYTES_MIN, FULL_BYTES = GIB, 64 << 20
 PROGRAM_BYTES = 600 << 20
 """A release is unpacked, and then copied."""
 FSYNC_SECONDS_GOOD, FSYNC_SECONDS_MAX = 0.01, 0.5
-CLOCK_SECONDS_MAX = 1.0
-"""Between members, as in `kvorumctl check health`."""
 CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
 """The controller's clock dates the certificates."""
 _PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
@@ -143,12 +142,14 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"
 
     quota = settings.text_of(machine.settings.get("quota-backend-bytes"))
-    advised = 4 * (int(quota) if quota.isdigit() and int(quota) else 2 * GIB) + 3 * GIB
+    has_archive = (machine.host.backup_agent or {}).get("BACKUP_ARCHIVE", HOME).startswith(HOME)
+    backups = machine.host.daily_backups + (machine.host.backup_agent is not None and has_archive)
+    advised = (4 + 2 * backups) * (int(quota) if quota.isdigit() and int(quota) else 2 * GIB) + 3 * GIB
     free = f"{alias} has {system.free_bytes / GIB:.1f} GiB free for {settings.data_dir(machine.settings)}"
     if system.free_bytes < FREE_BYTES_MIN:
         yield f"{free}: it needs at least {FREE_BYTES_MIN // GIB} GiB, and {advised / GIB:.0f} GiB for its whole quota"
     elif system.free_bytes < advised:
-        site.note(f"{free}; its whole quota needs {advised / GIB:.0f} GiB")
+        site.note(f"{free}; its whole quota and its backups need {advised / GIB:.0f} GiB")
 
     slow = f"{alias}: an fsync takes up to {system.fsync_seconds * 1000:.0f} ms"
     if system.fsync_seconds > FSYNC_SECONDS_MAX:
@@ -157,7 +158,7 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         site.note(f"{slow}; every write waits for one, so below {FSYNC_SECONDS_GOOD * 1000:.0f} ms is advisable")
 
     apart = {other.alias: _apart(system.clock, other.facts.system.clock) for other in site.machines}
-    wrong = {other: seconds for other, seconds in apart.items() if seconds > CLOCK_SECONDS_MAX}
+    wrong = {other: seconds for other, seconds in apart.items() if seconds > thresholds.CLOCK_SECONDS}
     if 2 * len(wrong) >= len(apart):
         yield f"the clock of {alias} is {min(wrong.values()):.0f} s or more from that of {', '.join(wrong)}: run NTP"
     elif (seconds := _apart(system.clock, (0.0, 0.0))) > CONTROLLER_CLOCK_SECONDS_MAX:

@@ -64,9 +64,10 @@ def _check_identity(site: Site) -> None:
     """The hosts have one cluster, and the secrets directory is that cluster's."""
     own, directory = site.keyring.record, site.keyring.directory
     usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
-    clusters = {
-        one.alias: data.cluster for one in usable if (data := one.facts.data) and data.cluster and not one.is_former
-    }
+    clusters = {one.alias: one.facts.data.cluster for one in usable if one.facts.data and one.facts.data.cluster}
+    for one in usable:  # a restore can have changed the cluster's ID
+        if one.is_former and own.id and one.facts.files.get(MARK, "").strip() == own.id:
+            clusters.pop(one.alias, None)
     if len(set(clusters.values())) > 1:
         have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
         raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")

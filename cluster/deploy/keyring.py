@@ -53,14 +53,17 @@ class Source:
 
 @dataclass(frozen=True)
 class Recovery:
-    """`request` has the options as the operator gives them. A restore has a `source` and `founders`; otherwise
-    `survivor` is a member's ID. `revision` is the highest that is known to be used, after a restore its first one."""
+    """`request` has the options as the operator gives them. `previous` is the ID of the recovery before it. `revision`
+    is the highest that is known to be used, after a restore its first one. Only a restore has a `source`, and the
+    `founders`, `token` and `cluster` ID of the new cluster."""
 
     id: str = ""
     request: str = ""
-    survivor: str = ""
+    previous: str = ""
     source: Source | None = None
     founders: str = ""
+    token: str = ""
+    cluster: str = ""
     revision: int = 0
     done: bool = False
 

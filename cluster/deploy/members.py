@@ -77,7 +77,7 @@ def check(site: Site) -> None:
 
 
 def _is_recovering(site: Site) -> bool:
-    return bool(site.inventory.recovery) or not site.keyring.recovery.done
+    return site.is_recovered and not site.keyring.recovery.done
 
 
 def _may_recover(machine: Machine) -> bool:

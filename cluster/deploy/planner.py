@@ -69,11 +69,11 @@ def plan(
         upgrades.snapshot,
         members.revive,
         members.complete_founding,
+        recovery.finish,
         members.change_membership,
         members.roll,
         lambda site: (*members.settle(site), *clients.users(site), *backups.backups(site)),
         lambda site: watching.steps(site, shipped),
-        recovery.finish,
     )
     for stage in stages:
         if steps := tuple(stage(site)):
@@ -97,8 +97,8 @@ def _files(site: Site) -> Iterator[Step]:
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
     for one in site.machines:
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(one))}
-        if site.is_recovered and not one.is_former:
-            wanted[RECOVERED] = File(RECOVERED, site.keyring.recovery.id + "\n")
+        if site.mark and not one.is_former:
+            wanted[RECOVERED] = File(RECOVERED, site.mark + "\n")
         for file in (*(file for source in sources for file in source.files(one)), *_copies(site, one)):
             wanted.setdefault(file.path, file)
         if changed := tuple(file for file in wanted.values() if file.content != one.facts.files.get(file.path)):

@@ -42,7 +42,8 @@ class Prediction:
             case steps.Start():
                 self._start(alias)
             case steps.SetAside():
-                self.facts[alias] = replace(self.facts[alias], data=None, view=None)
+                idle = replace(self.facts[alias].system, busy_ports=())
+                self.facts[alias] = replace(self.facts[alias], data=None, view=None, system=idle)
                 self._set_unit(alias, MEMBER_UNIT, Unit())
             case steps.Snapshot():
                 self.facts[alias] = replace(self.facts[alias], snapshots=self.facts[alias].snapshots | {step.path: 0})

@@ -17,7 +17,7 @@ from dataclasses import replace
 from cluster.deploy import checks, members, settings, situations, upgrades
 from cluster.deploy.facts import MEMBER_UNIT, RECOVERED, STAGED
 from cluster.deploy.inventory import CLIENTS_CA, Backup
-from cluster.deploy.keyring import BACKUP_KEY, Recovery, Source
+from cluster.deploy.keyring import BACKUP_KEY, RECOVERY, Recovery, Source
 from cluster.deploy.origins import random_text
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Disable, File, Force, Keep, Refusal, Restore, Stage, Step
@@ -37,10 +37,15 @@ def is_requested(site: Site) -> bool:
     if inventory.recovery != recorded.request or not is_same_file:
         return True
     if inventory.survivor:
-        return recorded.done and not site.view
-    if recorded.done:
-        return inventory.again or not site.holders
-    return not site.view and recorded.founders != members.founders(site)
+        return site.is_recovered and not site.view
+    if _has_started(site):
+        return inventory.again or not any(one.facts.data for one in site.machines)
+    return recorded.founders != members.founders(site)
+
+
+def _has_started(site: Site) -> bool:
+    """Whether the restored cluster can have served. From then on, its members must not be restored one by one."""
+    return site.keyring.recovery.done or any(one.facts.unit().enabled and one.facts.data for one in site.holders)
 
 
 def is_pending(site: Site) -> bool:
@@ -48,13 +53,13 @@ def is_pending(site: Site) -> bool:
     recorded = site.keyring.recovery
     if is_requested(site):
         return True
-    if not recorded.id or recorded.done:
-        return False
-    if recorded.survivor:
-        return not site.is_recovered and site.inventory.recovery == recorded.request
-    return not site.view and not all(
-        one.facts.data and one.facts.data.member and not one.is_former for one in site.machines
-    )
+    if not recorded.source:
+        return bool(recorded.id) and not site.is_recovered and site.inventory.recovery == recorded.request
+    return not _has_started(site) and bool(_unrestored(site))
+
+
+def _unrestored(site: Site) -> list[Machine]:
+    return [one for one in site.machines if one.is_former or not one.facts.data or not one.facts.data.member]
 
 
 def check(site: Site) -> None:
@@ -65,7 +70,11 @@ def check(site: Site) -> None:
             again = " To restore it again, add AGAIN=yes" * bool(inventory.restore)
             site.note(f"{inventory.recovery} is complete, so it is not repeated.{again}")
     elif not inventory.recovery:
-        raise Refusal(f"a restore is unfinished. Continue it with:\n    {inventory.command} {recorded.request}")
+        cancel = f"\nNo data has been moved yet, so you can also cancel it: delete {site.keyring.path(RECOVERY)}"
+        raise Refusal(
+            f"a restore is unfinished. Continue it with:\n    {inventory.command} {recorded.request}"
+            + cancel * all(one.is_former for one in site.machines)
+        )
     elif inventory.survivor:
         _check_survivor(site, _survivor(site))
     elif site.unreachable:
@@ -78,18 +87,25 @@ def begin(site: Site) -> Iterator[Keep]:
     if not is_requested(site):
         return
     inventory, used = site.inventory, max(site.keyring.recovery.revision, site.revision)
-    wanted = Recovery(random_text(), inventory.recovery, revision=used)
-    if inventory.survivor:
-        data = _survivor(site).facts.data
-        wanted = replace(wanted, survivor=data.member if data else "")
-    else:
+    wanted = Recovery(random_text(), inventory.recovery, site.mark, revision=used)
+    if not inventory.survivor:
         assert inventory.restore
         assert inventory.source
         _check_room(site, inventory.source)
         _note_loss(site, inventory.restore, inventory.source)
         revision = max(used, inventory.source.highest) + BUMP
         wanted = replace(wanted, source=inventory.source, founders=members.founders(site), revision=revision)
+        wanted = _identified(site, wanted)
     yield Keep("", f"record {wanted.request}", site.keyring.with_recovery(wanted))
+
+
+def _identified(site: Site, restore: Recovery) -> Recovery:
+    """The members get new IDs, from a new token. The cluster keeps its ID, because running clients and backup agents
+    refuse another one. Release 0.3.0 can only derive it, so there the token stays."""
+    record = site.keyring.record
+    if record.cluster and not upgrades.restores_the_id(site.inventory.package):
+        return replace(restore, token=record.id)
+    return replace(restore, token=restore.id, cluster=record.cluster)
 
 
 def steps(site: Site) -> Iterator[Step]:
@@ -99,8 +115,8 @@ def steps(site: Site) -> Iterator[Step]:
 
 def finish(site: Site) -> Iterator[Keep]:
     recorded = site.keyring.recovery
-    if recorded.id and not recorded.done and site.view and site.is_recovered:
-        says = f"record that {recorded.request} is complete"
+    if not recorded.done and site.view and site.is_recovered and not any(one.is_former for one in site.machines):
+        says = f"record that {recorded.request} has taken effect"
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, done=True)))
 
 
@@ -129,6 +145,8 @@ def _check_survivor(site: Site, survivor: Machine) -> None:
         )
     if is_requested(site) and situations.can_return(site):
         raise Refusal("SURVIVOR is refused, because a majority still has its data or runs: run without it")
+    if is_requested(site) and len(situations.usable(site)) > 1 and not any(one.facts.alone for one in site.holders):
+        raise Refusal("SURVIVOR is refused, because no member runs, and they may have a quorum: run without it first")
     site.note(
         f"{survivor.alias} continues alone from {_logged(survivor)}, and the other hosts join it. Writes that only the "
         "lost members had are lost, and their revisions are used again, so restart clients that cache keys. Keep the "
@@ -180,15 +198,15 @@ def _restore(site: Site) -> Iterator[Step]:
     assert backup
     assert recorded.source
     location = backup.location * backup.is_bucket
-    left = [one for one in site.machines if one.is_former or not one.facts.data or not one.facts.data.member]
+    left = _unrestored(site)
     if lacking := [one for one in left if one.facts.files.get(STAGED, "").strip() != recorded.id]:
         says = f"{'check the access to' if location else 'copy'} {backup}"
         yield from (Stage(one.alias, says, recorded.id, location, backup.environment) for one in lacking)
     elif former := [one for one in left if one.is_former]:
         yield from map(members.set_aside, former)
     else:
-        flags = _flags(site, recorded, recorded.source)
-        first_start = {"initial_cluster": recorded.founders, "initial_cluster_token": site.keyring.record.id}
+        flags = _flags(recorded, recorded.source)
+        first_start = {"initial_cluster": recorded.founders, "initial_cluster_token": recorded.token}
         for one in left:
             config = one.config(**first_start, initial_cluster_state="existing", discovery_srv=None)
             says = f"restore {one.name} to revision {recorded.source.revision}, which becomes {recorded.revision}"
@@ -196,11 +214,9 @@ def _restore(site: Site) -> Iterator[Step]:
             yield Restore(one.alias, says, config, one.directories, one.revocation_lists, flags, *access)
 
 
-def _flags(site: Site, recorded: Recovery, source: Source) -> tuple[str, ...]:
-    """The cluster keeps its ID, because running clients and backup agents refuse another one."""
+def _flags(recorded: Recovery, source: Source) -> tuple[str, ...]:
     flags = [f"--initial-cluster={recorded.founders}", "--mark-compacted"]
     flags.append(f"--bump-revision={recorded.revision - source.highest}")
     flags += [f"--to-point={source.point}"] * bool(source.point) + ["--skip-hash-check"] * (not source.has_checksum)
-    if site.keyring.record.cluster and upgrades.restores_the_id(site.inventory.package):
-        flags.append(f"--cluster-id={site.keyring.record.cluster}")
+    flags += [f"--cluster-id={recorded.cluster}"] * bool(recorded.cluster)
     return tuple(flags)

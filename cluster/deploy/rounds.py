@@ -24,7 +24,7 @@ from cluster.deploy import (
     upgrades,
     watching,
 )
-from cluster.deploy.facts import RECOVERED, Facts
+from cluster.deploy.facts import Facts
 from cluster.deploy.inventory import Given, Inventory, Package, validate
 from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
 from cluster.deploy.prediction import Prediction
@@ -101,8 +101,8 @@ def _source(request: Request, inventory: Inventory, response: Response) -> Sourc
         raise Refusal(f"cannot restore {backup}: {request.facts[backup.host].unreachable}")
     keyring = Keyring(inventory.secrets, secrets_directory.load(inventory.secrets))
     recorded = keyring.recovery
-    has_data = any(one.data and one.files.get(RECOVERED, "").strip() == recorded.id for one in request.facts.values())
-    is_repeated = recorded.request == inventory.recovery and not (recorded.done and (inventory.again or not has_data))
+    is_over = recorded.done and not any(one.data for one in request.facts.values())
+    is_repeated = recorded.request == inventory.recovery and not is_over and not (inventory.again and recorded.done)
     path = request.fetched or os.path.expanduser(backup.location)
     known = recorded.source if is_repeated else None
     return sources.inspect(backup, path, keyring.path(BACKUP_KEY), known, response.notes.append)

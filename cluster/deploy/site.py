@@ -165,15 +165,15 @@ class Site:
         self.model = _model([(host, facts[host.alias]) for host in reachable], keyring.is_restoring)
         model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
         seen, recovery = [facts[host.alias] for host in reachable], keyring.recovery
-        marked = [one for one in seen if recovery.id and one.files.get(RECOVERED, "").strip() == recovery.id]
-        self.is_recovered = bool(marked or recovery.done or recovery.source)
-        """Whether a recovery has replaced the cluster, or is doing so. A survivor must first continue alone."""
+        marks = [one.files.get(RECOVERED, "").strip() for one in seen]
+        self.is_recovered = bool(recovery.id and (recovery.id in marks or recovery.done or recovery.source))
+        """Whether the recorded recovery has replaced the cluster, or is doing so. A survivor must first continue
+        alone."""
+        self.mark = recovery.id if self.is_recovered else recovery.previous
+        """That of the hosts of the present cluster, or "" if it has never been recovered."""
+        marked = [one for one, mark in zip(seen, marks, strict=True) if mark == self.mark]
         listed = {member.id for one in marked if one.view for member in one.view.members}
-        former = [
-            one
-            for one in seen
-            if self.is_recovered and one.data and one not in marked and one.data.member not in listed
-        ]
+        former = [one for one in seen if self.mark and one.data and one not in marked and one.data.member not in listed]
         self.machines = [Machine(host, facts[host.alias], model, facts[host.alias] in former) for host in reachable]
         self.revision = max((known.revision for one in seen for known in (one.view, one.alone) if known), default=0)
         """The highest that a running member reports."""

@@ -18,6 +18,11 @@ def check(site: Site) -> None:
     if site.view or not record.cluster:
         return
     hosts = "".join(f"{host.alias} is unreachable: {site.facts[host.alias].unreachable}\n" for host in site.unreachable)
+    if not site.holders and (former := [one.alias for one in site.machines if one.is_former]):
+        raise Refusal(
+            f"{', '.join(former)} have the data from before {site.keyring.recovery.request}, which {directory} "
+            f"records. If that was a drill on other hosts, use the secrets directory from before it. {way_back(site)}"
+        )
     if not site.holders:
         raise Refusal(
             f"{hosts}{directory} belongs to cluster {record.cluster}, but no host has its data. Check the inventory "
@@ -36,7 +41,9 @@ def way_back(site: Site) -> str:
     inventory, best = site.inventory, newest(site)
     archives = [(host.backup_agent or {}).get("BACKUP_ARCHIVE", "") for host in inventory.hosts]
     source = shlex.quote(next((one for one in archives if one.lower().startswith("s3://")), "SNAPSHOT-OR-ARCHIVE"))
-    restore = f"    {inventory.command} RESTORE={source}" + " AGAIN=yes" * bool(site.keyring.recovery.done and best)
+    restore = f"    {inventory.command} RESTORE={source}" + " AGAIN=yes" * bool(
+        site.keyring.recovery.source and any(one.facts.data for one in site.machines)
+    )
     advice = "ARGS=--check shows what would be lost (docs/recovery.md)"
     if best is None:
         return f"To restore a backup, list the hosts that you have now, and run:\n{restore}\n{advice}"
@@ -46,14 +53,14 @@ def way_back(site: Site) -> str:
     )
 
 
+def usable(site: Site) -> list[Machine]:
+    """The members whose data is not known to be unusable."""
+    having = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.facts.data.refused]
+    return [one for one in having if not _has_failed(one)]
+
+
 def newest(site: Site) -> Machine | None:
-    """The member with the newest log, among those whose data is not known to be unusable."""
-    usable = [
-        one
-        for one in site.holders
-        if one.facts.data and one.facts.data.member and not one.facts.data.refused and not _has_failed(one)
-    ]
-    return max(usable, key=lambda one: one.position, default=None)
+    return max(usable(site), key=lambda one: one.position, default=None)
 
 
 def can_return(site: Site) -> bool:

@@ -23,7 +23,7 @@ import pytest
 
 from kvorum import __version__, errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import cluster, member, passwords, targets
+from kvorum.ctl import cluster, environment, main, member, passwords, targets
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.support.ctl import Start, argument, ctl
@@ -309,3 +309,16 @@ def test_the_list_of_processes_shows_no_password() -> None:
             assert b"secret" not in line.read_bytes()
         finally:
             running.kill()
+
+
+def test_the_file_of_a_member_applies_only_without_endpoints(node: FakeNode, tmp_path, monkeypatch) -> None:
+    file = tmp_path / "kvorumctl.env"
+    monkeypatch.setattr(environment, "MEMBER_FILE", str(file))
+    monkeypatch.delenv("KVORUMCTL_ENDPOINTS", raising=False)
+    file.write_bytes(f"\ufeff# a member\r\nexport KVORUMCTL_ENDPOINTS='{node.address}'\r\n".encode())
+    assert main.main(["put", "a", "1"]) == 0
+    file.write_text(f"KVORUMCTL_ENDPOINTS={node.address}\nKVORUMCTL_CURVE_SERVER_KEY=/missing.key\n")
+    assert main.main(["put", "a", "1"]) == 128
+    assert main.main(["put", "a", "1", f"--endpoints={node.address}"]) == 0
+    monkeypatch.setenv("KVORUMCTL_ENDPOINTS", node.address)
+    assert main.main(["put", "a", "1"]) == 0

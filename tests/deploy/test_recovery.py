@@ -53,6 +53,7 @@ def test_lost_hosts_are_restored_with_the_credentials_of_the_cluster(world):
 def test_a_complete_restore_is_repeated_only_on_request_and_at_higher_revisions(world):
     world.want(package=replace(world.package, formats={"directory": 1, "wal": 2, "store": 6}))
     world.view = replace(world.view, revision=5000)
+    world.change("h1", system=replace(world.facts["h1"].system, busy_ports=(2379,)))
     world.run(**SNAPSHOT)
     assert (revision(world), sum("rename" in line for line in world.said)) == (5000 + 10**9, 3)
     assert f"--cluster-id={world.facts['h1'].data.cluster}" in next(iter(world.restored))[1]
@@ -126,6 +127,88 @@ def test_lost_members_that_return_with_a_quorum_are_not_taken_for_the_cluster(wo
     old = {member.id for member in old_view.members}
     refused(world, "h2 is not a member, but has data")
     world.run(remove=("h2", "h3"))
+    world.check_converged()
+
+
+def run_until(world, said, **requests):
+    """Interrupt the run before the first step that says this."""
+    execute = world.execute
+
+    def stop_there(step):
+        if said in step.says:
+            raise Interrupted
+        execute(step)
+
+    world.execute = stop_there
+    with pytest.raises(Interrupted):
+        world.run(**requests)
+    del world.execute
+
+
+def test_the_secrets_of_a_restored_cluster_do_not_replace_another_one(world):
+    production, other = copy.deepcopy(world), World()
+    other._cluster = "other"
+    other.run()
+    lose(world, "h1", "h2", "h3")
+    world.run(**ARCHIVE)
+    other.secrets = production.secrets = world.secrets
+    refused(other, "belongs to another cluster", **ARCHIVE)
+    refused(production, "If that was a drill")
+    refused(production, "If that was a drill", **ARCHIVE)
+
+
+def test_data_from_before_a_restore_is_no_survivor_of_the_next_disaster(world):
+    change_data(world, "h3", position=(9, 9))
+    world.want(hosts=hosts(1, 2, 4))
+    world.run(**SNAPSHOT)
+    world.dead |= {"h2", "h4"}
+    world.want(hosts=hosts(1, 3, 5))
+    refused(world, "no usable data", survivor="h3")
+    world.run(survivor="h1")
+    world.check_converged()
+
+
+def test_a_restored_cluster_that_has_started_is_not_restored_in_part(world):
+    run_until(world, "has taken effect", **SNAPSHOT)
+    lose(world, "h2", "h3")
+    refused(world, "SURVIVOR=h1")
+    refused(world, "(?s)SURVIVOR=h1.*AGAIN=yes", **SNAPSHOT)
+    world.run(survivor="h1")
+    world.check_converged()
+
+
+def test_a_survivor_can_survive_again(world):
+    world.dead |= {"h2", "h3"}
+    world.want(hosts=hosts(1, 4, 5))
+    run_until(world, "add h5", survivor="h1")
+    world.dead.add("h4")
+    world.want(hosts=hosts(1, 5, 6))
+    world.run(survivor="h1")
+    world.check_converged()
+
+
+def test_stopped_members_get_their_chance_before_a_survivor(world):
+    for alias in world.aliases:
+        world.stop(alias)
+    refused(world, "run without it first", survivor="h1")
+
+
+def test_a_restore_can_be_cancelled_until_it_moves_data(world):
+    run_until(world, "copy", **SNAPSHOT)
+    refused(world, "cancel it: delete /hosts.secrets/recovery.json")
+    del world.secrets["recovery.json"]
+    world.run()
+    assert "SetAside" not in world.counts
+    world.check_converged()
+
+
+def test_a_restore_without_the_keys_of_the_cas_can_make_new_ones(world):
+    world.secrets = {}
+    world.run(take_over=True)
+    lose(world, "h1", "h2", "h3")
+    with pytest.raises(steps.Refusal, match="ROTATE=ca and RETIRE=yes"):
+        world.run(**SNAPSHOT)
+    world.run(**SNAPSHOT, rotate=("ca",), retire=True)
     world.check_converged()
 
 
