@@ -2,36 +2,24 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import sys
+from collections import UserDict
 from collections.abc import Sequence
+from typing import Any
 
 import click
-from click import shell_completion
 
 from kvorum import __version__, errors
-from kvorum.ctl import (
-    backup,
-    browse,
-    check,
-    cluster,
-    kv,
-    lease,
-    member,
-    migrate,
-    mirror,
-    passwords,
-    snapshot,
-    top,
-    undo,
-    users,
-    watch,
-)
+from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Group, global_options
+from kvorum.ctl.options import Group, global_options
 
 API_VERSION = "3.7"
 """The version of etcd's API and of the etcdctl that kvorumctl follows."""
+
+_VERSIONS = f"kvorumctl version: {__version__}\nAPI version: {API_VERSION}"
 
 COMPLETE = "_KVORUMCTL_COMPLETE"
 """The environment variable through which a shell's completion script requests completions."""
@@ -41,9 +29,60 @@ _CHANGES |= {"delete", "passwd", "grant-role", "revoke-role", "grant-permission"
 _CHANGES |= {"enable", "disable"}
 
 
+_COMMANDS = {
+    "put": "kv.put",
+    "get": "kv.get",
+    "del": "kv.delete",
+    "txn": "kv.txn_command",
+    "compaction": "kv.compaction",
+    "compact": "kv.compaction",
+    "watch": "watch.watch",
+    "lock": "lease.lock",
+    "elect": "lease.elect",
+    "top": "top.top",
+    "defrag": "cluster.defrag",
+    "move-leader": "cluster.move_leader",
+    "ls": "browse.ls",
+    "du": "browse.du",
+    "history": "browse.history",
+    "diff": "undo.diff",
+    "undo": "undo.undo",
+    "make-mirror": "mirror.make_mirror",
+    "migrate": "migrate.migrate",
+    "lease": "lease.lease",
+    "endpoint": "cluster.endpoint",
+    "member": "member.member",
+    "alarm": "cluster.alarm",
+    "downgrade": "cluster.downgrade",
+    "snapshot": "snapshot.snapshot",
+    "backup": "backup.backup",
+    "check": "check.check",
+    "auth": "users.auth",
+    "user": "users.user",
+    "role": "users.role",
+}
+"""Each with its module and its name there, in the order of --help."""
+
+
+class _Commands(UserDict[str, Any]):
+    """Imports a command when it is used. Importing them all takes as long as a whole `get`."""
+
+    def __getitem__(self, name: str) -> Any:
+        found = self.data[name]
+        if isinstance(found, str):
+            module, _, attribute = found.partition(".")
+            return getattr(importlib.import_module(f"kvorum.ctl.{module}"), attribute)
+        return found
+
+
 @click.group(
-    "kvorumctl", cls=Group, params=global_options(top=True), context_settings={"help_option_names": ["-h", "--help"]}
+    "kvorumctl",
+    cls=Group,
+    params=global_options(top=True),
+    commands=_Commands(_COMMANDS),
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
+@click.version_option(__version__, message=_VERSIONS)
 def cli() -> None:
     """The command line client of a kvorum cluster.
 
@@ -57,14 +96,21 @@ def cli() -> None:
     """
 
 
-@click.command("version", cls=Command, short_help="Prints the version of kvorumctl")
+@cli.command("version", short_help="Prints the version of kvorumctl")
 def version() -> None:
     """Prints the version of kvorumctl and of the etcd API that it implements."""
-    print(f"kvorumctl version: {__version__}")
-    print(f"API version: {API_VERSION}")
+    print(_VERSIONS)
 
 
-@click.command("completion", cls=Command, short_help="Generates the completion script for a shell")
+@cli.command("help", short_help="Shows the help of a command")
+@click.argument("names", nargs=-1, metavar="[COMMAND]...")
+def show_help(names: tuple[str, ...]) -> None:
+    """Shows the help of COMMAND, as --help after it does."""
+    with cli.make_context("kvorumctl", [*names, "--help"]) as context:
+        cli.invoke(context)
+
+
+@cli.command("completion", short_help="Generates the completion script for a shell")
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
     """Prints a shell script for tab completion of commands and flags. To install it:
@@ -74,40 +120,19 @@ def completion(shell: str) -> None:
     zsh    kvorumctl completion zsh > "${fpath[1]}/_kvorumctl"
     fish   kvorumctl completion fish > ~/.config/fish/completions/kvorumctl.fish
     """
+    from click import shell_completion
+
     made = shell_completion.get_completion_class(shell)
     assert made is not None
     print(made(cli, {}, "kvorumctl", COMPLETE).source())
-
-
-for command in (kv.put, kv.get, kv.delete, kv.txn_command, kv.compaction):
-    cli.add_command(command)
-cli.add_command(kv.compaction, "compact")
-for command in (watch.watch, lease.lock, lease.elect, top.top, cluster.defrag, cluster.move_leader):
-    cli.add_command(command)
-for command in (browse.ls, browse.du, browse.history, undo.diff, undo.undo, mirror.make_mirror, migrate.migrate):
-    cli.add_command(command)
-for group in (
-    lease.lease,
-    cluster.endpoint,
-    member.member,
-    cluster.alarm,
-    cluster.downgrade,
-    snapshot.snapshot,
-    backup.backup,
-    check.check,
-    users.auth,
-    users.user,
-    users.role,
-):
-    cli.add_command(group)
-for last in (version, completion):
-    cli.add_command(last)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command. Returns the exit code."""
     args = list(sys.argv[1:] if argv is None else argv)
     if asked := os.environ.get(COMPLETE):
+        from click import shell_completion
+
         return shell_completion.shell_complete(cli, {}, "kvorumctl", COMPLETE, asked)
     if argv is None:
         passwords.hide(args)

@@ -31,6 +31,7 @@ from kvorum.sync.client import Client
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+_OF_THE_SERVER = {("snapshot", "restore"), ("backup", "restore")}
 _FORMAT_GIVEN, _ENDPOINTS_GIVEN = "--write-out is given", "the endpoints are given"
 
 
@@ -234,6 +235,13 @@ class Group(GoFlags, click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if (self.name, args[0]) in _OF_THE_SERVER and not ctx.resilient_parsing:
+            raise Failure(Exit.BAD_FEATURE, "a restore runs on each member's machine: use `kvorum snapshot restore`")
+        return super().resolve_command(ctx, args)
 
 
 def global_options(*, top: bool) -> list[click.Parameter]:

@@ -149,13 +149,27 @@ def test_an_unhealthy_endpoint_is_reported(node: FakeNode, start: Start) -> None
 
 
 def test_every_command_has_help() -> None:
-    for words in (
-        ["-h"],
-        *([name, "--help"] for name in ("put", "get", "del", "txn", "watch", "compaction", "version")),
-    ):
-        code, out, err = ctl(*words)
+    for words in ([], ["member", "add"], *([name] for name in main.cli.commands)):
+        code, out, err = ctl(*words, "-h")
         assert (code, err) == (0, b"")
-        assert b"Usage: kvorumctl" in out
+        assert out.startswith(" ".join(["Usage: kvorumctl", *words]).encode())
+        assert ctl("help", *words) == (code, out, err)
+    code, _, err = ctl("help", "nonsense")
+    assert code != 0
+    assert b"nonsense" in err
+
+
+def test_the_version_is_a_command_and_a_flag() -> None:
+    assert (
+        ctl("--version") == ctl("version") == (0, f"kvorumctl version: {__version__}\nAPI version: 3.7\n".encode(), b"")
+    )
+
+
+@pytest.mark.parametrize("group", ["snapshot", "backup"])
+def test_restore_names_the_command_of_the_server(group: str) -> None:
+    code, _, err = ctl(group, "restore", "snapshot.db", "--data-dir", "new")
+    assert code != 0
+    assert b"`kvorum snapshot restore`" in err
 
 
 @contextlib.contextmanager

@@ -310,7 +310,8 @@ def playbook() -> set[str]:
 
     script = (root / "ops/deploy.sh").read_text()
     (recipe,) = re.findall(r"^deploy:.*\n((?:\t.*\n)+)", (root / "Makefile").read_text(), re.M)
-    passed_on = re.findall(r'"([A-Z_]+)"', "".join(line for line in script.splitlines() if "os.environ" in line))
+    lines = "".join(line for line in script.splitlines() if "os.environ" in line or line.startswith("names = "))
+    passed_on = " ".join(re.findall(r'"([A-Z_ ]+)"', lines)).split()
     collection = dict(re.findall(r"^(namespace|name): (\w+)$", (root / "ops/ansible/galaxy.yml").read_text(), re.M))
     return {
         *(
