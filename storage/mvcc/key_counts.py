@@ -1,13 +1,13 @@
 """Counts the current keys in a range without visiting each of them.
 
-    bounds   ""       "k/00512"    "k/01013"     ...       the keys are partitioned into leaves
-    sizes    512        501          497                   the number of keys in each leaf
+    bounds   ""       "k/00256"    "k/00557"     ...       the keys are partitioned into leaves
+    sizes    256        301          497                   the number of keys in each leaf
 
 A count sums the leaves inside the range with a Fenwick tree, in O(log n), and scans the two leaves at its ends. Each
 commit updates the sizes for the keys that it creates and deletes. Large leaves are split, and small neighbours are
 merged.
 
-A million keys need a quarter of a megabyte of memory. A checkpoint, which is one row of the store, holds the leaves as
+A million keys need half a megabyte of memory. A checkpoint, which is one row of the store, holds the leaves as
 of a revision. At startup the leaves are loaded from it, and later changes are replayed from the history.
 
 Why a crash is harmless: a checkpoint is written after the revision that it describes, and the engine loses only its
@@ -28,10 +28,10 @@ from typing import Final
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Engine, is_step_full
 
-LEAF_MAX = 4096
-"""A larger leaf is split into eight by scanning its keys. Amortized, creating a key costs one scanned key, about 1
-us."""
-LARGE_LEAVES: Final = 4
+LEAF_MAX = 512
+"""A larger leaf is halved by scanning its keys, so creating a key costs two scanned keys on average. Every page of a
+list scans about one leaf for its count."""
+LARGE_LEAVES: Final = 16
 STEP_KEYS = 2000
 """A step of `extend` takes 2 ms."""
 REPLAY_MAX = 500_000
@@ -148,7 +148,7 @@ class KeyCounts:
             leaf = bisect_right(bounds, key) - 1
             sizes[leaf] -= 1
             self._sums.add(leaf, -1)
-            if sizes[leaf] < self._leaf_max // 32:
+            if sizes[leaf] < self._leaf_max // 8:
                 small.add(leaf)
         if large or small:
             self._resize(large | small)
@@ -161,7 +161,7 @@ class KeyCounts:
             if sizes[leaf] > self._leaf_max:
                 self._split(leaf)
                 first = leaf
-            elif leaf and sizes[leaf - 1] + sizes[leaf] <= self._leaf_max // 8:
+            elif leaf and sizes[leaf - 1] + sizes[leaf] <= self._leaf_max // 2:
                 sizes[leaf - 1] += sizes[leaf]
                 del bounds[leaf], sizes[leaf]
                 first = leaf - 1
@@ -242,7 +242,7 @@ class KeyCounts:
     def _leaves(self, rows: Iterator[bytes]) -> tuple[list[bytes], list[int]]:
         """The first keys and the sizes of new leaves for these `k` rows. Other keys are not retained: they can be
         long."""
-        bounds, count, piece = [], 0, self._leaf_max // 8
+        bounds, count, piece = [], 0, (self._leaf_max + 2) // 2
         for row in rows:
             if count % piece == 0:
                 bounds.append(row[1:])

@@ -168,12 +168,12 @@ def test_a_page_and_a_count_of_the_newest_state_say_the_same_as_without_counts()
 
 def test_a_range_of_many_leaves_is_large() -> None:
     store = Store()
-    store.apply(*[pb.PutRequest(key=b"key%03d" % n) for n in range(200)])
+    store.apply(*[pb.PutRequest(key=b"key%03d" % n) for n in range(500)])
     counts = store.keyspace.key_counts
     assert not counts.is_large(b"", None), "nothing is known yet"
     while not counts.complete:
         counts.extend()
     assert counts.is_large(b"", None)
-    assert counts.is_large(b"key050", b"key150")
+    assert counts.is_large(b"key050", b"key450")
     assert not counts.is_large(b"key050", b"key055")
-    assert not counts.is_large(b"key150", b"key050")
+    assert not counts.is_large(b"key450", b"key050")
