@@ -215,7 +215,7 @@ def _serve(
                 tick = applyd.raft.ticks
                 applyd.activity.tick(link.tracker)
                 if repair.may_compact:
-                    engine.fit_compactions(free_bytes(config.store_dir))
+                    engine.fit_compactions(applyd.space.quota.disk_free_bytes)
             if applyd.raft.ticks >= check_at:
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
                 if engine.check():
