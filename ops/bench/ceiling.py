@@ -21,7 +21,7 @@ def table(plan: Plan, cluster: Cluster) -> Table:
     """The cluster has the plan's keys."""
     rows = []
     for name, title in REQUESTS.items():
-        grpc, native = (_cpu_us(plan, Workload(name, IN_FLIGHT, name), cluster, native) for native in (False, True))
+        grpc, native = (cpu_us(plan, Workload(name, IN_FLIGHT, name), cluster, native) for native in (False, True))
         rows += request_rows(title, grpc, native)
     method = (
         f"The leader of three members gets all requests, {IN_FLIGHT} in flight, with values of {plan.value_bytes} "
@@ -47,7 +47,7 @@ def request_rows(title: str, grpc: Mapping[str, float], native: Mapping[str, flo
     ]
 
 
-def _cpu_us(plan: Plan, workload: Workload, cluster: Cluster, native: bool) -> dict[str, float]:
+def cpu_us(plan: Plan, workload: Workload, cluster: Cluster, native: bool) -> dict[str, float]:
     cluster.wait_quiet()
     leader, samples = cluster.leader(), list[dict[str, float]]()
     pids = leader.pids()

@@ -73,11 +73,14 @@ def measure(
 
 def _run(plan: Plan, workload: Workload, cluster: Cluster, native: bool, mark: Callable[[str], None]) -> dict[str, Any]:
     """Returns the generator's result. `mark` is called with the name of each event."""
+    per_node = workload.connections_per_node or (1 if workload.clients == 1 else ETCD_CONNECTIONS_PER_NODE)
     specification = {
-        "endpoints": cluster.native if native else cluster.endpoints,
+        "endpoints": cluster.native if native else [one.load_url or one.endpoint for one in cluster.members],
+        "tls": str(cluster.certificates or ""),
+        "broadcasts": workload.broadcasts,
         "workload": workload.name,
         "clients": workload.clients,
-        "connections": len(cluster.members) * (1 if workload.clients == 1 else ETCD_CONNECTIONS_PER_NODE),
+        "connections": len(cluster.members) * per_node,
         "keys": plan.keys,
         "value_bytes": plan.value_bytes,
         "warmup_seconds": plan.warmup_seconds,

@@ -24,13 +24,14 @@ QUOTA_GIB = 8
 @dataclass(frozen=True)
 class Turn:
     """The rate and the latencies are those of the window. The costs are those of all members from rest to rest, for
-    each request of the turn."""
+    each request of the turn, but `window_cpu_us` is that of the window alone."""
 
     per_second: float
     p50_ms: float
     p99_ms: float
     cpu_us: float
     written_kb: float
+    window_cpu_us: float
 
 
 @dataclass(frozen=True)
@@ -86,4 +87,5 @@ def turn(plan: Plan, workload: Workload, cluster: Cluster) -> Turn:
         m.p99_ms,
         cpu_us=(cpu_seconds(pids) - cpu) / m.answered * 1e6,
         written_kb=(written_bytes(pids) - written) / m.answered / 1e3,
+        window_cpu_us=m.server_cpu_us,
     )

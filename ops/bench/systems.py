@@ -61,6 +61,8 @@ class Member:
         self.address = {name: f"127.0.0.1:{base_port + i}" for i, name in enumerate(PORTS)}
         self.endpoint, self.native = self.address["client"], f"tcp://{self.address['native']}"
         self.peer_url = f"http://{self.address['peer']}"
+        self.load_url = ""
+        """For etcdload, if it is not to use `endpoint`."""
         self.settings: dict[str, object] = {
             "listen-client-urls": f"http://{self.endpoint}",
             "advertise-client-urls": f"http://{self.endpoint}",
@@ -163,6 +165,8 @@ class Member:
 class Cluster:
     system: str
     members: list[Member]
+    certificates: Path | None = None
+    """Those of etcdload."""
 
     @property
     def endpoints(self) -> list[str]:

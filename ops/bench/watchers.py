@@ -23,7 +23,9 @@ from random import Random
 from time import perf_counter as clock
 from typing import Any
 
-from kvorum import Client, KvorumError
+import zmq
+
+from kvorum import Client, KvorumError, transport
 from kvorum.core.watch import Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
@@ -167,11 +169,13 @@ class WatchClients:
 
 def main() -> None:
     spec = json.loads(sys.argv[1])
+    transport._context().set(zmq.MAX_SOCKETS, 10 * spec["watchers"] + 100)
     clients = WatchClients(keep_times=spec["rate"] > 0)
     endpoints, count = spec["endpoints"], spec["watchers"]
+    options = {} if spec["broadcasts"] else {"progress_notify": True}  # such a watch stays on its stream
     try:
         for i in range(count):
-            clients.add(endpoints[i % len(endpoints)], [Watch(b"key-", b"key.")])
+            clients.add(endpoints[i % len(endpoints)], [Watch(b"key-", b"key.", **options)])
     except KvorumError as error:
         raise SystemExit(str(error)) from None
     clients.wait_created(count)

@@ -31,6 +31,10 @@ class Workload:
     """The workload "fill" writes the keys in random order. Only in etcdload."""
     revision: int = 0
     """The revision that a workload of etcdload/coordination.go refers to."""
+    connections_per_node: int = 0
+    """0: as loads.py decides."""
+    broadcasts: bool = True
+    """Whether native watchers accept broadcasts."""
 
 
 IN_FLIGHT = 256

@@ -57,6 +57,7 @@ type specification struct {
 	Noisy    bool   `json:"noisy"`    // the workload is one of noise.go
 	Revision int64  `json:"revision"` // the start revision of its watchers, or that of coordination.go
 	User     string `json:"user"`     // also the password; empty: no login
+	TLS      string `json:"tls"`      // see tlsConfig
 }
 
 type result struct {
@@ -223,6 +224,10 @@ func (l *load) run() {
 		l.grant()
 	}
 	watchers := l.watch()
+	var observers []*watcher
+	if l.spec.Workload == "update" {
+		observers = l.observe()
+	}
 	workers := make([]*worker, l.spec.Clients)
 	for n := range workers {
 		workers[n] = l.worker(n)
@@ -260,6 +265,7 @@ func (l *load) run() {
 		}
 	}
 	r.Operations = len(all)
+	l.complete(observers, l.written.Load())
 	if l.spec.Watchers > 0 {
 		l.complete(watchers, l.written.Load())
 		r.Operations = 0
@@ -358,6 +364,10 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.keepAlive(c)
 	case "txn", "txn-version", "txn-previous":
 		return w.txn(ctx, c, i, k)
+	case "update":
+		return w.update(ctx, c, i)
+	case "page":
+		return w.page(ctx, c, i)
 	case "mutex":
 		return w.mutex(ctx, k)
 	case "stm":

@@ -30,24 +30,27 @@ type watcher struct {
 func (l *load) watch() []*watcher {
 	watchers := make([]*watcher, l.spec.Watchers)
 	for i := range watchers {
-		w := &watcher{load: l}
-		client := l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)])
-		responses := client.Watch(context.Background(), "key-", clientv3.WithCreatedNotify(), clientv3.WithPrefix())
-		created := <-responses
-		if !created.Created {
-			l.failed(fmt.Errorf("watcher %d was not created: %v", i, created.Err()))
-		}
-		w.last.Store(created.Header.Revision)
-		go w.listen(responses)
-		watchers[i] = w
+		watchers[i] = l.watchOn(l.connect(l.spec.Endpoints[i%len(l.spec.Endpoints)]), "key-")
 	}
 	return watchers
+}
+
+func (l *load) watchOn(client *clientv3.Client, prefix string, options ...clientv3.OpOption) *watcher {
+	w := &watcher{load: l}
+	responses := client.Watch(context.Background(), prefix, append(options, clientv3.WithCreatedNotify(), clientv3.WithPrefix())...)
+	created := <-responses
+	if !created.Created {
+		l.failed(fmt.Errorf("the watch of %s was not created: %v", prefix, created.Err()))
+	}
+	w.last.Store(created.Header.Revision)
+	go w.listen(responses)
+	return w
 }
 
 func (l *load) connect(endpoint string) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{endpoint}, DialTimeout: 10 * time.Second, Logger: zap.NewNop(),
-		Username: l.spec.User, Password: l.spec.User,
+		Username: l.spec.User, Password: l.spec.User, TLS: l.tlsConfig(),
 	})
 	if err != nil {
 		panic(err)
