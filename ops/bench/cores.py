@@ -14,7 +14,7 @@ REQUESTS = (
     Workload("put", IN_FLIGHT, "put"),
     Workload("get", IN_FLIGHT, "linearizable get"),
     Workload("page", IN_FLIGHT, "page of 20 keys"),
-    Workload("list", 6, "list of all keys"),
+    Workload("list", 2, "list of all keys"),
 )
 
 

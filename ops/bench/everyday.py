@@ -36,7 +36,7 @@ PAGES = replace(EIGHT, name="page", title="page")
 def run(options: Options) -> list[Table]:
     plan = replace(PLAN, rounds=1, window_seconds=0.5) if options.quick else PLAN
     tables = [table(plan, options.directory)]
-    small = replace(plan, rounds=min(3, plan.rounds), keys=30_000, value_bytes=256)
+    small = replace(PLAN, rounds=min(3, plan.rounds), keys=30_000, value_bytes=256)
     with rounds.filled(small, options.directory) as clusters:
         tables.append(cores.table(small, clusters))
         tables.append(broadcasts.table(replace(small, warmup_seconds=2.0), clusters["kvorum"], WATCHING_CLIENTS))
