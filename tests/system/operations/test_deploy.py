@@ -102,8 +102,7 @@ def monitors(operator):
     host.run("ls /var/lib/grafana/dashboards/kvorum/overview.json; systemctl is-active grafana-server")
     check_scraped(operator)
     host.run(f"ip route add blackhole {operator.members[0].address}")
-    eventually(lambda: '"0"' in host.run("promtool query instant -o json http://127.0.0.1:9090 up; sleep 1"), 90)
-    assert f"{operator.members[0].address}:2379: Get" in operator.deploy("-e", "kvorum_wait_seconds=3", fails=True)
+    assert f"{operator.members[0].address}:2379: Get" in operator.deploy("-e", "kvorum_wait_seconds=30", fails=True)
     host.run(f"ip route del blackhole {operator.members[0].address}")
     assert set(re.findall(r"changed=(\d+)", operator.deploy())) == {"0"}
 

@@ -49,14 +49,18 @@ def agent(request: Json, step: Json) -> None:
 
 
 def targets(request: Json, step: Json) -> str:
+    """Only new scrapes count: this run may have broken what the last one found."""
+    earlier: dict[str, str] = {}
+
     def problem() -> str:
         active = json.loads(_get(_address_of_prometheus(), "/api/v1/targets?state=active"))["data"]["activeTargets"]
         found = {one["discoveredLabels"].get("__address__"): one for one in sorted(active, key=_is_up)}
-        return "; ".join(
-            f"{address}: {found[address]['lastError'] or 'not scraped yet' if address in found else 'not a target'}"
-            for address in step["addresses"]
-            if address not in found or not _is_up(found[address])
-        )
+        problems = []
+        for address in step["addresses"]:
+            target = found.get(address, {"health": "down", "lastError": "not a target", "lastScrape": ""})
+            if earlier.setdefault(address, target["lastScrape"]) == target["lastScrape"] or not _is_up(target):
+                problems.append(f"{address}: {target['lastError'] or 'not scraped yet'}")
+        return "; ".join(problems)
 
     try:
         _wait(request, problem)
