@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import sys
@@ -136,6 +137,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return shell_completion.shell_complete(cli, {}, "kvorumctl", COMPLETE, asked)
     if argv is None:
         passwords.hide(args)
+        gc.freeze()  # at exit, collecting the imported modules would take a sixth of a command's time
     try:
         return _run(args)
     except KeyboardInterrupt:
