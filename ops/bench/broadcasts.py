@@ -17,7 +17,7 @@ def table(plan: Plan, cluster: Cluster, clients: int) -> Table:
     loads_in_turn = (replace(shared, title="streams", broadcasts=False), shared)
     found = [[_measure(plan, load, cluster) for load in loads_in_turn] for _ in range(plan.rounds)]
     rows = [
-        Row(title, unit, *([both[side][column] for both in found] for side in (0, 1)))
+        Row(title, unit, [streams[column] for streams, _ in found], [published[column] for _, published in found])
         for column, (title, unit) in enumerate(
             (("server CPU time per event", "µs"), ("the same with the clients", "µs"), ("response to event, p50", "ms"))
         )

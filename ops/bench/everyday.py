@@ -109,9 +109,12 @@ def enable_users(cluster: Cluster) -> None:
     call("Auth/AuthEnable", pb.AuthEnableRequest())
 
 
-def _in_turns(plan: Plan, clusters: Mapping[str, Cluster], measure: Callable[[Cluster], float]) -> list[list[float]]:
-    found = [[measure(clusters[system]) for system in BOTH] for _ in range(plan.rounds)]
-    return [list(numbers) for numbers in zip(*found, strict=True)]
+def _in_turns(
+    plan: Plan, clusters: Mapping[str, Cluster], measure: Callable[[Cluster], float]
+) -> tuple[list[float], list[float]]:
+    """etcd's numbers, and kvorum's."""
+    found = [(measure(clusters["etcd"]), measure(clusters["kvorum"])) for _ in range(plan.rounds)]
+    return [theirs for theirs, _ in found], [ours for _, ours in found]
 
 
 def _idle_percent(cluster: Cluster, seconds: float) -> float:
