@@ -98,6 +98,7 @@ def test_the_client_is_pure_python_and_needs_no_node(packages: dict[str, Path]) 
     assert {path.suffix for path in files} == {".py", ".pyi", ".typed", ".proto"}
     program = """
 import kvorum.sync, kvorum.aio, kvorum.ctl.main, kvorum.recipes.aio
+assert all(kvorum.ctl.main.cli.commands.values())
 assert "prometheus_client" not in sys.modules, "it would slow down every command"
 assert "kvorum_backup_failures_total" in kvorum.backup_agent.metrics.BackupMetrics().render()
 print(sorted(sys.modules.keys() & {"cluster", "storage", "native", "cffi", "rocksdict", "boto3", "pyrage"}))
