@@ -80,7 +80,7 @@ def graph(
     floor = {} if unit == "s" else {"axisSoftMax": 1}  # otherwise an axis of zeros reaches 100
     custom: Json = {"fillOpacity": 10, "showPoints": "never", "lineWidth": 1, **floor, **(style or {})}
     if stacked:
-        custom["stacking"] = {"mode": "normal"}
+        custom |= {"stacking": {"mode": "normal"}, "fillOpacity": 70}  # faint bands would look like separate lines
     defaults = {"unit": unit, "min": 0, "noValue": empty, "custom": custom}
     options = {
         "legend": {"displayMode": "list", "placement": "right" if many else "bottom", "showLegend": True, "calcs": []},
