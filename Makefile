@@ -10,7 +10,7 @@ PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs dist deb image wheel deploy clean
+.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
 .PHONY: quick-build available-bindings collect test-tools soak-tools lint-python lint-ansible
 
 help:
@@ -33,6 +33,7 @@ help:
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
 	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
+	@echo "make site    build the manual as a searchable site, into build/site/"
 	@echo "make clean   remove what was built, the cluster's data and .venv/"
 
 up:
@@ -115,8 +116,9 @@ soak-tools: bindings test-tools
 bench: binding-tools
 	@ops/develop.sh test
 	@$(PYTHON) -m native.compile
+	@ops/develop.sh site
 	@ops/bindings.sh bench
-	$(PYTHON) -m ops.bench $(SECTIONS)
+	@status=0; $(PYTHON) -m ops.bench $(SECTIONS) || status=1; $(PYTHON) -m ops.bench.drawing && exit $$status
 
 dist deb image wheel:
 	@ops/package.sh $@
@@ -137,6 +139,12 @@ docs:
 	@ops/develop.sh run
 	$(PYTHON) -m ops.references
 	$(PYTHON) -m ops.panels
+
+site:
+	@ops/develop.sh site
+	$(PYTHON) -m ops.bench.drawing
+	$(PYTHON) -m sphinx -q -E --fail-on-warning --conf-dir ops/site --doctree-dir build/doctrees . build/site
+	@echo "open build/site/index.html"
 
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin

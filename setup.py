@@ -73,6 +73,7 @@ EXTRAS = {
     "dashboards": [],  # earlier releases have this extra; the preview needs no Python package
     "deploy": ["ansible-core>=2.19"],
     "fuzz": ["atheris>=3.0"],
+    "site": ["furo", "matplotlib>=3.8", "myst-parser>=4", "sphinx>=8", "sphinxcontrib-mermaid"],
     "test": [
         *(need for needs in BACKUP_EXTRAS.values() for need in needs),
         "ansible-core>=2.19",

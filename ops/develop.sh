@@ -7,6 +7,7 @@
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
+#   ops/develop.sh site                    also Sphinx and Matplotlib
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
@@ -185,7 +186,7 @@ soak)
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"
     ;;
-run | compile | dashboards | deploy | test)
+run | compile | dashboards | deploy | site | test)
     unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
     mkdir -p build
     stamp=.venv/.kvorum-$what

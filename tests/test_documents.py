@@ -142,10 +142,14 @@ def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
     assert undefined_names(tmp_path, f"{good}, {bad}") == ["B.run", "used", "declared", "called"]
 
 
-def test_the_readme_lists_every_page() -> None:
-    listed = set(LINK.findall(texts()[ROOT / "README.md"]))
-    pages = {path.relative_to(ROOT).as_posix() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"))}
-    assert pages - listed == {"README.md"}
+def test_the_index_lists_every_page() -> None:
+    index = ROOT / "docs/README.md"
+    listed = {(index.parent / link).resolve() for link in LINK.findall(texts()[index])}
+    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")} - listed == {index}
+
+
+def test_the_readme_is_short() -> None:
+    assert len(texts()[ROOT / "README.md"].splitlines()) <= 100
 
 
 def test_sections_that_messages_quote_exist() -> None:

@@ -18,6 +18,17 @@ This makes restarts harmless: **an entry with a configuration proves that the co
 even if the disk has forgotten the commit index. Otherwise a member could restart and campaign among the voters of two
 changes ago, whose majorities may have no member in common with the present ones.
 
+A request names the configuration that it was validated against, so a concurrent change is validated again and a
+duplicate is applied once. A removal has four traps:
+
+- A removed member can have a longer log than the last voter that still counts it, so that neither could win an
+  election. It therefore answers a vote request with the commit index of its removal.
+- A restarted voter may not know that its last change is committed, and would wait for removed voters. Every member that
+  sees its candidacy sends it the commit index.
+- An operator can switch a member off as soon as its removal is reported, and the others must restart without it. So a
+  change is applied only when this member's WAL records that it is committed.
+- A removed member's vote can still be needed, so it exits only after a remaining member knows of the removal.
+
 The rules are those of etcd-io/raft's package confchange. Pure.
 """
 

@@ -5,7 +5,7 @@
     section      runs a section in a child process
     busy         finds out whether other processes use the machine
     runs         keeps the results of each section's latest runs in runs.jsonl
-    page         renders them into the page and the README
+    page         renders them into the page; `plots` and `drawing` make the pictures
 
     systems      starts, calls and stops the members of either system, and finds their processes
     workloads    the description of a workload

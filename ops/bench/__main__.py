@@ -56,7 +56,6 @@ def main() -> int:
         arguments.dir.mkdir(parents=True, exist_ok=True)
         for region in "setup", *names:
             page.split(page.PAGE.read_text(encoding="utf-8"), region)
-        page.split(page.README.read_text(encoding="utf-8"), "headlines")
         runs.read(page.RUNS)
     except (OSError, ValueError) as error:
         parser.error(str(error))

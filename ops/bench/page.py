@@ -1,11 +1,12 @@
-"""Renders the recorded runs into the marked regions of docs/performance.md and README.md.
+"""Renders the recorded runs into the marked regions of docs/performance.md.
 
-A number is the median of a section's runs, and a ratio their range. `python -m ops.bench.page` rewrites both pages
+A number is the median of a section's runs, and a ratio their range. `python -m ops.bench.page` rewrites the page
 without measuring.
 """
 
 from __future__ import annotations
 
+import re
 import statistics
 import textwrap
 from collections.abc import Sequence
@@ -16,30 +17,24 @@ from ops.bench.figures import Table
 from ops.bench.runs import Figure, Run, Summary
 from ops.bench.systems import ROOT
 
-PAGE, README, RUNS = ROOT / "docs/performance.md", ROOT / "README.md", ROOT / "ops/bench/runs.jsonl"
+PAGE, RUNS = ROOT / "docs/performance.md", ROOT / "ops/bench/runs.jsonl"
 WIDTH = 120
+_THREE, _ONE = ("throughput", "three members"), ("throughput", "one member")
+_EVERYDAY = ("everyday", "everyday load")
 HEADLINES = {
-    "Puts of 256 bytes per second, for minutes, three nodes":
-        ("sustained", "sustained load", "puts/s for minutes, a compaction every 60 s"),
-    "Puts of 4 KB per second, three nodes": ("values", "large values", "puts/s, 4 KB"),
-    "Puts of 100 KB per second, three nodes": ("values", "large values", "puts/s, 100 KB"),
-    "Linearizable gets of 256 bytes per second, three nodes": ("throughput", "three members", "linearizable gets/s"),
-    "Jobs per second of a queue, three nodes":
-        ("coordination", "queues, locks and lists", "jobs/s of a queue, after 30,000 finished jobs and a compaction"),
-    "Past lists per second of 50 keys that have all changed since":
-        ("coordination", "queues, locks and lists", "lists/s of 50 keys with 1,000 versions each, one revision back"),
-    "From the leader's death to the next acknowledged put":
-        ("failover", "failover", "the leader is killed: until the next successful put, median"),
-    "Memory of a node with ten million keys": ("keyspace", "many keys", "10,000,000 keys: memory (PSS)"),
-    "Restart of that node": ("keyspace", "many keys", "10,000,000 keys: restart until a get succeeds"),
-    "Loading ten million keys": ("keyspace", "many keys", "10,000,000 keys: load"),
-    "One put at a time, one node, p50": ("throughput", "one member", "sequential put, p50"),
-    "From a put's response to its watch event, one node, p50":
-        ("throughput", "one member", "response to event, p50 (1,000 puts/s, 100 watchers)"),
-    "Data directory for a million values of 192 bytes":
-        ("keyspace", "many keys", "disk space, values of 192 bytes: the data directory"),
-}  # fmt: skip
-"""The README's rows, each with its section, table and row."""
+    "Puts per second, 256 in flight": (*_THREE, "puts/s"),
+    "Transactions per second, 256 in flight": (*_THREE, "transactions/s (compare, put, get)"),
+    "Gets per second, 256 in flight": (*_THREE, "linearizable gets/s"),
+    "Events per second to 100 watchers": (*_THREE, "events/s to 100 watchers"),
+    "Updates per second with TLS, 8 callers": (*_EVERYDAY, "updates/s, 8 callers"),
+    "Updates per second with TLS, 1 caller": (*_EVERYDAY, "updates/s, 1 caller"),
+    "CPU time when idle": (*_EVERYDAY, "idle: the three members' share of one CPU"),
+    "CPU time of one command-line call": (*_EVERYDAY, "CPU time of one command"),
+    "Memory with 100,000 keys": (*_THREE, "memory per member after the run (PSS)"),
+    "Delay from a response to its event, one member": (*_ONE, "response to event, p50 (1,000 puts/s, 100 watchers)"),
+    "Latency beside a client's 32 lists, p99": ("noisy", "the well-behaved client's p99", "32 lists"),
+}
+"""The rows of the README's plot, each with its section, table and row."""
 
 
 def number(value: float) -> str:
@@ -107,6 +102,11 @@ def _tables(recorded: Sequence[Run], section: str, name: str) -> list[Summary]:
     return [run["tables"][name] for run in recorded if run["section"] == section and name in run["tables"]]
 
 
+def figures(recorded: Sequence[Run], section: str, table: str, row: str) -> list[Figure]:
+    """The row in each run that has it."""
+    return _figures(_tables(recorded, section, table), row)
+
+
 def render(name: str, tables: Sequence[Summary]) -> str:
     """The runs of one table. The last decides its method, rows and columns."""
     baseline, kvorum, native = tables[-1]["columns"]
@@ -134,23 +134,19 @@ def _section(section: str, recorded: Sequence[Run]) -> str:
     count, dates = f"{len(own)} runs" if own[1:] else "one run", _range(own[0]["date"], own[-1]["date"])
     commits = ", ".join(dict.fromkeys(run["commit"] for run in own))
     stolen = _range(*(f"{100 * pick(run['stolen'] for run in own):.0f}" for pick in (min, max)))
-    stamp = paragraph(f"Section `{section}`: {count}, {dates}, at {commits}; steal time {stolen} %.")
+    setup = re.search(r"(kvorum \S+),.* CPUs \((.+)\), \d+ GB", own[-1]["setup"])
+    measured = f" of {setup[1]} on {setup[2]}" if setup else ""
+    stamp = paragraph(f"Section `{section}`: {count}{measured}, {dates}, at {commits}; steal time {stolen} %.")
     return "\n\n".join([*(render(name, _tables(own, section, name)) for name in own[-1]["tables"]), stamp])
 
 
 def publish() -> None:
-    """Rewrite both pages from RUNS. A section without a run keeps its text, and has no rows in the README."""
+    """Rewrite the page from RUNS. A section without a run keeps its text."""
     recorded = runs.read(RUNS)
     regions = {run["section"]: _section(run["section"], recorded) for run in recorded}
     latest = recorded[-1]
     sync = f" An `fdatasync` took {latest['sync_us']:.0f} µs." if "sync_us" in latest else ""
     write(PAGE, {"setup": paragraph(f"**Setup of the latest run.** {latest['setup']}{sync}"), **regions})
-    body = [
-        [headline, *_cells(figures, beside_etcd=True)]
-        for headline, (section, name, title) in HEADLINES.items()
-        if (figures := _figures(_tables(recorded, section, name), title))
-    ]
-    write(README, {"headlines": _markdown(["", "etcd", "kvorum", "ratio"], body)})
 
 
 def split(page: str, region: str) -> tuple[str, str]:

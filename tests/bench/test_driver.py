@@ -50,9 +50,8 @@ class Machine:
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     made, path = Machine(tmp_path), tmp_path / "page.md"
-    path.write_text("".join(f"<!-- begin {name} -->\n<!-- end {name} -->\n" for name in ("setup", "headlines", *NAMES)))
+    path.write_text("".join(f"<!-- begin {name} -->\n<!-- end {name} -->\n" for name in ("setup", *NAMES)))
     monkeypatch.setattr(page, "PAGE", path)
-    monkeypatch.setattr(page, "README", path)
     monkeypatch.setattr(page, "RUNS", tmp_path / "runs.jsonl")
     page.RUNS.touch()
     monkeypatch.setattr(driver, "sync_us", lambda _: 100)

@@ -11,6 +11,7 @@ import pytest
 from ops.bench import page, runs
 from ops.bench.__main__ import SECTIONS
 from ops.bench.figures import Goal, Row, Table
+from ops.bench.plots import plots
 
 
 def line(row: Row, baseline: str = "etcd") -> str:
@@ -91,12 +92,16 @@ def test_the_manual_has_a_region_for_each_section() -> None:
     assert not re.search(r"\b(goals?|met|missed)\b", text, re.I)
 
 
-def test_the_manual_and_the_readme_show_the_recorded_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    committed = page.PAGE.read_text(), page.README.read_text()
-    for name in "PAGE", "README":
-        monkeypatch.setattr(page, name, Path(shutil.copy(getattr(page, name), tmp_path)))
+def test_the_plots_show_the_recorded_runs() -> None:
+    for file, plot in plots(runs.read(page.RUNS)).items():
+        assert plot.checksum in page.PAGE.with_name(file).read_text(), "run `make site`"
+
+
+def test_the_manual_shows_the_recorded_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    committed = page.PAGE.read_text()
+    monkeypatch.setattr(page, "PAGE", Path(shutil.copy(page.PAGE, tmp_path)))
     page.publish()
-    assert (page.PAGE.read_text(), page.README.read_text()) == committed, "run `python -m ops.bench.page`"
+    assert page.PAGE.read_text() == committed, "run `python -m ops.bench.page`"
     latest = {run["section"]: run for run in runs.read(page.RUNS)}
     assert latest.keys() == set(SECTIONS)
     for section, table, row in page.HEADLINES.values():

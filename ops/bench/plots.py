@@ -1,0 +1,66 @@
+"""What the manual's plots show of the recorded runs. ops/bench/drawing.py draws them."""
+
+from __future__ import annotations
+
+import hashlib
+import statistics
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ops.bench import page
+from ops.bench.runs import Figure, Run
+
+
+class Plot(NamedTuple):
+    """A row for each label, with a value of each series. A plot of ratios has one series, whose name is empty."""
+
+    title: str
+    axis: str
+    labels: list[str]
+    series: dict[str, list[float]]
+
+    @property
+    def checksum(self) -> str:
+        """The picture has it in its description, so that a test can tell whether it is outdated."""
+        return hashlib.sha256(repr(tuple(self)).encode()).hexdigest()[:16]
+
+
+def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
+    """Each by the name of its file in docs/."""
+
+    def median(field: str, section: str, table: str, row: str) -> float:
+        return float(statistics.median(getattr(one, field) for one in page.figures(recorded, section, table, row)))
+
+    def rows(section: str, table: str) -> dict[str, Figure]:
+        return [run for run in recorded if run["section"] == section][-1]["tables"][table]["rows"]
+
+    def columns(section: str, table: str, labels: list[str], names: dict[str, str]) -> dict[str, list[float]]:
+        return {name: [median(field, section, table, row) for row in labels] for field, name in names.items()}
+
+    def advantage(section: str, table: str, row: str) -> float:
+        ratio = median("ratio", section, table, row)
+        return ratio if rows(section, table)[row].more_is_better else 1 / ratio
+
+    version = recorded[-1]["setup"].partition(",")[0]
+    headlines = sorted(page.HEADLINES, key=lambda label: -advantage(*page.HEADLINES[label]))
+    three, noisy = ("throughput", "three members"), ("noisy", "the well-behaved client's p99")
+    rates = [row for row, figure in rows(*three).items() if figure.unit == "/s" and "events" not in row]
+    scenarios = [row for row in rows(*noisy) if "native client" not in row]
+    clients = {"etcd": "etcd", "kvorum": "kvorum, gRPC", "native": "kvorum, native"}
+    return {
+        "headlines.svg": Plot(
+            f"{version} beside etcd, on two cores",
+            "three members and etcd's Go client, unless stated",
+            headlines,
+            {"": [advantage(*page.HEADLINES[label]) for label in headlines]},
+        ),
+        "throughput.svg": Plot(
+            "Three members, 256 requests in flight", "requests per second", rates, columns(*three, rates, clients)
+        ),
+        "noisy.svg": Plot(
+            "A well-behaved client beside a noisy one",
+            "its p99 latency in ms (less is better)",
+            scenarios,
+            columns(*noisy, scenarios, {"etcd": "etcd", "kvorum": "kvorum"}),
+        ),
+    }
