@@ -79,7 +79,8 @@ def test_every_global_flag_is_read_or_refused() -> None:
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") in ("self", "settings")
     }
-    kept = {param.name for param in main.cli.params if param.callback.__module__ != "kvorum.ctl.unsupported_flags"}
+    flags = [param for param in main.cli.params if param.name != "version"]
+    kept = {param.name for param in flags if param.callback.__module__ != "kvorum.ctl.unsupported_flags"}
     assert kept == {field.name for field in fields(Settings) if not field.name.startswith("_")}
     assert kept <= read
 

@@ -42,7 +42,8 @@ def test_daily_snapshots_leave_the_member_its_space(tmp_path):
             ballast.unlink()
             assert rotate(disk / "backups").code == 0
             assert not daily_record.read(record).failed
-        assert rotate(other).code == 2
+            cluster.destroy(0)  # its ports stay reserved, so no other test's node can respond
+            assert rotate(other).code == 2
         assert (daily_record.read(record).failed, len(os.listdir(other))) == (True, 4)
 
 
