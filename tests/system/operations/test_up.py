@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import signal
@@ -26,11 +27,11 @@ def up(tmp_path: Path) -> Iterator[Up]:
     shutil.copy(ROOT / "ops/up.py", tmp_path / "ops/up.py")
     (tmp_path / ".venv").symlink_to(sys.prefix)
 
-    def run(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(*arguments: str, stdout=subprocess.PIPE, **variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [sys.executable, str(tmp_path / "ops/up.py"), *arguments],
             env=environment(PYTHONPATH=str(ROOT), **variables),
-            capture_output=True, text=True, check=False, timeout=120,
+            stdout=stdout, stderr=subprocess.PIPE, text=True, check=False, timeout=120,
         )  # fmt: skip
 
     yield run
@@ -138,3 +139,12 @@ def test_down_does_not_stop_another_process_that_has_the_recorded_pid(up: Up, tm
         stranger.send_signal(signal.SIGKILL)
         stranger.wait()
     eventually(lambda: not alive(stranger.pid))
+
+
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+def test_a_closed_pipe_gives_no_traceback(up: Up, unbuffered: str) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer) as pipe:
+        done = up("down", stdout=pipe, PYTHONUNBUFFERED=unbuffered)
+    assert (done.returncode, done.stderr) == (128 + signal.SIGPIPE, "")
