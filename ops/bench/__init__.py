@@ -18,6 +18,5 @@
     bursts       compares the put rates of two Python clients
 
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`
-and `security` are parts of `maintenance`, `nativenoise` of `noisy`, `ceiling` of `coordination`, and `cores` and
-`broadcasts` of `everyday`.
+and `security` are parts of `maintenance`, `nativenoise` of `noisy`, and `cores` and `broadcasts` of `everyday`.
 """

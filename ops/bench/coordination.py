@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from ops.bench import ceiling, loads, page, rounds, runs, section
+from ops.bench import loads, page, rounds, runs, section
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.systems import BOTH, PUTS_IN_TXN, Cluster, Member, kill
 from ops.bench.workloads import Plan, Workload
@@ -112,7 +112,7 @@ LOADS = (
     Load("mutex", "hand-overs/s of one mutex among 1,000 sessions", FULL.sessions, 1.2),
 )
 """The queue is first, because the history of other rows would make RocksDB compact its deletion markers."""
-NAMES = (*(load.name for load in LOADS), "ceiling")
+NAMES = [load.name for load in LOADS]
 METHOD = (
     f"Three members, values of {VALUE_BYTES} bytes, {ROUNDS} rounds of {SECONDS:g} s. Lists of 30,000 keys have "
     f"{LISTERS} clients, and the other rows but the mutex {WORKERS}. For a job, a client puts a key, reads the first "
@@ -133,11 +133,8 @@ def measure_all(
     plan = Plan(turns, WARMUP_SECONDS, seconds, size.keys, VALUE_BYTES, timeout_seconds=60)
     with rounds.filled(plan, under, tuple(systems)) as clusters:
         rows = [_measure(load, plan, size, clusters) for load in LOADS if load.name in names]
-        tables = [Table("queues, locks and lists", METHOD, rows)] if rows else []
-        if "ceiling" in names:
-            tables.append(ceiling.table(plan, clusters["kvorum"]))
         kill([pid for cluster in clusters.values() for pid in cluster.pids()])  # etcd is slow to stop
-    return tables
+    return [Table("queues, locks and lists", METHOD, rows)]
 
 
 def _measure(load: Load, plan: Plan, size: Size, clusters: dict[str, Cluster]) -> Row:

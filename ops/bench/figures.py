@@ -14,6 +14,7 @@ import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 
 @dataclass(frozen=True)
@@ -33,9 +34,27 @@ class Goal:
     """The bound is for kvorum's number, in the row's unit, and not for the ratio."""
 
 
+class Figure(NamedTuple):
+    """A row in one run: the medians of its rounds. None: not measured. A ratio is None also if etcd has 0."""
+
+    unit: str
+    more_is_better: bool
+    etcd: float | None
+    kvorum: float | None
+    native: float | None
+
+    @property
+    def ratio(self) -> float | None:
+        return self.kvorum / self.etcd if self.etcd and self.kvorum is not None else None
+
+    @property
+    def native_ratio(self) -> float | None:
+        return self.native / self.etcd if self.etcd and self.native is not None else None
+
+
 @dataclass(frozen=True)
 class Row:
-    """One figure. Each system has one number per round, in the order of the rounds, or none if it was not measured."""
+    """One figure. Each system has one number per round, or none if it was not measured."""
 
     title: str
     unit: str
@@ -48,19 +67,17 @@ class Row:
     more_is_better: bool = False
     goal: Goal | None = None
 
-    def ratio(self, numbers: Sequence[float]) -> float | None:
-        """The median of the rounds' ratios of `numbers` to etcd's. Rounds in which etcd has 0 are left out."""
-        if not numbers or not self.etcd:
-            return None
-        ratios = [ours / theirs for ours, theirs in zip(numbers, self.etcd, strict=True) if theirs]
-        return statistics.median(ratios) if ratios else None
+    @property
+    def figure(self) -> Figure:
+        series = (statistics.median(each) if each else None for each in (self.etcd, self.kvorum, self.native))
+        return Figure(self.unit, self.more_is_better, *series)
 
     @property
     def missed(self) -> bool:
         """The row has a goal, and its numbers do not show that it is met."""
         if self.goal is None:
             return False
-        found = statistics.median(self.kvorum) if self.goal.absolute and self.kvorum else self.ratio(self.kvorum)
+        found = self.figure.kvorum if self.goal.absolute else self.figure.ratio
         if found is None:
             return True
         return found < self.goal.bound if self.more_is_better else found > self.goal.bound

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.systems import PUTS_IN_TXN, QUIET_SECONDS, Cluster, Member, allocated_bytes, cpu_seconds, running, stop
+from ops.bench.systems import PUTS_IN_TXN, QUIET_SECONDS, Cluster, Member, allocated_bytes, running, stop
 
 METHOD = (
     "One member, gRPC, values of 256 bytes, pages of 500 keys; 1,000,000 keys unless stated. The systems take turns at "
@@ -30,8 +30,8 @@ GROUP, PAGE, VALUE_BYTES, DISK_VALUE_BYTES = 10_000, 500, 256, 192
 IN_FLIGHT, QUOTA_GIB = 16, 16
 TURNS, TURN_SECONDS = 5, 0.3
 """In each turn a read is repeated for so long."""
-SETTLE_SECONDS, IDLE_SECONDS = 3.0, 10.0
-"""The first for what a system still does in the background after a start."""
+SETTLE_SECONDS = 3.0
+"""For what a system still does in the background after a start."""
 STORES = {"etcd": "member/snap/db", "kvorum": "store"}
 clock = time.perf_counter
 
@@ -129,15 +129,9 @@ def _each(nodes: list[Cluster], number: Callable[[Cluster], float]) -> dict[str,
     return {node.system: [number(node)] for node in nodes}
 
 
-def _idle(nodes: list[Cluster], seconds: float) -> list[Row]:
-    time.sleep(min(seconds, SETTLE_SECONDS))
-    before = {node.system: cpu_seconds(node.pids()) for node in nodes}
-    time.sleep(seconds)
-    shares = _each(nodes, lambda node: 100 * (cpu_seconds(node.pids()) - before[node.system]) / seconds)
-    return [
-        _row("empty and idle: memory (PSS)", "MB", _each(nodes, Cluster.member_memory_mb)),
-        _row("empty and idle: share of one CPU", "%", shares),
-    ]
+def _empty(nodes: list[Cluster]) -> Row:
+    time.sleep(SETTLE_SECONDS)
+    return _row("empty and idle: memory (PSS)", "MB", _each(nodes, Cluster.member_memory_mb))
 
 
 def _median_ms(act: Callable[[], object]) -> float:
@@ -189,9 +183,9 @@ def disk(under: Path, keys: int) -> list[Row]:
 
 
 def run(options: Options) -> list[Table]:
-    keys, slices, turns, idle = (GROUP, 2, 1, 1.0) if options.quick else (KEYS, SLICES, TURNS, IDLE_SECONDS)
+    keys, slices, turns = (GROUP, 2, 1) if options.quick else (KEYS, SLICES, TURNS)
     with started(options.directory) as nodes:
-        rows = _idle(nodes, idle)
+        rows = [_empty(nodes)]
         first = _grow(nodes, keys, range(1), {})
         rows += [_row("load all keys", "s", first), *_lists(nodes, keys, turns)]
         rows.append(_row("memory (PSS)", "MB", _each(nodes, Cluster.member_memory_mb)))

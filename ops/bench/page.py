@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ops.bench import runs
-from ops.bench.figures import Table
-from ops.bench.runs import Figure, Run, Summary
+from ops.bench.figures import Figure, Table
+from ops.bench.runs import Run, Summary
 from ops.bench.systems import ROOT
 
 PAGE, RUNS = ROOT / "docs/performance.md", ROOT / "ops/bench/runs.jsonl"
@@ -58,8 +58,10 @@ def _range(low: str, high: str) -> str:
 def _cells(figures: Sequence[Figure], beside_etcd: bool) -> list[str]:
     """The numbers and ratios of a row's runs. A ratio worse than etcd's is bold, or the number if etcd has 0."""
     unit, more_is_better = figures[-1][:2]
-    _, _, *series = ([value for value in field if value is not None] for field in zip(*figures, strict=True))
-    etcd, kvorum, kvorum_ratios, native, native_ratios = series
+    etcd, kvorum, kvorum_ratios, native, native_ratios = (
+        [value for figure in figures if (value := getattr(figure, field)) is not None]
+        for field in ("etcd", "kvorum", "ratio", "native", "native_ratio")
+    )
 
     def median(numbers: list[float]) -> str:
         return _quantity(statistics.median(numbers), unit) if numbers else ""

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ops.bench import page
-from ops.bench.runs import Figure, Run
+from ops.bench.figures import Figure
+from ops.bench.runs import Run
 
 
 class Plot(NamedTuple):

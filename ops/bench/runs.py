@@ -8,27 +8,14 @@ After any other change that makes a section's runs obsolete, delete their lines 
 from __future__ import annotations
 
 import json
-import statistics
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
-from ops.bench.figures import Row, Table
+from ops.bench.figures import Figure, Table
 
 RUNS_MAX = 5
 """For each section."""
-
-
-class Figure(NamedTuple):
-    """A row in one run: the medians of its rounds. None: not measured."""
-
-    unit: str
-    more_is_better: bool
-    etcd: float | None
-    kvorum: float | None
-    ratio: float | None
-    native: float | None
-    native_ratio: float | None
 
 
 class Summary(TypedDict):
@@ -50,12 +37,7 @@ class Run(TypedDict):
 
 
 def summarize(table: Table) -> Summary:
-    return Summary(method=table.method, columns=table.columns, rows={row.title: _figure(row) for row in table.rows})
-
-
-def _figure(row: Row) -> Figure:
-    etcd, kvorum, native = (statistics.median(each) if each else None for each in (row.etcd, row.kvorum, row.native))
-    return Figure(row.unit, row.more_is_better, etcd, kvorum, row.ratio(row.kvorum), native, row.ratio(row.native))
+    return Summary(method=table.method, columns=table.columns, rows={row.title: row.figure for row in table.rows})
 
 
 def read(path: Path) -> list[Run]:

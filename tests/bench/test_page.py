@@ -43,8 +43,15 @@ def test_table() -> None:
     assert page.goals(table) == ["one member, puts/s: ratio ≥ 1.8: met", "one member, restart: ≤ 2 s: MISSED"]
 
 
-def test_ratio_is_the_median_of_the_rounds() -> None:
-    assert line(Row("a", "ms", [1, 2, 10], [3, 1, 5])) == "| a | 2 ms | 3 ms | 0.50 |"
+def test_ratio_is_the_quotient_of_its_columns() -> None:
+    assert line(Row("a", "ms", [1, 2, 10], [3, 1, 5])) == "| a | 2 ms | 3 ms | **1.50** |"
+
+
+def test_the_ratios_of_several_runs_enclose_the_quotient_of_the_columns() -> None:
+    each = [
+        runs.summarize(Table("", "", [Row("a", "", [etcd], [kvorum])])) for etcd, kvorum in ((10, 2), (4, 3), (5, 1))
+    ]
+    assert page.render("", each).splitlines()[-1] == "| a | 5 | 2 | 0.20 to 0.75 |"
 
 
 def test_only_what_is_worse_than_etcd_is_bold() -> None:

@@ -362,7 +362,7 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.put(ctx, c, i, k)
 	case "keep-alive":
 		return w.keepAlive(c)
-	case "txn", "txn-version", "txn-previous":
+	case "txn", "txn-previous":
 		return w.txn(ctx, c, i, k)
 	case "update":
 		return w.update(ctx, c, i)
