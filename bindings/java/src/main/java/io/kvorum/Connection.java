@@ -138,11 +138,13 @@ final class Connection {
         }
         if (event == zmq.ZMQ.ZMQ_EVENT_CONNECTED) {
             unstall(4 * Loop.MILLISECOND);
-        } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL && heardAt == 0) {
+        } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL) {
             greeted = true;
             checkSilence();
-            patience.cancel();
-            patience = loop.after(FIRST_RESPONSE_NANOS, () -> end("no response"));
+            if (heardAt == 0) { // The first response can overtake this event.
+                patience.cancel();
+                patience = loop.after(FIRST_RESPONSE_NANOS, () -> end("no response"));
+            }
         } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_FAILED_AUTH) {
             end(new RefusedException(Errors.PERMISSION_DENIED, address + ": the client's CURVE key is not allowed"));
         } else if (event == zmq.ZMQ.ZMQ_EVENT_CONNECT_RETRIED) {
