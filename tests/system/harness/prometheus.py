@@ -10,6 +10,7 @@ import urllib.parse
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +45,10 @@ class Prometheus:
         found = ((one["labels"]["alertname"], one["annotations"]["summary"]) for one in active)
         return sorted(one for one in found if one[0] != "KvorumDiskNearlyFull")
 
+    def evaluated(self) -> datetime:
+        """When the oldest of the latest evaluations of the rule groups began."""
+        return min(datetime.fromisoformat(group["lastEvaluation"]) for group in self.ask("rules")["groups"])
+
     def tiles(self) -> dict[str, str]:
         """The text or the value of each tile of the overview, and of each member."""
         shown = {}
@@ -59,7 +64,8 @@ class Prometheus:
 def prometheus(
     cluster: Cluster, *, agents: Sequence[str] = (), more_rules: Sequence[Path] = (), hurried: bool = False
 ) -> Iterator[Prometheus]:
-    """It has scraped all targets when the block begins. With `hurried`, alerts wait for seconds instead of minutes."""
+    """When the block begins, it has scraped all targets and then evaluated the rules, so no member seems to be missing.
+    With `hurried`, alerts wait for seconds instead of minutes."""
     if BINARY is None:
         skips.lacking("Prometheus")
     directory, rules = cluster.directory / "prometheus", RULES.read_text()
@@ -82,6 +88,8 @@ def prometheus(
         try:
             server = Prometheus(ports.base, targets)
             eventually(lambda: len(server.query("up == 1")) == len(targets) + len(agents), what="the first scrapes")
+            scraped = datetime.now(UTC)
+            eventually(lambda: server.evaluated() > scraped, what="an evaluation of all rules")
             yield server
         finally:
             process.kill()

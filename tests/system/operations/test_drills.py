@@ -58,11 +58,13 @@ def expect(
             found.setdefault(name, []).extend(re.findall(r"\bnode\d\b", summary))
         return found
 
-    while time.monotonic() < deadline and firing() != alerts:
+    def shown() -> dict[str, str | None]:
+        found = server.tiles()
+        return {title: found.get(title) for title in tiles}
+
+    while (seen := (firing(), shown())) != (alerts, tiles) and time.monotonic() < deadline:
         time.sleep(1)
-    assert firing() == alerts, server.alerts("pending", "firing")
-    shown = server.tiles()
-    assert {title: shown.get(title) for title in tiles} == tiles
+    assert seen == (alerts, tiles), server.alerts("pending", "firing")
 
     def agrees(found: list[tuple[str, str]]) -> bool:
         pairs = zip(found, problems, strict=False)
