@@ -446,6 +446,7 @@ def test_mirrors(ctls: tuple[Ctl, Ctl]) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.alone
 def test_much_data(begun: tuple[str, Pair]) -> None:
     """10,000 keys of a kilobyte, by fifty clients; it asks /metrics for the memory."""
     checked(begun, "datascale", "PASS: Approximate system memory used")

@@ -122,7 +122,7 @@ class KvorumCtl(Ctl):
 
 
 @pytest.fixture(scope="module")
-def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
     directory = tmp_path_factory.mktemp("members")
     with etcd(directory / "etcd") as theirs, Cluster(directory / "kvorum", shared=True) as ours:
         both = Clusters(ours, theirs)
@@ -131,9 +131,14 @@ def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clusters]:
         trial = f"member add v --peer-urls=http://127.0.0.1:{next(PORTS)}"
         eventually(lambda: not told(real, trial).code, what="etcd takes changes")
         assert not told(real, "member remove {new}").code
-        # Another member than the leader repeats the promotion of a removed member until it times out.
-        assert not real.do("move-leader {node1-id}", everywhere=True).code
         yield both
+
+
+@pytest.fixture
+def clusters(running: Clusters) -> Clusters:
+    """etcd's first member leads, because any other repeats the promotion of a removed member until it times out."""
+    assert not running.ctls("3.5")[1].do("move-leader {node1-id}", everywhere=True).code
+    return running
 
 
 def told(ctl: Ctl, command: str) -> Told:
