@@ -23,7 +23,7 @@ from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.recipes.owners import Caller, Owners, OwnerUnknown, thread_caller
-from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
+from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
 from kvorum.recipes.steps import Steps, run, within
 from kvorum.txn import Key
 
@@ -225,8 +225,13 @@ class Lock(BaseLock, SyncHolder):
 
     def release(self) -> bool:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        entry = self._entry()
-        return run(self._client, self._release(entry, self._caller()), abandoning(entry))
+        entry = None
+        try:
+            entry = self._entry()
+            return run(self._client, self._release(entry, self._caller()))
+        except BaseException:
+            self._abandon(entry)
+            raise
 
     def __enter__(self) -> Lock:
         self.acquire()
@@ -238,7 +243,11 @@ class Lock(BaseLock, SyncHolder):
         try:
             entry = self._owners.of_block(self._caller())
             run(self._client, self._exit(entry, self._caller()))
-        except BaseException:  # also an interrupt before the first step
-            if (entry := entry or self._owners.own(self._caller())) is not None:
-                entry.abandon()
+        except BaseException:
+            self._abandon(entry)
             raise
+
+    def _abandon(self, entry: QueueEntry | None) -> None:
+        """Finish a failed release in the background, also if an interrupt came before its entry was found."""
+        if (entry := entry or self._owners.own(self._caller())) is not None:
+            entry.abandon()
