@@ -30,6 +30,8 @@ from tests.system.realclients import go_programs
 DEADLINE = 5.0
 CALLS = 30
 """Each client makes this many calls before, during and after a state."""
+REQUIRES_LEADER = "go, with WithRequireLeader"
+"""The Go client's first caller. It asks to be refused while the leadership changes, as etcd would refuse it."""
 
 
 class Clients:
@@ -66,7 +68,7 @@ class Clients:
             for call in map(json.loads, go.stdout):
                 self.calls["etcd"] += 1
                 if call["response"] is None:
-                    self.failures["go", call["kind"], call["text"]] += 1
+                    self.failures["go" if call["caller"] else REQUIRES_LEADER, call["kind"], call["text"]] += 1
                 if self._stopped.is_set():
                     go.stdin.close()
 
@@ -202,5 +204,7 @@ def check(program, tmp_path, state, role):
         with clients.running():
             state(cluster, 0, clients)
             eventually(lambda: is_ready(cluster, 0), 60.0, "the member's return")
-        assert not clients.failures, f"of {clients.calls.total()} calls"
+        expected = (REQUIRES_LEADER, errors.NoLeader.text) if role == "leader" else None
+        failures = {key: count for key, count in clients.failures.items() if (key[0], key[2]) != expected}
+        assert not failures, f"of {clients.calls.total()} calls"
         catch_up.expect_same_contents(cluster)
