@@ -111,13 +111,13 @@ def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster, rounds:
 
 @pytest.mark.soak
 def test_a_member_that_never_starts_can_be_removed(trio: ChangingCluster) -> None:
-    for learner in (True, False):
-        request = pb.MemberAddRequest(peerURLs=[NOWHERE], isLearner=learner)
-        answer = trio.ask(Method.MEMBER_ADD, request)
-        assert isinstance(answer, pb.MemberAddResponse)
-        with pytest.raises((errors.Unhealthy, errors.NotEnoughStarted, errors.TooManyLearners)):
+    """One learner is allowed, and three members are a majority of five but not of six."""
+    for learner, urls in (True, [NOWHERE]), (False, [NOWHERE, trio.url(4)]):
+        answers = [trio.ask(Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=[url], isLearner=learner)) for url in urls]
+        with pytest.raises(errors.TooManyLearners if learner else errors.NotEnoughStarted):
             trio.request(1, Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=[trio.url(3)], isLearner=learner))
-        trio.request(2, Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=answer.member.ID))
+        for answer in answers:
+            trio.request(2, Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=answer.member.ID))
     trio.join(3)
 
 
