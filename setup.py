@@ -40,7 +40,7 @@ VERSION = re.findall(r'^__version__ = "(.+)"', (ROOT / "kvorum/__init__.py").rea
 FOLDERS = ("kvorum", "cluster", "storage", "native")
 
 CLIENT_NEEDS = [
-    "click>=8.4",
+    "click>=8.4.1",
     "google-crc32c>=1.6",
     "prometheus-client>=0.20",
     "protobuf>=5.29",
