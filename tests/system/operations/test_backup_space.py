@@ -1,5 +1,6 @@
 """Daily snapshots and the backup agent on the disk of a real member, and on another."""
 
+import itertools
 import os
 
 import pytest
@@ -17,13 +18,13 @@ MIB = 1 << 20
 
 
 def test_daily_snapshots_leave_the_member_its_space(tmp_path):
-    record = tmp_path / "record"
+    record, numbers = tmp_path / "record", itertools.count()
     with small_disk(tmp_path / "other", 5) as other, small_disk(tmp_path / "disk", 600) as disk:
         with Cluster(disk / "cluster", 1) as cluster, kvorum.client(cluster.endpoints[0]) as client:
 
             def rotate(directory):
-                for path in directory.glob("*.db"):  # names have a resolution of a second
-                    path.rename(path.with_name(f"earlier-{path.name}"))
+                for path in directory.glob("*Z.db"):  # names have a resolution of a second
+                    path.rename(path.with_name(f"earlier-{next(numbers)}.db"))
                 return kvorumctl(cluster.endpoints[0], "snapshot", "rotate", "--record", record, directory)
 
             client.put("k", os.urandom(MIB))
