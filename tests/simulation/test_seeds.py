@@ -21,7 +21,7 @@ from tests.simulation.faults import Faults
 from tests.simulation.plan import Focus
 from tests.simulation.run import Report, Run
 
-FIRST = (355, 121, 110, 155, 230, 210, 221, 200, 115, 240, 235, 201, 127, 133, 138, 124, 106, 166, 176, 359, 119)
+FIRST = (355, 121, 110, 230, 115, 100, 111, 125, 131, 127, 133, 138, 174, 166, 176, 146, 109, 159)
 """Seeds that together reach all rare states. They run first. An outdated entry only makes the test slower."""
 SEEDS = range(100, 400)
 GENERAL_STATES = (
@@ -187,7 +187,7 @@ def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focu
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("first", [199, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + 60, 10)])
+@pytest.mark.parametrize("first", [*range(100, 140, 10), 199, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + 60, 10)])
 def test_further_fixed_seeds_keep_the_promises(first: int) -> None:
     """In seed 199, the majority needs a snapshot while no store is intact. From FIRST_NEW_SEED on, the stores also
     record the clocks' steps back."""
