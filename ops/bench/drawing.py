@@ -33,11 +33,15 @@ def _ratios(axes: Any, plot: Plot) -> None:
     ratios = plot.series[""]
     lengths = [math.log(ratio) for ratio in ratios]
     bars = axes.barh(range(len(ratios)), lengths, color=[BLUE if ratio >= 1 else ORANGE for ratio in ratios])
-    words = [f"{ratio:.1f}x better" if ratio >= 1 else f"{1 / ratio:.1f}x worse" for ratio in ratios]
-    axes.bar_label(bars, words, padding=4)
+    axes.bar_label(bars, [_verdict(ratio) for ratio in ratios], padding=4)
     axes.axvline(0, color="black", linewidth=0.8)
     axes.set_xticks([0], ["etcd"])
-    axes.margins(x=0.25)
+    axes.margins(x=0.33)
+
+
+def _verdict(ratio: float) -> str:
+    factor = round(max(ratio, 1 / ratio), 1)
+    return "a tie" if factor == 1 else f"{factor}x {'better' if ratio > 1 else 'worse'}"
 
 
 def _bars(axes: Any, plot: Plot) -> None:

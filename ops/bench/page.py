@@ -20,7 +20,7 @@ from ops.bench.systems import ROOT
 PAGE, RUNS = ROOT / "docs/performance.md", ROOT / "ops/bench/runs.jsonl"
 WIDTH = 120
 _THREE, _ONE = ("throughput", "three members"), ("throughput", "one member")
-_EVERYDAY = ("everyday", "everyday load")
+_EVERYDAY, _KEYS = ("everyday", "everyday load"), ("keyspace", "many keys")
 HEADLINES = {
     "Puts per second, 256 in flight": (*_THREE, "puts/s"),
     "Transactions per second, 256 in flight": (*_THREE, "transactions/s (compare, put, get)"),
@@ -31,6 +31,9 @@ HEADLINES = {
     "CPU time when idle": (*_EVERYDAY, "idle: the three members' share of one CPU"),
     "CPU time of one command-line call": (*_EVERYDAY, "CPU time of one command"),
     "Memory with 100,000 keys": (*_THREE, "memory per member after the run (PSS)"),
+    "Memory with 1,000,000 keys, one member": (*_KEYS, "memory (PSS)"),
+    "Time to load 1,000,000 keys, one member": (*_KEYS, "load all keys"),
+    "Disk space for small values, one member": (*_KEYS, "disk space, values of 192 bytes: the store (etcd: `db`)"),
     "Delay from a response to its event, one member": (*_ONE, "response to event, p50 (1,000 puts/s, 100 watchers)"),
     "Latency beside a client's 32 lists, p99": ("noisy", "the well-behaved client's p99", "32 lists"),
 }
