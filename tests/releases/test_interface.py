@@ -49,7 +49,7 @@ def present(cluster):
 
 
 def test_every_release_has_its_lists() -> None:
-    assert {"03e358d", "89e0005", "c5716aa", "0f06326", PRESENT} <= set(folders())
+    assert {"03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8", PRESENT} <= set(folders())
 
 
 @each_list

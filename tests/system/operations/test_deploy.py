@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing, reading
-from tests.releases.trees import BEFORE_FORMAT_6, NEWEST
+from tests.releases.trees import BEFORE_ARCHIVE, BEFORE_FORMAT_6
 from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, interrupt, offer_prometheus, restarted, writing
 from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
@@ -26,7 +26,7 @@ def refuses_unsuitable_hosts(operator):
     first.run("systemd-run --unit=squatter python3 -m http.server 2379")
     assert "host1: another program listens on port 2379" in operator.deploy(fails=True)
     first.run("systemctl stop squatter")
-    assert "host3 lacks python3.11" in operator.deploy(fails=True, PACKAGE=str(released_package(NEWEST)))
+    assert "host3 lacks python3.11" in operator.deploy(fails=True, PACKAGE=str(released_package(BEFORE_ARCHIVE)))
     assert "start host3 as a founding member" in operator.deploy("--check")
     assert not operator.secrets.exists()
     assert first.attempt("test -e /opt/kvorum").returncode
@@ -319,12 +319,12 @@ def test_the_takeover_of_a_cluster_that_was_set_up_by_hand(tmp_path):
             grows(operator)
 
 
-def test_the_upgrade_of_a_cluster_that_the_last_release_has_deployed(tmp_path):
+def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
     with booted(3) as machines:
-        operator = Operator(machines, tmp_path, released_package(NEWEST))
+        operator = Operator(machines, tmp_path, released_package(BEFORE_ARCHIVE))
         operator.variables = {"kvorum_users": {"app": {"readwrite": "/app/"}}, "kvorum_backup_agent": {}}
         operator.secrets = tmp_path / "hosts.secrets"
-        operator.deploy(script=released_playbook(NEWEST))
+        operator.deploy(script=released_playbook(BEFORE_ARCHIVE))
         with writing(operator.client("app")):
             assert not restarted(operator.deploy())
             operator.package = built("dist")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from tests.releases.trees import NEWEST, PACKAGED
+from tests.releases.trees import BEFORE_ARCHIVE, PACKAGED
 from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted
 from tests.system.harness.packages import built, released_package
@@ -76,7 +76,7 @@ def test_a_cluster_keeps_its_quorum(release):
 
 def test_a_single_member_and_its_failures():
     with booted(1) as (machine,):
-        set_up([machine], NEWEST)
+        set_up([machine], BEFORE_ARCHIVE)
         machine.run("kvorumctl put k v")
         settings, node = machine.run(f"cat {CONFIG}"), machine.pid("kvorum")
 
@@ -87,7 +87,7 @@ def test_a_single_member_and_its_failures():
         refused(machine, UPGRADE, "refuses its settings")
         refused(machine, "KVORUM_RESTART=never dpkg --configure -a", "must be no or force")
         assert machine.pid("kvorum") == node
-        assert PACKAGED[NEWEST] in machine.run(SEEN_VERSION), "also after a second upgrade"
+        assert PACKAGED[BEFORE_ARCHIVE] in machine.run(SEEN_VERSION), "also after a second upgrade"
 
         machine.write(CONFIG, settings)
         machine.write("/etc/systemd/system/kvorum.service.d/a.conf", "[Service]\nEnvironment=KVORUM_NONSENSE=1\n")
@@ -96,9 +96,9 @@ def test_a_single_member_and_its_failures():
         machine.run("rm -r /etc/systemd/system/kvorum.service.d; dpkg --configure -a")
         assert machine.run("kvorumctl get k") == "k\nv\n"
 
-        machine.copy(released_package(NEWEST), "/var/tmp/old.deb")
+        machine.copy(released_package(BEFORE_ARCHIVE), "/var/tmp/old.deb")
         machine.run("dpkg -i /var/tmp/old.deb")
-        assert PACKAGED[NEWEST] in machine.run(SEEN_VERSION), "the way back"
+        assert PACKAGED[BEFORE_ARCHIVE] in machine.run(SEEN_VERSION), "the way back"
         machine.run(UPGRADE)
         assert kvorum.__version__ in machine.run(SEEN_VERSION)
         assert machine.run("kvorumctl get k") == "k\nv\n"

@@ -11,7 +11,7 @@ import pytest
 import kvorum
 from kvorum import errors
 from tests.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
-from tests.releases.trees import NEWEST
+from tests.releases.trees import BEFORE_ARCHIVE
 from tests.support import etcds
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.deploying import Operator, interrupt, restarted, writing
@@ -206,7 +206,7 @@ def with_store_format(archive, number, directory):
 
 def test_a_failed_upgrade_and_a_full_disk(tmp_path):
     with booted(3) as machines:
-        former = released_package(NEWEST)
+        former = released_package(BEFORE_ARCHIVE)
         operator = Operator(machines, tmp_path, former)
         operator.variables = dict(USERS)
         operator.deploy()

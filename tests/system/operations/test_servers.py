@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases.trees import NEWEST
+from tests.releases.trees import BEFORE_ARCHIVE
 from tests.support import manual
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
@@ -132,8 +132,8 @@ def goes_back_and_forth(machine: Machine) -> None:
     assert older not in machine.run("ls /opt/kvorum/releases"), "it is neither the current nor the previous release"
 
 
-def test_the_archive_replaces_what_ops_install_of_the_last_release_made(package: Path) -> None:
-    tree = released_package(NEWEST).parents[2]
+def test_the_archive_replaces_what_ops_install_of_0_3_0_made(package: Path) -> None:
+    tree = released_package(BEFORE_ARCHIVE).parents[2]
     with booted(1) as (machine,):
         machine.run("mkdir -p /var/tmp/old/build")
         machine.copy(tree / "ops", "/var/tmp/old")
