@@ -36,6 +36,7 @@ from native._edge import ffi, lib
 
 UNARY, PIPE, STREAM, GRANTED = lib.EDGE_UNARY, lib.EDGE_PIPE, lib.EDGE_STREAM, lib.EDGE_GRANTED
 CALLS = lib.EDGE_CALLS
+SERVE, HOLD, REFUSE, SHUT = lib.EDGE_SERVE, lib.EDGE_HOLD, lib.EDGE_REFUSE, lib.EDGE_SHUT
 
 OPENED, CLOSED, CALL, BEGUN = lib.EDGE_OPENED, lib.EDGE_CLOSED, lib.EDGE_CALL, lib.EDGE_BEGUN
 MESSAGE, HALF_CLOSED, CANCELLED, UNKNOWN = lib.EDGE_MESSAGE, lib.EDGE_HALF_CLOSED, lib.EDGE_CANCELLED, lib.EDGE_UNKNOWN
@@ -306,9 +307,11 @@ class Edge:
         """
         return int(lib.edge_drain(self._edge, int(grace * 1000)))
 
-    def hold(self, holding: bool) -> None:
-        """Make gRPC clients use other servers, or let them use this one again. No call is refused."""
-        lib.edge_hold(self._edge, holding)
+    def set_mode(self, mode: int) -> None:
+        """SERVE, HOLD, REFUSE or SHUT: see edge_set_mode. Raises OSError if a closed port cannot be opened again."""
+        if lib.edge_set_mode(self._edge, mode):
+            number = ffi.errno
+            raise OSError(number, f"cannot listen on the client port again: {os.strerror(number)}")
 
     def trace(self, per_million: int) -> None:
         """Report calls with TRACED: those that their client samples, and `per_million` of the others. -1 turns tracing

@@ -9,13 +9,13 @@ segments only after one, and deleted data is freed only after one.
     the tables + FLUSHES_BYTES            automatic compactions pause
     the snapshot + TRANSFER_FREE_BYTES    a snapshot is refused
     SEGMENT_BYTES + DISK_RESERVE_BYTES    the WAL only reuses its segments
-    rewrite_bytes() + DISK_RESERVE_BYTES  the member refuses writes
+    rewrite_bytes() + DISK_RESERVE_BYTES  an alarm; writes are refused unless the others serve
     DISK_RESERVE_BYTES                    a sweep or a defragmentation gets the reserve file
-    FLUSH_FREE_BYTES                      no flush begins
+    FLUSH_FREE_BYTES                      no flush begins; clients leave before one is needed
 
     free in the WAL's segments
     ------------------------------------
-    HANDOVER_BYTES                        a leader hands over, and no entries are kept for other members
+    HANDOVER_BYTES                        a leader hands over, clients leave, and no entries are kept for other members
     WAL_RESERVE_BYTES + VOTES_BYTES       a leader refuses proposals
     VOTES_BYTES                           a follower refuses entries
 

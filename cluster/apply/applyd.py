@@ -111,6 +111,10 @@ class Link(Sockets, Protocol):
     def to_raft(self, message: Message) -> None: ...
     def to_watch(self, message: Message) -> None: ...
 
+    def share_trouble(self, trouble: int) -> None:
+        """Make it readable for all processes of this node (cluster/ipc/shared_status.py)."""
+        ...
+
     def set_visible_revision(self, revision: int) -> None:
         """Announce that responses can reveal this revision from now on (cluster/ipc/visible_revision.py)."""
         ...
@@ -180,7 +184,7 @@ class Applyd:
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
         self._maintenance = maintenance = Maintenance(
-            session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure
+            session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure, link.share_trouble
         )
         self._readiness = maintenance.readiness
         self._membership = changes = MembershipChanges(
@@ -529,7 +533,6 @@ class Applyd:
         self._snapshots.tick(raft.ticks)
         self._catch_up.tick()
         self._history.tick(replacing=self._catch_up.receiving)
-        self.feed.out_of_touch = raft.out_of_touch
         self.feed.tick(raft.high_water.term)
 
     def _tend_clients(self) -> None:
@@ -561,5 +564,5 @@ class Applyd:
 
     def _read_error(self) -> errors.KvorumError:
         if self._readiness.refuses:
-            return errors.Unavailable(f"kvorum: this member is not ready: {self._readiness.problem}")
+            return errors.Unavailable(self._readiness.refusal)
         return errors.TimedOut() if self.raft.status.leader else errors.NoLeader()

@@ -66,8 +66,6 @@ class Feed:
         self._recovering = True
         self._deferred: WatchAttach | None = None  # until the recovery has ended
         self._term = 0  # the highest term sent to the watch process
-        self.out_of_touch = 0
-        """For Progress. The caller sets it before each tick."""
         self._guarded = False  # the watch process has received users and roles
         self._epoch = 0
         self._silent_ticks = 0  # for which the sweep has waited without a report from the watch process
@@ -186,7 +184,7 @@ class Feed:
         if self._open:
             self._term = term
             state = (keyspace.revision, keyspace.compacted, term)
-            self._send(Progress(self._session, self._sequence, *state, self.out_of_touch))
+            self._send(Progress(self._session, self._sequence, *state))
 
     def _history(self, request: HistoryRequest) -> History:
         keyspace, first = self._keyspace, request.first

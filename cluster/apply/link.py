@@ -11,6 +11,7 @@ from cluster.config.node import NodeConfig
 from cluster.ipc import passing, sockets
 from cluster.ipc.client_keys import ClientKeys
 from cluster.ipc.message_types import Message, Status, Tick
+from cluster.ipc.shared_status import SharedStatus
 from cluster.ipc.transport import RETRY_MS, ClientFrame, Sockets, Ticker, asks_for_chunks, begins_with_hello, message_of
 from cluster.ipc.visible_revision import VisibleRevision
 from cluster.runtime import native_calls
@@ -58,6 +59,7 @@ class ApplyLink:
         self._watch_reads = False  # it has sent a message since it last failed to read
         self._passer = passing.Passer(own.poller, self._clients, node.ipc("passing"))
         self._visible = VisibleRevision(node.run_dir)
+        self._shared_status = SharedStatus(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
         logged = [int(method) for method in wire.METHODS if method not in SLOW_BY_DESIGN]
         self.tracker = CallTracker(node.warning_request_ms / 1000, logged, self.user)
@@ -138,6 +140,9 @@ class ApplyLink:
     def to_watch(self, message: Message) -> None:
         self._sockets.send_local(self._watch, message, self._watch_identity)
         self._sent_to_watch = True
+
+    def share_trouble(self, trouble: int) -> None:
+        self._shared_status.set_apply_trouble(trouble)
 
     def set_visible_revision(self, revision: int) -> None:
         self._visible.set(revision)

@@ -49,6 +49,7 @@ class Maintenance:
         catch_up: CatchUp,
         request_bytes_max: int,
         measure: Callable[[], Sequence[pb.Metric]],
+        share_trouble: Callable[[int], None],
     ) -> None:
         self._keyspace, self._node, self._raft = session.keyspace, session.node, session.raft
         self._reader, self._replies, self._catch_up = reads.reader, calls.replies, catch_up
@@ -58,14 +59,7 @@ class Maintenance:
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
         self.is_published = False
-        self.readiness = Readiness(
-            session,
-            reads.pending,
-            catch_up.health,
-            is_disk_full=lambda: space.quota.disk_full,
-            is_replacing=lambda: catch_up.receiving or space.defragmenter.needs_reopen,
-            is_published=lambda: self.is_published,
-        )
+        self.readiness = Readiness(session, reads.pending, space, catch_up, lambda: self.is_published, share_trouble)
         self.cluster_version = ""
 
     @property
@@ -98,6 +92,8 @@ class Maintenance:
         applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
+        if self.readiness.availability.has_left and self.readiness.problem:
+            problems.append(self.readiness.refusal)
         reply = pb.StatusResponse(
             version=node.etcd_version,
             dbSize=size,
@@ -115,7 +111,7 @@ class Maintenance:
             cluster_version=self.cluster_version if request.cluster else "",
         )
         if request.cluster:
-            reply.not_ready, reply.redirects = self.readiness.problem, self.readiness.redirects
+            reply.not_ready, reply.redirects = self.readiness.problem, self.readiness.availability.redirects
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)

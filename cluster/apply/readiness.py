@@ -1,16 +1,12 @@
-"""Decides whether this member is ready, and whether its clients should use other members meanwhile.
+"""Finds this member's trouble, as far as apply can see it, and decides whether the member is ready.
 
 A member is *ready* if it has applied a read index, and can write. /readyz, the log and systemd's notification report
 that. The read index must be applied within an election timeout of its request, because a long catch-up leaves a new
 backlog. A member that has been out of touch (cluster/replica/leader_contact.py) needs another.
 
-A member that is not ready *redirects* its clients if the others can serve them: it is in contact with a leader, and the
-other voters that report no problem of their own are a majority. Otherwise it serves what it can, so serializable reads,
-Status and the calls that free space work without a quorum, and if all disks are full.
-
-    etcd's clients    do not repeat a refused write, so the gateway keeps their connections from becoming usable
-                      (edge_hold in native/src/edge/edge.h)
-    native clients    move on after an error. They get one if this member cannot apply their calls: it *refuses*
+cluster/serving/availability.py decides from the trouble whether clients should use other members. Native clients move
+on after an error, so they get one if this member cannot apply their calls: it *refuses*. Status and serializable reads
+are always served on the native port, where operators look for the cause.
 
 Safety does not depend on any of this.
 """
@@ -20,12 +16,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.apply.proposer.builder import Session
-from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.reads.read_index import PendingReads
-from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
+from cluster.apply.snapshots.catch_up import CatchUp
+from cluster.apply.space.builder import Space
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE
 from cluster.runtime import log
+from cluster.serving.availability import Availability, out_of_touch_ticks
 
 CATCHING_UP = "it has not caught up with a leader"
+NO_SPACE = "its disk is full"
 UNPUBLISHED = "the member list does not have its name and URLs yet"
 GRACE_TICKS = 3
 """Calls wait this long for a member that catches up, before it refuses them."""
@@ -35,66 +34,79 @@ class Readiness:
     """The attributes are those of the last update().
 
     Args:
-      is_disk_full: whether the store's disk has no space for writes.
-      is_replacing: whether the store is about to be replaced or reopened.
       is_published: whether the member list has this member's present name and URLs.
+      share_trouble: passes the trouble to the other processes.
     """
 
     def __init__(
         self,
         session: Session,
         reads: PendingReads,
-        health: StoreHealth,
-        is_disk_full: Callable[[], bool],
-        is_replacing: Callable[[], bool],
+        space: Space,
+        catch_up: CatchUp,
         is_published: Callable[[], bool],
+        share_trouble: Callable[[int], None],
     ) -> None:
-        self._raft, self._gauge, self._reads, self._health = session.raft, session.metrics.ready, reads, health
-        self._is_disk_full, self._is_replacing, self._is_published = is_disk_full, is_replacing, is_published
+        self._raft, self._metrics, self._reads = session.raft, session.metrics, reads
+        self._space, self._catch_up, self._health = space, catch_up, catch_up.health
+        self._is_published, self._share_trouble = is_published, share_trouble
         self._current_at = 0  # the tick of the last read index that counted
         self._served_at = 0  # the last tick at which this member could apply calls, or no other could
-        self._session = self._attached_at = 0
         self._was_ready = False
         self.problem = CATCHING_UP
         """Why this member is not ready; "" if it is."""
-        self.redirects = True
         self.refuses = False
+        self.availability = Availability(self._raft.election_ticks)
+        self._set_trouble(BEHIND)
 
     @property
     def is_impaired(self) -> bool:
         """Whether the store has a problem that the other members should know of."""
-        return self._is_disk_full() or bool(self._health.damage)
+        return self._space.quota.disk_full or bool(self._health.damage)
+
+    @property
+    def refusal(self) -> str:
+        return f"kvorum: this member is not ready: {self.problem}"
 
     def update(self) -> None:
         """Call it at every tick, and when a read index has been applied."""
-        raft, reads = self._raft, self._reads
-        status, election = raft.status, raft.election_ticks
-        if min(raft.out_of_touch, raft.ticks - self._current_at) >= 2 * election + election // 4:
+        raft, reads, availability = self._raft, self._reads, self.availability
+        if availability.is_out_of_touch and raft.ticks - self._current_at >= out_of_touch_ticks(raft.election_ticks):
             reads.wants_index = True
-        if reads.wants_index and reads.applied_request_at >= raft.ticks - election:
+        if reads.wants_index and reads.applied_request_at >= raft.ticks - raft.election_ticks:
             reads.wants_index, self._current_at = False, raft.ticks
-        condition = self._condition()
-        patience = RECOVERY_ELECTIONS * election if self.redirects else election  # an election changes nothing
-        if not raft.session or raft.session != self._session:  # a raft process that starts has had no time for contact
-            self._session, self._attached_at = raft.session, raft.ticks
-        leaderless = min(status.leaderless, raft.ticks - self._attached_at)
-        self.redirects = bool(condition and status.others_can_serve) and leaderless < patience
-        can_apply = not (reads.wants_index or status.full or self._health.stalled)
-        if can_apply or not (self.redirects and raft.others_serve):
+        trouble, problem = self._trouble()
+        self._set_trouble(trouble)
+        can_apply = not (reads.wants_index or raft.status.full or self._health.stalled)
+        if can_apply or not (availability.redirects and availability.others_serve):
             self._served_at = raft.ticks
         self.refuses = raft.ticks - self._served_at >= GRACE_TICKS
-        self._report(condition or ("" if self._is_published() else UNPUBLISHED))
+        self._report(problem)
 
-    def _condition(self) -> str:
+    def _set_trouble(self, trouble: int) -> None:
+        self._share_trouble(trouble)
+        self._metrics.catching_up.set(trouble == BEHIND and self._raft.status.leader != 0)
+        self.availability.update(self._raft.ticks, self._raft.status, trouble)
+
+    def _trouble(self) -> tuple[int, str]:
+        """Apply's trouble, and why the member is not ready."""
+        status, space = self._raft.status, self._space
+        if space.flushes.is_overdue or (status.trouble == DISK_FULL and space.quota.disk_full):
+            return DISK_FULL, NO_SPACE
         if self._health.damage:
-            return "its store is damaged"
-        if self._is_disk_full():
-            return "its disk is full"
-        if self._raft.status.wal_impaired:
-            return "the disk of its WAL is nearly full, or hangs"
-        if self._is_replacing():
-            return "its store is being replaced or reopened"
-        return CATCHING_UP if self._reads.wants_index else ""
+            return BEHIND, "its store is damaged"
+        if self._catch_up.receiving or space.defragmenter.needs_reopen:
+            return BEHIND, "its store is being replaced or reopened"
+        trouble = BEHIND if self._reads.wants_index else NO_TROUBLE
+        if status.trouble == DISK_FULL:
+            return trouble, "the disk of its WAL is nearly full"
+        if status.trouble:
+            return trouble, "the disk of its WAL hangs, or its store lacks entries"
+        if space.quota.disk_full and not status.others_can_serve:  # then it refuses writes (space/quota.py)
+            return trouble, NO_SPACE
+        if trouble:
+            return trouble, CATCHING_UP
+        return NO_TROUBLE, "" if self._is_published() else UNPUBLISHED
 
     def _report(self, problem: str) -> None:
         if problem == self.problem:
@@ -105,4 +117,4 @@ class Readiness:
             log.info("this member is ready again")
         self.problem = problem
         self._was_ready |= not problem
-        self._gauge.set(not problem)
+        self._metrics.ready.set(not problem)

@@ -77,7 +77,7 @@ class ConcurrencyCalls:
             self._throw(operation, self._cancelled(operation))
 
     def stop(self) -> None:
-        """Fail all calls at shutdown. Their operations clean up if the grace period allows."""
+        """Fail all calls. Their operations clean up, as far as this member still can."""
         for id in list(self._operations):
             self._responses.end(id, errors.Stopped.code, errors.Stopped.text)
             self.cancel(id)
@@ -216,7 +216,7 @@ class ConcurrencyCalls:
 
 
 def _error(status: int, body: bytes) -> errors.KvorumError:
-    """All errors except "connection lost" become Unknown, as in etcd."""
+    """All errors except "connection lost" and "server stopped" become Unknown, as in etcd."""
     text = body.decode("utf-8", "replace")
-    lost = (status, text) == (CONNECTION_LOST.code, CONNECTION_LOST.text)
+    lost = status == CONNECTION_LOST.code and text in (CONNECTION_LOST.text, errors.Stopped.text)
     return errors.KvorumError(text, CONNECTION_LOST.code if lost else Code.UNKNOWN)

@@ -48,17 +48,17 @@ class Dispatcher:
         outgoing: Outgoing,
         jobs: Jobs,
         metrics: GatewayMetrics,
-        election_ticks: int,
         clock: Callable[[], float],
         node_token: bytes = b"",
     ) -> None:
         self._outgoing, self.jobs, self.metrics = outgoing, jobs, metrics
-        self.leader = HasLeader(election_ticks)
+        self.leader = HasLeader()
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
-        self.redirects = False
-        """Whether clients should use other members (cluster/apply/readiness.py). Also true while apply is not
-        running."""
+        self.has_apply = True
+        """False from the loss of the apply process until its successor responds."""
+        self.refuses = False
+        """Whether new JSON calls are refused (cluster/gateway/client_port.py)."""
         self.backlogs = Backlogs(lambda record: outgoing.to_apply.append(record))
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)
@@ -297,23 +297,28 @@ class Dispatcher:
     def _on_status(self, status: int, body: bytes) -> None:
         response = pb.StatusResponse() if status else pb.StatusResponse.FromString(body)
         known = self.leader.known = response.leader != 0
-        if not status:
-            self.redirects = response.redirects
+        self.has_apply = body != CONNECTION_LOST.text.encode()
         self.cluster_version = response.cluster_version or self.cluster_version
         callbacks, self._leader_callbacks = self._leader_callbacks, []
         for callback in callbacks:
             callback(known)
 
-    # ---- time
+    # ---- sending clients away
 
-    def tick(self, now: int) -> None:
-        """`now` is the current tick."""
-        self.snapshots.tick(now)
-        for id in self.leader.tick():
+    def end_streams_without_leader(self) -> None:
+        self._end_streams(self.leader.pop_all(), errors.NoLeader())
+
+    def end_all_streams(self) -> None:
+        """End everything that could stay open indefinitely. Other calls finish or time out."""
+        self.stop()
+        self._end_streams([*self._watches, *self.keepalives.ids()], errors.Stopped())
+
+    def _end_streams(self, ids: list[int], error: errors.KvorumError) -> None:
+        for id in ids:
             self.on_cancelled(id)
-            self.responses.end(id, errors.NoLeader.code, errors.NoLeader.text)
+            self.responses.end(id, error.code, error.text)
 
     def stop(self) -> None:
-        """At shutdown, fail the calls that have to clean up."""
+        """Fail the calls that have to clean up."""
         self.concurrency.stop()
         self.snapshots.stop()

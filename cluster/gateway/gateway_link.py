@@ -7,8 +7,10 @@ from typing import Final, NamedTuple
 
 from cluster.config.node import NodeConfig
 from cluster.ipc import sockets
-from cluster.ipc.message_types import Tick
+from cluster.ipc.message_types import Status, Tick
+from cluster.ipc.shared_status import SharedStatus
 from cluster.ipc.transport import Sockets, Ticker
+from cluster.runtime import crash_loops
 from native.edge import Edge
 from native.relay import Relay
 
@@ -44,6 +46,7 @@ class GatewayLink:
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
         self._node, self._front, self._hold_calls_min = node, front, hold_calls_min
+        self._shared_status = SharedStatus(node.run_dir)
         self._edge = own.add(front.fileno())
         self._apply, self._watch = self._connect("calls"), self._connect("streams")
         self._relay = self._new_relay()
@@ -107,6 +110,12 @@ class GatewayLink:
         if everything:
             return self._sockets.receive(socket)
         return self._sockets.poller.take(socket)[0] if self._sockets.readable(socket) else []
+
+    def reports(self) -> tuple[Status, int]:
+        return self._shared_status.status(), self._shared_status.apply_trouble()
+
+    def crashing(self) -> list[str]:
+        return crash_loops.read(self._node.run_dir)
 
     def to_apply(self, frame: bytes) -> bool:
         return self._sockets.send(self._apply, frame)

@@ -10,7 +10,7 @@ apply or watch exits, or apply hangs, all calls in flight there fail with etcd's
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
 process drops the failed streams when it resumes.
 
-While the member is not ready and the others serve, gRPC clients get no usable connection (cluster/apply/readiness.py).
+While the member cannot serve and the others can, clients are sent away (cluster/gateway/client_port.py).
 
 A turn forwards what has arrived, which costs microseconds for each record, and then runs jobs for a few milliseconds:
 everything that costs more is a job (cluster/gateway/jobs.py).
@@ -37,6 +37,7 @@ from cluster.config.node import NodeConfig
 from cluster.gateway import call_counter, json_access, outgoing
 from cluster.gateway.batcher import HOLD_CALLS_MIN
 from cluster.gateway.call_counter import CallCounter
+from cluster.gateway.client_port import ClientPort
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
 from cluster.gateway.http.access import ALL, Access
@@ -46,7 +47,7 @@ from cluster.gateway.limits import LimitLog, edge_limits
 from cluster.gateway.methods import methods, unknown
 from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.watch_frames import route_watch_frame
-from cluster.ipc.message_types import Tick
+from cluster.ipc.message_types import Status, Tick
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts, log
 from cluster.runtime.exits import exit_for_setting
@@ -68,15 +69,26 @@ COUNT_TICKS = 10
 DEFERRED_TICKS_MAX: Final = 4
 """Must stay well below the timeouts for unsent frames and for snapshots."""
 STATUS_SECONDS = 0.5
-"""Interval between checks of the leader and of readiness. While either is lacking, the gateway checks on every tick."""
+"""Interval between checks of the leader. Without one, or while clients are sent away, each tick checks."""
 HANG_SECONDS = 30.0
 """Apply is treated as disconnected after this long without a response. Its own request timeouts are much shorter."""
+REFUSING_HANG_ELECTIONS = 4
+"""The same in election timeouts, once the member has left. A restarted apply process holds requests for three."""
+REFUSING_WAIT_MS: Final = 20
+"""While clients are refused, every turn checks whether the member is back, because they come as soon as it is ready."""
 GRACE_SECONDS = 2.0
 
 
 class Link(outgoing.Sender, Protocol):
     def receive(self) -> Iterable[Tick | ResponseFrame | WatchFrame | Disconnected]: ...
     def reconnect(self, process: str) -> None: ...
+    def reports(self) -> tuple[Status, int]:
+        """Raft's last status, and apply's trouble (cluster/ipc/shared_status.py)."""
+        ...
+
+    def crashing(self) -> list[str]:
+        """The processes of this node that keep crashing."""
+        ...
 
 
 class Front(call_counter.Front, Protocol):
@@ -86,7 +98,7 @@ class Front(call_counter.Front, Protocol):
     def deliver(self, batch: bytes) -> int: ...
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
     def fail(self, status: int, text: str, methods: bytes) -> int: ...
-    def hold(self, holding: bool) -> None: ...
+    def set_mode(self, mode: int) -> None: ...
 
 
 class Gateway:
@@ -119,12 +131,13 @@ class Gateway:
         self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
         self._dropped = self._refused = 0  # by the edge, as far as they are in the metrics
-        self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, election_ticks, clock, node_token)
+        self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, clock, node_token)
+        self._port, self._election_ticks = ClientPort(election_ticks, link.crashing), election_ticks
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
         self._json_settings = message_max, metrics_path, tick_seconds, access, json_api
         self._status_requested = 0  # tick at which the pending status request was sent, or 0
-        self._hang_ticks = round(HANG_SECONDS / tick_seconds)
+        self._tick_seconds, self._hang_ticks = tick_seconds, round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
         self._ticks = 0
         self._hanging: set[str] = set()  # processes found hung in this turn
@@ -141,7 +154,8 @@ class Gateway:
     @property
     def wait_ms(self) -> int:
         """How long the event loop can sleep if nothing arrives."""
-        return 0 if self._jobs.busy else self._outgoing.wait_ms
+        wait_ms = 0 if self._jobs.busy else self._outgoing.wait_ms
+        return min(wait_ms, REFUSING_WAIT_MS) if self.dispatcher.refuses else wait_ms
 
     @property
     def deferred_ticks(self) -> int:
@@ -153,7 +167,7 @@ class Gateway:
 
     @property
     def _is_settled(self) -> bool:
-        return self.dispatcher.leader.known and not self.dispatcher.redirects
+        return self.dispatcher.leader.known and self._port.mode == edge.SERVE
 
     @property
     def has_sent_all(self) -> bool:
@@ -181,6 +195,8 @@ class Gateway:
                 self._tick()
         while self._hanging:
             self.link.reconnect(self._hanging.pop())
+        if self.dispatcher.refuses:
+            self._update_port()
         self._outgoing.flush()
         if not self._outgoing.apply_is_full:
             batch = self.front.poll()
@@ -260,15 +276,29 @@ class Gateway:
 
     # ---- apply and watch
 
-    def hold(self) -> None:
-        """Send gRPC clients to other members until apply reports that this one should serve them."""
-        self.dispatcher.redirects = True
-        self.front.hold(True)
+    def await_apply(self) -> None:
+        """Keep clients away until the apply process responds."""
+        self.dispatcher.has_apply = False
+        self._update_port()
+
+    def _update_port(self) -> None:
+        """Raises OSError if another program has taken the port while it was closed."""
+        port, dispatcher = self._port, self.dispatcher
+        status, apply_trouble = self.link.reports()
+        if port.update(self._ticks, status, apply_trouble, dispatcher.has_apply):
+            self.front.set_mode(port.mode)  # first, so that the clients of the ended streams reconnect elsewhere
+            dispatcher.refuses = port.refuses
+            if port.refuses and self._json is not None:
+                self._json.close_idle()
+        if port.refuses:
+            dispatcher.end_all_streams()
+        elif port.availability.is_cut_off:
+            dispatcher.end_streams_without_leader()
 
     def _on_lost(self, process: str) -> None:
         if process == "apply":
             self.front.fail(CONNECTION_LOST.code, CONNECTION_LOST.text, bytes(wire.METHODS.keys() - {Method.WATCH}))
-            self.hold()
+            self.await_apply()
         self.dispatcher.on_lost(process)
         # Deliver at once: a restarted apply can assign another user to a token slot that the edge still uses.
         self.front.deliver(self.dispatcher.responses.drain())
@@ -285,13 +315,17 @@ class Gateway:
             self._json.tick()
         for process in self._outgoing.tick():
             self._on_hanging(process)
-        if self._status_requested and self._ticks - self._status_requested > self._hang_ticks:
-            log.warn(f"the apply process has not responded for {HANG_SECONDS:.0f} s; failing its pending calls")
+        hang_ticks = REFUSING_HANG_ELECTIONS * self._election_ticks if self._port.refuses else self._hang_ticks
+        if self._status_requested and self._ticks - self._status_requested > hang_ticks:
+            if self.dispatcher.has_apply:
+                seconds = hang_ticks * self._tick_seconds
+                log.warn(f"the apply process has not responded for {seconds:.0f} s; failing its pending calls")
             self._on_hanging("apply")
         if self._ticks % COUNT_TICKS == 1:  # includes the first tick, so that all series exist from the start
             self._write_counts()
             self._check_edge()
-        self.dispatcher.tick(self._ticks)
+        self.dispatcher.snapshots.tick(self._ticks)
+        self._update_port()
         if self._ticks % self._status_ticks == 0 or not self._is_settled:
             if not self._status_requested:
                 self._status_requested = self._ticks
@@ -314,7 +348,7 @@ class Gateway:
 
     def _on_status(self, has_leader: bool) -> None:
         self._status_requested = 0
-        self.front.hold(self.dispatcher.redirects)
+        self._update_port()
 
     def _write_counts(self) -> None:
         counts = self._counter.changed_counts()
@@ -378,10 +412,11 @@ def main(argv: Sequence[str]) -> int:
         counts_file=call_counts.CountsFile(counts_path),
         node_token=config.node_token.encode(),
     )
-    gateway.hold()
+    gateway.await_apply()
     process.freeze_heap()
     while not process.stopping:
-        calls = link.wait(ms_max=gateway.wait_ms, relayed=gateway.has_sent_all, deferred_ticks=gateway.deferred_ticks)
+        relayed = gateway.has_sent_all and not gateway.dispatcher.refuses
+        calls = link.wait(ms_max=gateway.wait_ms, relayed=relayed, deferred_ticks=gateway.deferred_ticks)
         gateway.count_relayed(calls)
         gateway.turn()
         metrics.last_turn.set_to_current_time()

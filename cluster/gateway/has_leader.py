@@ -1,23 +1,17 @@
 """Tracks whether this member has a leader, and which streams must be closed when it has none.
 
     metadata hasleader: true ──▶ a new call or stream: rejected while there is no leader
-                             ──▶ an open stream: ended after LEADERLESS_ELECTIONS election timeouts without a leader
+                             ──▶ an open stream: ended when the member is cut off (cluster/serving/availability.py)
 
-etcd checks three times, one election timeout apart, and so waits for two to three timeouts. The delay lets most
-elections finish, and reconnecting clients would load the other members more than waiting ones do. Pure: time is counted
-in ticks.
+Pure.
 """
 
 from __future__ import annotations
 
-LEADERLESS_ELECTIONS = 3
-
 
 class HasLeader:
-    def __init__(self, election_ticks: int) -> None:
+    def __init__(self) -> None:
         self.known = True
-        self._ticks_max = LEADERLESS_ELECTIONS * election_ticks
-        self._ticks_without = 0
         self._streams: dict[int, None] = {}
 
     def __len__(self) -> int:
@@ -32,10 +26,7 @@ class HasLeader:
         """Unregister a stream. Unknown streams are ignored."""
         self._streams.pop(stream, None)
 
-    def tick(self) -> list[int]:
-        """Unregister and return the streams that must be closed now."""
-        self._ticks_without = 0 if self.known else self._ticks_without + 1
-        if self._ticks_without < self._ticks_max:
-            return []
+    def pop_all(self) -> list[int]:
+        """Unregister and return all streams."""
         ended, self._streams = list(self._streams), {}
         return ended

@@ -35,6 +35,9 @@ class KeepAliveStreams:
     def __len__(self) -> int:
         return len(self._direct) + len(self._handled)
 
+    def ids(self) -> list[int]:
+        return [*self._direct, *self._handled]
+
     def begin(self, id: int, token: bytes, *, direct: bool) -> None:
         if direct:
             self._direct[id] = None

@@ -75,7 +75,7 @@ class SnapshotStreams:
             self._request_chunk(call)
 
     def stop(self) -> None:
-        """Fail all calls at shutdown."""
+        """Fail all calls."""
         for id in list(self._calls):
             self._responses.end(id, errors.Stopped.code, errors.Stopped.text)
             self.cancel(id)

@@ -18,7 +18,7 @@ cluster/ipc/messages.py encodes the messages. Pure.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.raft.bootstrap import Verdict
 from storage.keyspace import Change
@@ -311,6 +311,12 @@ class Committed:
 NEVER_IN_TOUCH = 1 << 31
 """The `out_of_touch` of a process that has not heard of a leader since it started."""
 
+NO_TROUBLE: Final = 0
+BEHIND: Final = 1
+"""Trouble that is expected to pass: the member catches up or repairs its store, or a disk or a process hangs."""
+DISK_FULL: Final = 2
+"""Trouble that needs an operator: a disk has no space for the next entries."""
+
 
 class Status(NamedTuple):
     """The state of this member's core, sent when it changes and every tick. `leader` is 0 if there is none. `commit`
@@ -319,9 +325,10 @@ class Status(NamedTuple):
     ticks (cluster/replica/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest membership
     that raft has heard of; both are 0 until a new member has heard of its own addition.
 
-    For cluster/apply/readiness.py: `leaderless` counts the ticks since the last contact with a leader that has a
-    majority. `others_can_serve` is 1 unless the other voters that can lead are too few for a majority. `wal_impaired`
-    is 1 while the WAL's disk is nearly full or hangs."""
+    For cluster/serving/availability.py: `leaderless` counts the ticks since the last contact with a leader that has a
+    majority, and `age` those since this raft process started. `others_can_serve` is 1 unless the other voters that can
+    lead are too few for a majority. `is_overtaken` is 1 while the others commit entries that this member does not
+    apply. `trouble` is NO_TROUBLE, BEHIND or DISK_FULL."""
 
     session: int
     term: int
@@ -334,7 +341,10 @@ class Status(NamedTuple):
     is_learner: int = 0
     leaderless: int = NEVER_IN_TOUCH
     others_can_serve: int = 1
-    wal_impaired: int = 0
+    is_overtaken: int = 0
+    is_leader: int = 0
+    trouble: int = NO_TROUBLE
+    age: int = 0
 
 
 class Upcoming(NamedTuple):
@@ -539,15 +549,13 @@ class Identified(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The session has sent all changes up to `revision`. Sent every tick. `out_of_touch` is as in Status, plus the
-    ticks since that arrived."""
+    """The session has sent all changes up to `revision`. Sent every tick."""
 
     session: int
     sequence: int
     revision: int
     compacted: int
     term: int
-    out_of_touch: int = 0
 
 
 class History(NamedTuple):

@@ -29,7 +29,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     27: (types.Replay, struct.Struct("<QQQ")),
     10: (types.Attached, struct.Struct("<Q")),
     11: (types.Fenced, struct.Struct("<Q")),
-    13: (types.Status, struct.Struct("<QQQQBBQBBQBB")),
+    13: (types.Status, struct.Struct("<QQQQBBQBBQBBBBQ")),
     14: (types.ReadReady, struct.Struct("<QQQ")),
     15: (types.ReadFailed, struct.Struct("<QQ")),
     19: (types.ChangeRefused, struct.Struct("<QQQ")),
@@ -43,7 +43,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     24: (types.RevisionRequest, struct.Struct("<QQq")),
     30: (types.WatchAttached, struct.Struct("<QqqQBB")),
     31: (types.WatchLost, struct.Struct("<Q")),
-    33: (types.Progress, struct.Struct("<QQqqQQ")),
+    33: (types.Progress, struct.Struct("<QQqqQ")),
 }
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2

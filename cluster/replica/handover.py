@@ -30,13 +30,16 @@ class Handover:
         self._unable: set[int] = set()  # the other members that have reported that they can't lead
         self.problem = ""
         """Why this member should not lead; "" if it can."""
-        self.is_wal_impaired = False
 
     def others_can_serve(self) -> bool:
         """Whether the other voters that have not reported a problem are a majority, or the voters are not known yet."""
         voters = self._peers.newest.voters
         able = [voter for voter in voters if voter != self._core.id and voter not in self._unable]
         return not voters or 2 * len(able) > len(voters)
+
+    def can_lead(self, member: int) -> bool:
+        """Whether this other member has reported no problem."""
+        return member not in self._unable
 
     def record_eligibility(self, member: int, can_lead: bool) -> None:
         """Record whether `member` has reported that it can lead."""
@@ -68,7 +71,6 @@ class Handover:
             self.problem = "the disk of its log is nearly full"
         elif not self.problem and is_impaired:
             self.problem = "its store is damaged, or that disk is full"
-        self.is_wal_impaired = write_ticks > self._hang_ticks or free_bytes < HANDOVER_BYTES
         return self.problem != before
 
     def successor(self, tick: int) -> int:

@@ -8,8 +8,8 @@ follower that is cut off together with its leader for up to four. So the time is
   any member   the last tick at which its store had all entries known to be committed, or applied one of them. This
                covers a full or hanging disk, and the wait for a snapshot
 
-The result only makes clients move to another member (cluster/watch/leader.py, cluster/apply/readiness.py). Safety does
-not depend on it. Pure.
+The result only makes clients move to another member (cluster/serving/availability.py). Safety does not depend on it.
+Pure.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ class LeaderContact:
         self._responded_at: dict[int, int] = {}  # as the leader, by member
         self._distrusted_until = 0  # until then, the leader's messages are no evidence
         self._leader_commit = self._applied = self._applied_at = 0
+        self._commit = self._commit_at = 0  # the highest known commit index, and when it last rose
 
     @property
     def out_of_touch(self) -> int:
@@ -43,6 +44,14 @@ class LeaderContact:
     def leaderless(self) -> int:
         """Like `out_of_touch`, but whatever the state of the store."""
         return min(self._now - self._contact_at, NEVER_IN_TOUCH)
+
+    def is_overtaken(self, ticks: int, *, is_leader_healthy: bool) -> bool:
+        """Whether the store has lacked committed entries for `ticks` without applying any, while another member serves.
+
+        An entry that stops every store must not count. So the leader must be healthy, or else further entries must have
+        been committed, which only a working apply process proposes.
+        """
+        return (self._now if is_leader_healthy else self._commit_at) - self._applied_at >= ticks
 
     def on_message(self, m: Message) -> None:
         """Record a message that the core has just processed."""
@@ -56,6 +65,12 @@ class LeaderContact:
                 self._leader_commit = m.commit
             if self._now >= self._distrusted_until:
                 self._contact_at = self._now
+
+    def check_election(self) -> None:
+        """If this member has just been elected, the votes count as a response of a majority."""
+        core = self._core
+        if core.leader == core.id and core.term != self._led_term:
+            self._led_term, self._contact_at = core.term, self._now
 
     def on_quorum_silence(self, sender: int, ticks: int) -> None:
         if sender == self._core.leader:
@@ -73,13 +88,15 @@ class LeaderContact:
     def tick(self) -> int:
         """Returns the silence that a leader must report to the other members, or 0."""
         core = self._core
+        self.check_election()
         self._now += 1
-        if self._applied >= max(core.commit, self._leader_commit):
+        commit = max(core.commit, self._leader_commit)
+        if commit > self._commit:
+            self._commit, self._commit_at = commit, self._now
+        if self._applied >= commit:
             self._applied_at = self._now
         if core.leader != core.id:
             return 0
-        if core.term != self._led_term:  # a majority has just voted
-            self._led_term, self._contact_at = core.term, self._now - 1
         self._responded_at[core.id], self._leader_commit = self._now, 0
         self._contact_at = max(self._contact_at, core.voters.quorum_value(self._responded_at))
         silence = self._now - self._contact_at

@@ -22,6 +22,7 @@ from cluster.ipc.message_types import (
     QuorumSilence,
     Removed,
     SnapshotNeeded,
+    Status,
     Tick,
 )
 from cluster.raft import message as peer
@@ -102,6 +103,10 @@ class Link(Protocol):
         ...
 
     def send_join_response(self, identity: bytes, data: bytes) -> None: ...
+
+    def share_status(self, status: Status) -> None:
+        """Make the status readable for all processes of this node."""
+        ...
 
     def to_apply(self, message: Message) -> None:
         """Send to the apply process that attached last."""

@@ -20,10 +20,12 @@ from cluster.ipc.message_types import (
     Message,
     PeerLost,
     Removed,
+    Status,
     Tick,
 )
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.shared_clock import SharedClock
+from cluster.ipc.shared_status import SharedStatus
 from cluster.ipc.tickets import is_own_ticket
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
@@ -123,6 +125,7 @@ class RaftLink:
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
         self._ping_at = 0.0
         self._clock, self._shared_clock = ClusterClock(node.member_id), SharedClock(node.run_dir)
+        self._shared_status = SharedStatus(node.run_dir)
         self._own_offset = 0  # of this machine's wall clock at the last round of pings
         self._tls_watch = TlsWatch.for_raft(node)
         self._raft_type = RAFT  # the type with which the core's messages are sent
@@ -440,6 +443,9 @@ class RaftLink:
         else:  # not connected, or the queue is full: Raft repeats the message
             other.send_failed = True
             self._metrics.peer_send_failures[to].add()
+
+    def share_status(self, status: Status) -> None:
+        self._shared_status.set_status(status)
 
     def to_apply(self, message: Message) -> None:
         self._sockets.send_local(self._apply, message, self._attached)

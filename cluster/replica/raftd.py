@@ -34,6 +34,9 @@ from typing import Protocol
 
 from cluster.ipc.change_request import unpack
 from cluster.ipc.message_types import (
+    BEHIND,
+    DISK_FULL,
+    NO_TROUBLE,
     REPORT_TICKS,
     Applied,
     Attach,
@@ -199,7 +202,8 @@ class Raftd:
         self._released = 0
         self._newest_segment = 0
         self._snapshots = Snapshots(self, link, self._peers)
-        self._handover = Handover(core, self._peers, hang_ticks=2 * election_ticks)
+        self._hang_ticks = 2 * election_ticks
+        self._handover = Handover(core, self._peers, self._hang_ticks)
         self._handover_log = logger.RateLimited()
         self._ticks = 0
         self._implausible = logger.RateLimited()
@@ -518,8 +522,7 @@ class Raftd:
         self._snapshots.tick()
         if self.core.leader == self.core.id and self._write_ticks >= SLOW_TICKS:
             self._feed.announce()
-        if self._attached:
-            self._send_status(always=True)
+        self._send_status(always=True)
         self._reporter.tick(self._ticks)
 
     @property
@@ -527,14 +530,26 @@ class Raftd:
         """How long the oldest WAL write has been in flight."""
         return self._ticks - self._syncing[0][1] if self._syncing else 0
 
+    @property
+    def _apply_patience(self) -> int:
+        """For how many ticks apply may be silent. A very large entry keeps the apply processes of all members busy, so
+        no other member would do better then."""
+        return REPORT_TICKS - 1 + self._election_ticks * (1 + self._feed.largest_bytes // LARGE_BYTES)
+
+    def _trouble(self) -> int:
+        """Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent
+        apply process gets one more election timeout, in which the others report whether theirs are silent too."""
+        if self._reporter.full or self.wal.free_bytes() < HANDOVER_BYTES:
+            return DISK_FULL
+        hangs = self._write_ticks > self._hang_ticks or self._silent_ticks > self._apply_patience + self._election_ticks
+        return BEHIND if hangs or not self._snapshots.store_applies else NO_TROUBLE
+
     def _update_eligibility(self) -> None:
-        """Check whether this member can lead, and notify the others of a change. A very large entry keeps the apply
-        processes of all members busy, so a leader change would not help then."""
+        """Check whether this member can lead, and notify the others of a change."""
         handover = self._handover
-        patience = REPORT_TICKS - 1 + self._election_ticks * (1 + self._feed.largest_bytes // LARGE_BYTES)
         has_changed = handover.update_eligibility(
             participates=self._participation.participates,
-            serves=self._attached and self._silent_ticks <= patience and self._snapshots.store_applies,
+            serves=self._attached and self._silent_ticks <= self._apply_patience and self._snapshots.store_applies,
             is_impaired=self._is_store_impaired,
             write_ticks=self._write_ticks,
             free_bytes=self.wal.free_bytes(),
@@ -554,7 +569,9 @@ class Raftd:
         core, before = self.core, self._status
         if core.leader != before.leader:
             self._reporter.leader()
+            self._contact.check_election()
         if always or core.term != before.term or core.leader != before.leader:
+            is_leader_healthy = core.leader not in (0, core.id) and self._handover.can_lead(core.leader)
             self._status = Status(
                 self._session,
                 core.term,
@@ -562,14 +579,19 @@ class Raftd:
                 core.commit,
                 full=int(self._reporter.full),
                 alone=int(core.alone and not self._peers.urls),  # so no other member can ask for a change
-                out_of_touch=self._contact.out_of_touch,
+                out_of_touch=max(self._contact.out_of_touch, self._silent_ticks - REPORT_TICKS),
                 is_voter=int(core.id in self._peers.newest.voters),
                 is_learner=int(core.id in self._peers.newest.learners),
                 leaderless=self._contact.leaderless,
                 others_can_serve=int(self._handover.others_can_serve()),
-                wal_impaired=int(self._handover.is_wal_impaired),
+                is_overtaken=int(self._contact.is_overtaken(self._hang_ticks, is_leader_healthy=is_leader_healthy)),
+                is_leader=int(core.leader == core.id),
+                trouble=self._trouble(),
+                age=self._ticks,
             )
-            self.link.to_apply(self._status)
+            self.link.share_status(self._status)
+            if self._attached:
+                self.link.to_apply(self._status)
 
     @property
     def participates(self) -> bool:

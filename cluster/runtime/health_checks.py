@@ -7,13 +7,15 @@ concurrent updates are unlikely, and at worst lose one count.
 from __future__ import annotations
 
 import os
+import time
 from functools import cached_property
 
 from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import Labels, MetricSet, SeriesSpec
-from cluster.runtime.metrics import ApplyMetrics, metrics_directory
+from cluster.runtime.metrics import LAST_TURN, ApplyMetrics, metrics_directory
 
 FILE = "health"
+HANG_SECONDS = 5.0
 PROBES = {
     "/livez": ("serializable_read", "processes"),
     "/readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
@@ -78,6 +80,13 @@ class HealthChecks:
         """Whether apply reports that this member is not ready."""
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         return os.path.exists(path) and not self._apply.value(path, "kvorum_member_ready")
+
+    def is_catching_up(self) -> bool:
+        """Whether apply reports that it is catching up, and does not hang."""
+        path = os.path.join(metrics_directory(self._run_dir), "apply")
+        if not (os.path.exists(path) and self._apply.value(path, "kvorum_member_catching_up")):
+            return False
+        return time.time() - self._apply.value(path, LAST_TURN) < HANG_SECONDS
 
     def health(self, healthy: bool) -> None:
         self._metrics.responses[healthy].add()

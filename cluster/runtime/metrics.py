@@ -176,6 +176,9 @@ class ApplyMetrics(MemberMetricSet):
             "kvorum_apply_durable_index", "Index of the last applied entry that the store has flushed to disk."
         )
         self.ready = self.gauge("kvorum_member_ready", "1 if this member has caught up and can write, else 0.")
+        self.catching_up = self.gauge(
+            "kvorum_member_catching_up", "1 while this member has a leader, and catches up or repairs its store."
+        )
         self.published = self.gauge(
             "kvorum_member_published", "1 once this member's name and client URLs are in the member list, else 0."
         )

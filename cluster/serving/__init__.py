@@ -5,5 +5,6 @@
 
 A gateway is one connection here. Its clients have their own shares of time and memory.
 
-pages.py has what the gateway and the metrics port share to serve HTTP.
+availability.py decides whether the member serves clients at all. pages.py has what the gateway and the metrics port
+share to serve HTTP.
 """

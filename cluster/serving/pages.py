@@ -9,6 +9,9 @@ per request. To suit both, a page is a generator that yields queries and is sent
 As in etcd, /health reports "true" if no alarm is active, there is a leader, and a linearizable read succeeds. That read
 requires a quorum, and requires this node to be applying committed entries. etcd serves nothing until the member list
 has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires it.
+
+/livez and /health?serializable=true are liveness probes. A member that is catching up passes them without a read, which
+could wait for its store, because a restart would only make it begin again.
 """
 
 from __future__ import annotations
@@ -95,7 +98,11 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
         return 200, JSON, version.page(known)
     if checks is not None:
         return (yield from _probe("/" + path.split("/")[1], checks, results, verbose="verbose" in query))
-    health = yield from _health(query.get("exclude", []), serializable=query.get("serializable", [""])[-1] == "true")
+    serializable = query.get("serializable", [""])[-1] == "true"
+    if serializable and results.is_catching_up():
+        health = _health_page("")
+    else:
+        health = yield from _health(query.get("exclude", []), serializable=serializable)
     results.health(health[0] == 200)
     return health
 
@@ -128,6 +135,10 @@ def _health(exclude: Sequence[str], *, serializable: bool) -> Steps[Page]:
         reason = f"RANGE ERROR:{failure}"
     elif not (serializable or _alarms_in(status)) and (failure := (yield from _check_readiness())):
         reason = f"RANGE ERROR:{failure}"  # an excluded alarm may be the cause, and must not count
+    return _health_page(reason)
+
+
+def _health_page(reason: str) -> Page:
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":")).encode()
     return (503, TEXT, body + b"\n") if reason else (200, JSON, body)
 
@@ -145,7 +156,8 @@ def _checks(path: str, query: Mapping[str, list[str]]) -> list[str] | None:
 def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose: bool) -> Steps[Page]:
     lines, failed = [], False
     for check in checks:
-        why = yield from _run_check(check)
+        is_excused = (probe, check) == ("/livez", "serializable_read") and results.is_catching_up()
+        why = "" if is_excused else (yield from _run_check(check))
         results.check(probe, check, not why)
         lines.append(f"[-]{check} failed: {why}" if why else f"[+]{check} ok")
         failed = failed or bool(why)

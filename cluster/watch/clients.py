@@ -82,7 +82,9 @@ class WatchClients:
         self.all: dict[Client, None] = {}
         self.streams: dict[Stream, None] = {}
         self.requiring_leader: OrderedDict[Stream, int] = OrderedDict()
-        """With the tick at which each was opened, the oldest first (cluster/watch/leader.py)."""
+        """With the tick at which each was opened, the oldest first (cluster/watch/dismissal.py)."""
+        self.without_requirement: OrderedDict[Stream, int] = OrderedDict()
+        """The same for the other streams, except those of a gateway's clients."""
         self.waiting: dict[Stream, None] = {}
         """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
         self.quiet: OrderedDict[Watcher, int] = OrderedDict()
@@ -202,6 +204,7 @@ class WatchClients:
             del self.streams[stream]
             stream.connection.streams.pop(stream.id, None)
             self.requiring_leader.pop(stream, None)
+            self.without_requirement.pop(stream, None)
             self.waiting.pop(stream, None)
             self.unsent_events -= sum([count_events(response) for response in stream.unsent])
             _charge_stream(stream.client.holder, stream, -1)

@@ -12,7 +12,8 @@ from cluster.config import exposure
 from cluster.config.node import NodeConfig
 from cluster.ipc import passing, sockets
 from cluster.ipc.client_keys import ClientKeys, SubscriberKeys
-from cluster.ipc.message_types import Message, Progress, Tick
+from cluster.ipc.message_types import Message, Progress, Status, Tick
+from cluster.ipc.shared_status import SharedStatus
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
 from cluster.ipc.transport import ClientFrame, Sockets, Ticker, asks_for_chunks, message_of
@@ -56,6 +57,7 @@ class WatchLink:
         self._subscribers = Subscribers(broadcaster, metrics.refused_subscriptions, self._limit.granted)
         self._apply = own.add(sockets.local_dealer(node.ipc("watch")))
         self._visible = VisibleRevision(node.run_dir)
+        self._shared_status = SharedStatus(node.run_dir)
         self._received_bytes = 0  # from apply, in this turn
         self._meter = CallMeter(native_calls.open_rows(metrics.path), native_calls.BOUNDS_SECONDS, self.address)
         self._refusals = sockets.Refusals(metrics.refused_connections)
@@ -132,6 +134,9 @@ class WatchLink:
 
     def to_apply(self, message: Message) -> None:
         self._sockets.send_local(self._apply, message)
+
+    def reports(self) -> tuple[Status, int]:
+        return self._shared_status.status(), self._shared_status.apply_trouble()
 
     def visible_revision(self) -> int:
         return self._visible.get()

@@ -100,5 +100,7 @@ class Receiver:
         stream = self._clients.open(connection, id, login, accepts_shared=accepts_shared)
         if options.require_leader:
             self._clients.requiring_leader[stream] = self._clients.ticks
+        elif not accepts_shared:
+            self._clients.without_requirement[stream] = self._clients.ticks
         if options.chunks:
             self._enable_chunks(connection.identity)

@@ -12,7 +12,7 @@
     Sender             their responses, in shared records where possible      cluster/watch/sender.py
     Groups             watchers that get their changes by broadcast           cluster/watch/broadcast.py
     Guard              authorization                                          cluster/watch/guard.py
-    LeaderRequirement  closes streams while the member has no leader          cluster/watch/leader.py
+    Dismissal          closes streams while the member cannot serve them      cluster/watch/dismissal.py
 
 The guarantees are etcd's. They depend on `next`, the first revision that a watcher has not been sent. `next` advances
 only after a message that covers all revisions up to some r has been put into the outbox of the watcher's connection; it
@@ -74,6 +74,7 @@ from cluster.ipc.message_types import (
     Progress,
     RevisionPart,
     Rules,
+    Status,
     Tick,
     WatchAttached,
     WatchLost,
@@ -89,8 +90,8 @@ from cluster.watch.broadcast import TOPIC_BYTES, Groups
 from cluster.watch.catch_up import CatchUp
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
+from cluster.watch.dismissal import Dismissal
 from cluster.watch.guard import ANONYMOUS, Guard
-from cluster.watch.leader import LeaderRequirement
 from cluster.watch.receiver import Receiver
 from cluster.watch.requests import RequestHandler
 from cluster.watch.session import ApplySession
@@ -114,6 +115,10 @@ class Link(Sockets, Protocol):
         ...
 
     def to_apply(self, message: Message) -> None: ...
+
+    def reports(self) -> tuple[Status, int]:
+        """Raft's last status, and apply's trouble (cluster/ipc/shared_status.py)."""
+        ...
 
     def visible_revision(self) -> int:
         """The newest revision that clients of this node can have seen."""
@@ -178,7 +183,7 @@ class Watchd:
             audit=audit,
             clock=clock,
         )
-        self._leader = LeaderRequirement(self._delivery, election_ticks)
+        self._dismissal = Dismissal(self._delivery, election_ticks)
         self._progress_job = Share(self.scheduler.root, self._notify_progress)
         self._visible_revision = self._held_turns = 0
         self._idle_ticks = 0
@@ -275,7 +280,6 @@ class Watchd:
             case Progress():
                 if item.session == session.id:
                     session.on_progress(item.compacted, item.term)
-                    self._leader.on_report(item.out_of_touch, self._ticks)
                     requests.retry_waiting()
                     session.check_sequence(item.sequence)
             case WatchAttached():
@@ -353,7 +357,7 @@ class Watchd:
         clients, metrics = self._clients, self.metrics
         clients.tick(self._ticks)
         self._origins.tick()
-        self._leader.tick(self._ticks)
+        self._dismissal.tick(*self.link.reports())
         if clients.quiet:
             self.scheduler.wake(self._progress_job)
         ready = self._delivery.large.ready.values()

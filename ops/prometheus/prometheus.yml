@@ -13,7 +13,8 @@ rule_files:
 scrape_configs:
   - job_name: kvorum-etcd
     static_configs:
-      # The client port of each member, as with etcd. The metrics port (2384), if it is open, has the same page.
+      # The client port of each member, as with etcd. The metrics port (2384), if it is open, has the same page,
+      # also while a full disk or a crash loop has closed the client port.
       # The dashboards and alerts get each member's name from its metrics.
       - targets: ["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]
     # For members with TLS. The user prometheus must be able to read the key.

@@ -86,6 +86,9 @@ class ApplydHarness:
     def to_watch(self, message: Message) -> None:
         raise AssertionError("there is no watch process")
 
+    def share_trouble(self, trouble: int) -> None:
+        self.trouble = trouble
+
     def set_visible_revision(self, revision: int) -> None:
         self.shown = max(self.shown, revision)
 

@@ -19,6 +19,7 @@ from kvorum import wire
 from kvorum.wire import Kind
 from native import edge
 from native.edge import Batch
+from tests.support.reports import Reports
 
 
 class Said(NamedTuple):
@@ -39,6 +40,7 @@ class Front:
         self.versions: list[tuple[str, list[int]]] = []
         self.methods: dict[int, list[int]] = {}
         self.bytes_in = 0
+        self.mode = edge.SERVE
 
     def poll(self, timeout: float = 0) -> Batch:
         return self.batches.popleft() if self.batches else Batch(b"", 0, [], b"")
@@ -67,8 +69,8 @@ class Front:
         counts = dict.fromkeys(("bytes_out", "streams", "outbound", "dropped"), 0)
         return counts | {"bytes_in": self.bytes_in, "payload_in": 50, "payload_out": 60}
 
-    def hold(self, holding: bool) -> None:
-        self.is_holding = holding
+    def set_mode(self, mode: int) -> None:
+        self.mode = mode
 
     def fail(self, status: int, text: str, methods: bytes) -> int:
         self.failed += methods
@@ -88,6 +90,10 @@ class Link:
         self.room = True
         self.refusing = ""  # a process that accepts nothing
         self.reconnected: list[str] = []
+        self.reports, self.crash_loops = Reports(), []
+
+    def crashing(self) -> list[str]:
+        return self.crash_loops
 
     def reconnect(self, process: str) -> None:
         self.reconnected.append(process)

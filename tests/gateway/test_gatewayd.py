@@ -239,7 +239,8 @@ def test_what_waits_for_the_answer_about_a_leader_is_bounded(world: World) -> No
 
 
 def ticks(world: World, count: int) -> None:
-    """So many ticks, during which apply reports that there is no leader."""
+    """So many ticks, during which raft and apply report that there is no leader."""
+    world.link.reports.raft = {"leaderless": 1000}
     for _ in range(count):
         world.arrives(Tick())
         for asked in [record for record in world.link.apply if record.method == Method.STATUS]:
@@ -248,15 +249,14 @@ def ticks(world: World, count: int) -> None:
 
 
 def test_streams_that_need_a_leader_end_when_there_is_none_for_long(world: World) -> None:
-    """After three election timeouts of ten ticks, and the five until the gateway asks. Streams of every kind that don't
-    need a leader continue."""
+    """After three election timeouts of ten ticks. Streams of every kind that don't need a leader continue."""
     observe = local("/v3electionpb.Election/Observe")
     for more, flags in ((0, edge.HAS_LEADER), (100, 0)):
         world.event(edge.BEGUN, CALL + more, method=Method.WATCH, status=flags)
         world.event(edge.BEGUN, CALL + more + 2, method=Method.LEASE_KEEP_ALIVE, status=flags)
         world.event(edge.CALL, CALL + more + 4, method=observe, status=flags)
     world.event(edge.CALL, CALL + 6, method=local("/v3lockpb.Lock/Lock"), status=edge.HAS_LEADER)  # is no stream
-    ticks(world, 34)
+    ticks(world, 29)
     assert world.front.said == {}
     ticks(world, 1)
     no_leader = [Said(edge.END, errors.NoLeader.code, errors.NoLeader.text.encode())]
@@ -273,6 +273,7 @@ def test_a_short_time_without_a_leader_ends_nothing(world: World) -> None:
     world.event(edge.BEGUN, CALL, method=Method.WATCH, status=edge.HAS_LEADER)
     for _ in range(5):
         ticks(world, 29)
+        world.link.reports.raft = {}
         world.arrives(Tick())
         world.applied(world.link.apply.pop(), pb.StatusResponse(leader=7).SerializeToString())
     assert world.front.said == {}

@@ -411,7 +411,7 @@ def test_a_hold_keeps_new_calls_away_and_fails_none(running: Service, channel: g
     outgoing: queue.Queue[bytes | None] = queue.Queue()
     answers = channel.stream_stream("/test.Echo/Chat")(iter(outgoing.get, None), timeout=WAIT)
     running.until(lambda a: a.edge.stats()["streams"] == 1)
-    running.call(lambda e: e.hold(True))
+    running.call(lambda e: e.set_mode(edge.HOLD))
     outgoing.put(b"during")
     assert next(answers) == b"during"
     waiting = channel.unary_unary("/test.Echo/Echo").future(b"x", timeout=WAIT)
@@ -420,7 +420,7 @@ def test_a_hold_keeps_new_calls_away_and_fails_none(running: Service, channel: g
     assert list(answers) == []
     running.until(lambda a: a.edge.stats()["connections"] == 1)
     assert not waiting.done()
-    running.call(lambda e: e.hold(False))
+    running.call(lambda e: e.set_mode(edge.SERVE))
     assert waiting.result() == b"x"
 
 

@@ -193,6 +193,9 @@ class RaftdHarness:
     def send_join_response(self, identity: bytes, data: bytes) -> None:
         self.joining.append((identity, data))
 
+    def share_status(self, status) -> None:
+        self.shared_status = status
+
     def to_apply(self, message: Message) -> None:
         self.apply_messages.append(message)
 
@@ -226,6 +229,7 @@ class RaftdHarness:
         self.turn(Attach(epoch, applied, 0, self.membership.index, self.membership.data))
         answer = self.strangers.pop()
         assert isinstance(answer, Attached), answer
+        self.session = answer.session
         if verdict is not None:
             self.introduced(*[member for member in self.membership.members if member != 1], verdict=verdict)
         return answer.session

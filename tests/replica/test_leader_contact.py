@@ -5,7 +5,17 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc import peer_protocol
-from cluster.ipc.message_types import NEVER_IN_TOUCH, Applied, QuorumSilence, SnapshotNeeded, Status, Tick
+from cluster.ipc.message_types import (
+    BEHIND,
+    NEVER_IN_TOUCH,
+    NO_TROUBLE,
+    Applied,
+    DurableIndex,
+    QuorumSilence,
+    SnapshotNeeded,
+    Status,
+    Tick,
+)
 from cluster.raft.message import Message, MessageType
 from cluster.replica import peer_codec
 from cluster.replica.leader_contact import SILENCE_TICKS
@@ -16,7 +26,9 @@ HEARTBEAT = Message(MessageType.HEARTBEAT, 1, 2, 1)
 
 
 def tick(harness: RaftdHarness, *inputs: object, count: int = 1) -> int:
-    """Pass `count` ticks, each after `inputs`. Returns the last report."""
+    """Pass `count` ticks, each after `inputs` and a report of apply. Returns the last report of raft."""
+    if not any(isinstance(one, Applied) for one in inputs):
+        inputs = (*inputs, Applied(harness.session, 0, 0))
     for _ in range(count):
         harness.turn(*inputs, Tick())
     status = harness.sent_to_apply(Status)[-1]
@@ -83,6 +95,29 @@ def test_a_follower_that_applies_nothing_is_out_of_touch(news: object) -> None:
     harness.turn(append(1, Entry(1, 1, 0, b"x"), commit=1))
     harness.sync()
     assert tick(harness, HEARTBEAT, Applied(session, 1, 0), count=ELECTION) == 1
+
+
+def test_a_silent_apply_process_is_reported_to_the_other_processes() -> None:
+    harness = RaftdHarness()
+    harness.attach()
+    for since in range(3 * ELECTION):
+        harness.turn(HEARTBEAT, Tick())
+        harness.sync()
+        assert since > 2 * ELECTION or not harness.shared_status.trouble
+    assert harness.shared_status.trouble == BEHIND
+    assert harness.shared_status.out_of_touch > 2.25 * ELECTION
+    assert (tick(harness, HEARTBEAT), harness.shared_status.trouble) == (1, NO_TROUBLE)
+
+
+@pytest.mark.parametrize("is_leader_healthy", [0, 1])
+def test_a_member_is_overtaken_only_if_another_one_applies(is_leader_healthy: int) -> None:
+    harness = RaftdHarness()
+    harness.attach()
+    harness.turn(DurableIndex(2, 0, is_leader_healthy), append(1, index=9, log_term=1, commit=9))
+    tick(harness, HEARTBEAT, count=3 * ELECTION)
+    assert harness.shared_status.is_overtaken == is_leader_healthy
+    tick(harness, append(1, index=9, log_term=1, commit=10))
+    assert harness.shared_status.is_overtaken
 
 
 def test_members_of_an_earlier_release_get_no_report_of_silence() -> None:

@@ -251,7 +251,7 @@ def test_apply_gets_a_new_leader_at_once_and_the_whole_status_at_each_tick() -> 
     harness.turn(append(4))
     assert harness.sent_to_apply(Status) == []
     harness.turn(Tick())
-    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=1, is_voter=1, leaderless=1)]
+    assert harness.sent_to_apply(Status) == [Status(session, 4, 2, 0, out_of_touch=1, is_voter=1, leaderless=1, age=1)]
 
 
 def test_a_leader_whose_apply_is_silent_hands_leadership_over() -> None:

@@ -17,6 +17,7 @@ from cluster.ipc.message_types import (
     Message,
     PeerLost,
     Removed,
+    Status,
     Tick,
     Upcoming,
 )
@@ -139,6 +140,9 @@ class RaftLink:
         self.node.world.seen["entries announced ahead of the disk"] += isinstance(message, Upcoming)
         self.node.with_raft.tell(self._attached, joined(*messages.encode(message)))
 
+    def share_status(self, status: Status) -> None:
+        self.node.status = status
+
     def reply(self, message: Message) -> None:
         if isinstance(message, Attached):
             self._attached = self._sender
@@ -173,6 +177,9 @@ class ApplyLink:
 
     def to_watch(self, message: Message) -> None:
         self.node.with_watch.tell(self._watcher, joined(*messages.encode(message)))
+
+    def share_trouble(self, trouble: int) -> None:
+        self.node.apply_trouble = trouble
 
     def set_visible_revision(self, revision: int) -> None:
         self.node.shown = max(self.node.shown, revision)
@@ -216,6 +223,9 @@ class WatchLink:
 
     def to_apply(self, message: Message) -> None:
         self.node.with_watch.ask(joined(*messages.encode(message)))
+
+    def reports(self) -> tuple[Status, int]:
+        return self.node.status, self.node.apply_trouble
 
     def visible_revision(self) -> int:
         return self.node.shown

@@ -24,6 +24,7 @@ from cluster.apply.snapshots.catch_up import Replaced, Replayed
 from cluster.config.identity import Node as Identity
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
+from cluster.ipc.message_types import Status
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
@@ -203,6 +204,8 @@ class Node:
         self.raftd: Raftd | None = None
         self.applyd: Applyd | None = None
         self.watchd: Watchd | None = None
+        self.status, self.apply_trouble = Status(0, 0, 0, 0), 0
+        """cluster/ipc/shared_status.py"""
         self.shown = 0
         """cluster/ipc/visible_revision.py"""
         self.mark = bytearray(EMPTY_MARK)
@@ -419,6 +422,7 @@ class Node:
             self.kill(actor, power=True)
         self._mark_on_disk = self.world.rng.choice((self._mark_on_disk, bytes(self.mark)))
         self.mark, self.shown = bytearray(self._mark_on_disk), 0
+        self.status, self.apply_trouble = Status(0, 0, 0, 0), 0
         self.boot += 1
         self.observer.rebooted(self)
 

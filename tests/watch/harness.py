@@ -21,6 +21,7 @@ from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
 from storage.protobuf import varint
 from tests.support.memory_engine import MemoryEngine
+from tests.support.reports import Reports
 from tests.support.stores import singles
 
 
@@ -37,6 +38,7 @@ class Link:
 
     def __init__(self, world: World) -> None:
         self._world = world
+        self.reports = Reports()
 
     def receive(self, topics: Container[bytes]) -> list[object]:
         items = list(self._world.to_watch)

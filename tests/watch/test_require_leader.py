@@ -1,13 +1,13 @@
-"""The options of a watch stream, and the end of streams that require a leader (cluster/watch/leader.py)."""
+"""The options of a watch stream, and the end of streams that require a leader (cluster/watch/dismissal.py)."""
 
 from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.message_types import NEVER_IN_TOUCH, Tick
+from cluster.ipc.message_types import BEHIND, NEVER_IN_TOUCH, Tick
 from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.scheduler import TURN_SECONDS
-from cluster.watch.leader import STEP_CLOSES
+from cluster.watch.dismissal import STEP_CLOSES
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -31,11 +31,12 @@ def closes(world: World, client: bytes = b"c") -> list[tuple[int, bytes]]:
 
 
 def tick(world: World, out_of_touch: int | None, count: int = 1) -> None:
-    """`out_of_touch` is what apply reports. None: apply hangs."""
+    """`out_of_touch` is what raft reports. None: apply hangs, so raft reports no contact. No other member serves."""
+    since = NEVER_IN_TOUCH if out_of_touch is None else out_of_touch
+    world.watchd.link.reports.raft = {"out_of_touch": since, "others_can_serve": 0}
     for _ in range(count):
         if out_of_touch is not None:
             world.apply_turn()
-            world.feed.out_of_touch = out_of_touch
             world.feed.tick(1)
         world.to_watch.append(Tick())
         world.watchd.turn()
@@ -122,6 +123,22 @@ def test_a_stream_that_its_client_has_closed_is_forgotten() -> None:
     world.ask(b"c", opened(), wire.encode(Method.WATCH, Kind.STREAM_CLOSE, 0, 1, b""), opened(1, b""))
     tick(world, None, 50)
     assert not closes(world)
+
+
+@pytest.mark.parametrize("apply_runs", [True, False])
+def test_a_member_that_has_left_ends_every_native_stream(apply_runs: bool) -> None:
+    world = World()
+    world.prompt, reports = apply_runs, world.watchd.link.reports
+    for client, options in ((b"c", REQUIRE), (b"plain", b""), (b"gateway", ACCEPTS_SHARED)):
+        world.ask(client, opened(1, options), created())
+    reports.apply_trouble = BEHIND
+    for _ in range(10):
+        assert not closes(world, b"plain")
+        world.to_watch.append(Tick())
+        world.watchd.turn()
+    assert closes(world) == [NO_LEADER]
+    assert closes(world, b"plain") == [(errors.Stopped.code, errors.Stopped.text.encode())]
+    assert not closes(world, b"gateway")
 
 
 def test_options() -> None:

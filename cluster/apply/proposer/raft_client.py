@@ -103,11 +103,6 @@ class RaftClient:
         )
 
     @property
-    def out_of_touch(self) -> int:
-        """For how many ticks this member has been out of touch with a leader. Raft's own silence counts too."""
-        return self.status.out_of_touch + self.ticks - self._last_status_tick
-
-    @property
     def others_serve(self) -> bool:
         """Whether the cluster can commit writes without this member."""
         return bool(self.status.others_can_serve) and self.status.leaderless < self.election_ticks

@@ -17,6 +17,8 @@ FLUSH_ENTRIES = 20_000
 FLUSH_BYTES = 32 << 20
 """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly creates more files."""
 FLUSH_TICKS = 300
+OVERDUE_BYTES = 4 << 20
+"""Small writes take up to four times their size in a memtable, which has 16 MiB."""
 
 
 class Flushes:
@@ -38,6 +40,11 @@ class Flushes:
     def possible(self) -> bool:
         """Whether the disk has enough free space for a flush."""
         return self._quota.disk_free_bytes >= FLUSH_FREE_BYTES
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that."""
+        return self._bytes >= OVERDUE_BYTES and not self.possible
 
     def applied(self, size: int) -> None:
         """Entries with `size` bytes of data were applied."""

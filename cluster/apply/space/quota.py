@@ -1,8 +1,8 @@
 """Decides whether there is space for a write, and raises the NOSPACE alarm.
 
     disk    less free space than a recovery needs,
-            or the WAL's disk is full          ──▶ this member sends its clients to the others (../readiness.py). If
-                                                   these cannot serve them, it refuses writes until space is free
+            or the WAL's disk is full          ──▶ this member reports it. Unless the others can serve without it, it
+                                                   also refuses writes until space is free
     quota   the data has reached its quota     ──▶ NOSPACE, as a Raft log entry ──applied──▶ all members refuse writes
                                                    that are proposed from then on (storage/state/alarms.py)
 
@@ -180,7 +180,7 @@ class Quota:
         if disk_full and not self._disk_full:
             left = f"only {self.disk_free_bytes >> 20} MiB left ({self._reserved_bytes() >> 20} are kept for recovery)"
             free = "no space for the WAL" if self._raft.status.full else left
-            log.warn(f"the disk has {free}, so this member redirects its clients or refuses writes until there is more")
+            log.warn(f"the disk has {free}; this member accepts writes only while the others can serve without it")
         elif self._disk_full and not disk_full:
             log.info("the disk has free space again, so this member accepts writes")
         self._disk_full = disk_full

@@ -445,6 +445,12 @@ class Connections:
             if not connection.closing and not waits:
                 connection.close()
 
+    def close_idle(self) -> None:
+        """Close the connections that are between two requests."""
+        for connection in self._all.values():
+            if connection.idle_at == connection.received and connection.response is None:
+                connection.close()
+
     def update_deadlines(self, connection: _Connection) -> None:
         """Update the head and body deadlines, and notify the edge if the connection is idle."""
         state, handler = connection.http.their_state, connection.handler

@@ -114,6 +114,8 @@ PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if metho
 """The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either."""
 
 _STREAMS = {Method.WATCH, Method.LEASE_KEEP_ALIVE}
+_FOR_OPERATORS = ("/v3/kvorum/hello", "/v3/maintenance/status")
+"""A member that refuses clients still serves these."""
 
 
 class JsonGateway:
@@ -208,6 +210,9 @@ class JsonGateway:
     def drain(self) -> None:
         self._connections.drain()
 
+    def close_idle(self) -> None:
+        self._connections.close_idle()
+
     def tick(self) -> None:
         self._connections.tick()
         self._pages.tick()
@@ -225,6 +230,10 @@ class JsonGateway:
             return AfterBody(lambda: response.respond(200, b"", ""))
         if not path.startswith("/v3/") or not (self._json_api or path == "/v3/kvorum/hello"):
             return AfterBody(lambda: self._pages.get(request.method, request.target, response))
+        if self.dispatcher.refuses and path not in _FOR_OPERATORS:
+            # Every client and proxy tries another member after a closed connection, but only some after a status 503.
+            self.dispatcher.responses.to_edge(edge.CLOSE, request.connection)
+            return AfterBody(lambda: None)
         if "upgrade" in request.headers:
             from cluster.gateway.http import websocket  # imported lazily to save 1 MB
 

@@ -429,12 +429,28 @@ uint64_t edge_drain(struct edge *e, int grace_ms) {
     return e->stats.connections;
 }
 
-void edge_hold(struct edge *e, int holding) {
-    if (e->holding == !!holding || e->draining) return;
+/* A TCP socket that is shut down refuses connections and stays bound, so no outgoing connection takes its port. A Unix
+ * socket could not listen again, so it stays open. */
+static int set_listening(struct edge *e, struct edge_listener *l, bool listening) {
+    struct sockaddr_storage own;
+    socklen_t size = sizeof own;
+    struct epoll_event event = {.events = EPOLLIN, .data.ptr = l};
+    if (getsockname(l->socket, (struct sockaddr *)&own, &size)) return -1;
+    if (own.ss_family == AF_UNIX) return 0;
+    if (listening ? listen(l->socket, SOMAXCONN) : shutdown(l->socket, SHUT_RD)) return -1;
+    return epoll_ctl(e->epoll, listening ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, l->socket, &event);
+}
+
+int edge_set_mode(struct edge *e, int mode) {
+    if (e->mode == mode || e->draining) return 0;
+    if (e->mode == EDGE_SHUT || mode == EDGE_SHUT)
+        for (size_t i = 0; i < (size_t)e->listener_count; i++)
+            if (set_listening(e, &e->listeners[i], mode != EDGE_SHUT)) return -1;
     e->now = edge_milliseconds();
-    e->holding = holding;
-    for (struct edge_connection *k = e->connections; k; k = k->next) edge_connection_hold(k);
+    e->mode = mode;
+    for (struct edge_connection *k = e->connections; k; k = k->next) edge_connection_follow_mode(k);
     finish_answers(e);
+    return 0;
 }
 
 /* ---- statistics */

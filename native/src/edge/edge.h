@@ -297,10 +297,17 @@ int64_t edge_fail(struct edge *e, const uint8_t *methods, size_t count, int stat
  * after `grace_ms`. The caller ends the streams. Returns how many connections are left; go on calling edge_poll(). */
 uint64_t edge_drain(struct edge *e, int grace_ms);
 
-/* Make gRPC clients use other servers while `holding`, without failing a call. Each HTTP/2 connection gets a GOAWAY, and
- * ends with its last call. A new one gets no SETTINGS, for which gRPC clients wait, until the hold ends or it sends a
- * request. So probes and scrapes are served, as are HTTP/1.1 connections. */
-void edge_hold(struct edge *e, int holding);
+/* How the edge treats clients. In all modes but the first, each HTTP/2 connection gets a GOAWAY and ends with its last
+ * call, so no call fails. The caller ends the streams, and decides about HTTP/1.1. */
+enum edge_port_mode {
+    EDGE_SERVE,
+    EDGE_HOLD,      /* a new connection gets no SETTINGS, for which gRPC clients wait, until it sends a request */
+    EDGE_REFUSE,    /* a new connection is closed without SETTINGS, unless it promptly sends a request that is not gRPC */
+    EDGE_SHUT       /* like EDGE_REFUSE, and the TCP ports do not listen */
+};
+
+/* Returns 0, or -1 with EADDRINUSE if another program has taken a port while it was shut. Then free the edge. */
+int edge_set_mode(struct edge *e, int mode);
 
 /* Report calls with EDGE_TRACED from now on: those that their client records, as the flag in their traceparent says, and
  * of each million calls without a traceparent so many, chosen at random. -1, as at first: none. */

@@ -262,6 +262,7 @@ static void sniff(struct edge_connection *k, const uint8_t *bytes, size_t size) 
         keep_alive(k);
         tell_opened(k, EDGE_HTTP2);
         edge_http2_begin(k);
+        if (k->held) edge_connection_follow_mode(k);
         if (!k->gone) edge_http2_input(k, preface, PREFACE_BYTES);
         if (!k->gone && !k->closing && size > n) edge_http2_input(k, bytes + n, size - n);
     } else if (n < size) {
@@ -468,6 +469,8 @@ void edge_connection_timer(struct edge_connection *k) {
         k->shut = true;
         if (k->session) edge_http2_shutdown(k, true);
         if (edge_timer_set(e, &k->timer, e->drain_at)) e->failed = true;
+    } else if (k->held && e->mode >= EDGE_REFUSE) {
+        edge_lose(k, EDGE_BY_US);
     } else if (k->dismissed && !k->shut) {
         k->shut = true;
         edge_http2_shutdown(k, true);
@@ -493,16 +496,27 @@ void edge_connection_drain(struct edge_connection *k) {
     if (edge_timer_set(e, &k->timer, at)) e->failed = true;
 }
 
-void edge_connection_hold(struct edge_connection *k) {
+void edge_connection_release(struct edge_connection *k) {
+    k->held = false;
+    keep_alive(k);
+    edge_ready(k);
+}
+
+void edge_connection_follow_mode(struct edge_connection *k) {
     struct edge *e = k->edge;
     if (k->gone || k->closing || !k->session || k->dismissed) return;
-    if (!e->holding) {
-        k->held = false;
-        edge_ready(k);
-        return;
+    if (e->mode == EDGE_SERVE) {
+        edge_connection_release(k);
+    } else if (!k->held) {
+        k->dismissed = true;
+        k->asked = 0;
+        edge_http2_shutdown(k, false);
+        if (edge_timer_set(e, &k->timer, e->now + EDGE_NOTICE_MS)) e->failed = true;
+    } else if (e->mode == EDGE_HOLD) {
+        keep_alive(k);
+    } else if (!k->tls) { /* without TLS, HTTP/2 carries only gRPC */
+        edge_lose(k, EDGE_BY_US);
+    } else if (edge_timer_set(e, &k->timer, e->now + EDGE_NOTICE_MS)) {
+        e->failed = true;
     }
-    k->dismissed = true;
-    k->asked = 0;
-    edge_http2_shutdown(k, false);
-    if (edge_timer_set(e, &k->timer, e->now + EDGE_NOTICE_MS)) e->failed = true;
 }

@@ -93,7 +93,6 @@ static int on_begin_headers(nghttp2_session *session, const nghttp2_frame *frame
     /* The last GOAWAY may still wait for the socket, and nghttp2 accepts streams until it is sent. The client will send
      * this call again elsewhere. The stream is closed with the GOAWAY. */
     if (k->shut || k->closing) return 0;
-    k->held = false;
     struct edge_call *c = edge_call_new(k, frame->hd.stream_id);
     if (!c) return NGHTTP2_ERR_CALLBACK_FAILURE;
     nghttp2_session_set_stream_user_data(session, frame->hd.stream_id, c);
@@ -220,6 +219,11 @@ static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *
         if (!c) break;
         if (!(c->flags & CALL_BEGUN)) {
             if ((c->seen & SEEN_NEEDED) != SEEN_NEEDED) return malformed(k, c);
+            if (k->edge->mode >= EDGE_REFUSE && c->flags & CALL_GRPC && !k->dismissed) {
+                edge_lose(k, EDGE_BY_US);
+                return NGHTTP2_ERR_CALLBACK_FAILURE;
+            }
+            if (k->held) edge_connection_release(k);
             edge_call_begun(c);
         } else if (!(frame->hd.flags & NGHTTP2_FLAG_END_STREAM)) {
             return reset(k, c); /* trailers end a stream */
@@ -333,7 +337,7 @@ void edge_http2_begin(struct edge_connection *k) {
     /* Without a limit, the last setting is omitted, as in grpc-go. */
     size_t count = sizeof settings / sizeof settings[0] - (config->streams_max == UINT32_MAX);
     edge_flow_begin(k);
-    k->held = e->holding;
+    k->held = e->mode != EDGE_SERVE;
     k->bdp_timer.of = EDGE_TIMER_BDP;
     k->resets = (struct edge_budget){config->reset_burst, e->now};
     k->noise = (struct edge_budget){config->noise_burst, e->now};

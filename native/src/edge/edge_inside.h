@@ -251,7 +251,7 @@ struct edge_connection {
     bool more;                      /* has more to write, but lets others have their turn */
     bool closing, lingering, gone;  /* closes when everything is written; waits for the peer's end; lost */
     bool paused, ended;             /* not read: Python has paused it; the peer has sent its end */
-    bool held, dismissed;           /* by edge_hold(): nothing has been sent yet; the first GOAWAY has been */
+    bool held, dismissed;           /* by edge_set_mode(): nothing has been sent yet; the first GOAWAY has been */
     bool peer_left, shut;           /* GOAWAY was received; our last was sent */
     bool tls_wants_write;           /* TLS must write before it can read */
     bool ping_reset;                /* we sent HEADERS or DATA since the last PING */
@@ -346,7 +346,7 @@ struct edge {
     bool evicting;                  /* a connection was closed to free memory, and is not freed yet */
     uint64_t serial;                /* of the last shared payload */
     int trace_per_million;          /* edge_trace() */
-    bool holding;                   /* see edge_hold() */
+    int mode;                       /* enum edge_port_mode */
     bool draining, failed;          /* failed: an event was lost for lack of memory; final */
     uint64_t drain_at;
     struct {
@@ -431,7 +431,8 @@ void edge_connection_io(struct edge_connection *k, uint32_t events);
 void edge_handshakes(struct edge *e);                          /* continue the first few of the queue */
 void edge_connection_timer(struct edge_connection *k);
 void edge_connection_drain(struct edge_connection *k);
-void edge_connection_hold(struct edge_connection *k);
+void edge_connection_release(struct edge_connection *k);       /* serve a connection that was held */
+void edge_connection_follow_mode(struct edge_connection *k);
 void edge_connection_close(struct edge_connection *k, int reason);                 /* when everything is written */
 void edge_connection_await_reader(struct edge_connection *k);  /* a closing HTTP/1 connection: restart the time in which
                                                                   its client must take more of the response */

@@ -209,6 +209,7 @@ def test_other_connections_are_served_whatever_one_sends(pieces: list[bytes], be
 
 def test_an_incomplete_request_times_out(world: World, client: Client) -> None:
     """However slowly it is sent. An idle connection, and one with a complete request, stay open."""
+    world.link.reports.raft = {"others_can_serve": 0}  # apply never responds here, which would send clients away
     body, idle, waiting = Client(world, OTHER), Client(world, 7 << 32), Client(world, 8 << 32)
     body.send(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 9000\r\n\r\n{")
     client.send(b"GET /ver")

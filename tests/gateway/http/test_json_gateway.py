@@ -173,6 +173,7 @@ def test_a_watch_to_the_byte(world: World, client: Client) -> None:
 
 
 def test_a_watch_stream_takes_further_requests(world: World, client: Client) -> None:
+    world.link.reports.raft = {"others_can_serve": 0}  # apply never responds here, which would send clients away
     client.send(b"POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
     assert not world.link.watch
     client.send(chunk(b'{"create_request":{"key":"Zm9v"}} {"canc'))

@@ -131,6 +131,15 @@ def test_health_with_a_leader_that_was_just_elected(world: World, client: Client
     assert said(client.got()) == (200, b"ok\n")
 
 
+@pytest.mark.parametrize("path", ["/livez", "/health?exclude=NOSPACE&serializable=true"])
+def test_a_member_that_catches_up_is_alive(client: Client, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    monkeypatch.setattr(HealthChecks, "is_catching_up", lambda self: True)
+    client.get(path)
+    assert said(client.got())[0] == 200
+    client.get("/readyz/serializable_read")
+    assert not client.got(), "it waits for the store"
+
+
 def test_readyz_gives_the_reason_why_a_member_is_not_ready(
     world: World, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -206,7 +206,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_again(tmp_path: Path) -
         assert client.delete("a"), "what makes room is done"
         assert cluster.http(0, "/health") == (503, '{"health":"false","reason":"ALARM NOSPACE"}\n')
         assert [alarm.alarm_type for alarm in client.list_alarms()] == ["NOSPACE"]
-        assert "redirects its clients or refuses writes" in cluster.log(0)
+        assert "accepts writes only while the others can serve" in cluster.log(0)
         ballast.unlink()
         eventually(lambda: not tries.refused(), 30.0, "room")
         assert cluster.http(0, "/health")[0] == 200

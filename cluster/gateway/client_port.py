@@ -1,0 +1,66 @@
+"""Sets what etcd's clients find at this member's port (cluster/serving/availability.py decides).
+
+    the member                                   the edge   gRPC and JSON                          probes and /metrics
+    serves                                       SERVE      are served                             are served
+    redirects, or apply is not running           HOLD       gRPC gets GOAWAY; new connections wait are served
+    has left                                     REFUSE     streams end; new connections close     are served
+    has left, with a full disk or a crash loop   SHUT       streams end; the port is closed        only the metrics port
+
+etcd's clients do not repeat a write that fails, so they are moved by their connections, and calls in flight finish.
+
+A TCP balancer avoids only a closed port, but a liveness probe kills the member behind one. So the port closes where
+etcd would have exited, and stays open during trouble that passes by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.ipc.message_types import BEHIND, Status
+from cluster.runtime import log
+from cluster.serving.availability import Availability
+from native import edge
+
+
+class ClientPort:
+    """Chooses the mode of the edge.
+
+    crashing: returns the processes of this node that keep crashing.
+    """
+
+    def __init__(self, election_ticks: int, crashing: Callable[[], list[str]]) -> None:
+        self.availability = Availability(election_ticks)
+        self._crashing = crashing
+        self.mode: int = edge.SERVE
+
+    @property
+    def refuses(self) -> bool:
+        return self.mode in (edge.REFUSE, edge.SHUT)
+
+    def update(self, now: int, status: Status, apply_trouble: int, has_apply: bool) -> bool:
+        """Returns whether the mode has changed. `has_apply`: the present apply process has responded."""
+        self.availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
+        mode, reason = self._choose(has_apply)
+        if mode == self.mode:
+            return False
+        if reason:
+            action = "closing the client port" if mode == edge.SHUT else "refusing etcd's clients"
+            log.warn(f"{action}: {reason}")
+        elif self.refuses:
+            log.info("accepting etcd's clients again")
+        self.mode = mode
+        return True
+
+    def _choose(self, has_apply: bool) -> tuple[int, str]:
+        """The mode, and the reason if it refuses clients."""
+        availability = self.availability
+        if has_apply and not availability.redirects:
+            return edge.SERVE, ""
+        if availability.has_left and availability.is_disk_full:
+            return edge.SHUT, "a disk of this member is full, and the other members serve"
+        for process in self._crashing():
+            if process in ("raft", "apply"):  # waiting for it would hang clients, also if there is no other member
+                return edge.SHUT if availability.redirects else edge.REFUSE, f"the {process} process keeps crashing"
+        if availability.has_left:
+            return edge.REFUSE, "this member is behind, and the other members serve"
+        return edge.HOLD, ""

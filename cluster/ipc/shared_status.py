@@ -1,0 +1,39 @@
+"""Raft's last Status and apply's trouble, in memory that all processes of a node share.
+
+They are the inputs of cluster/serving/availability.py. Messages would pass through apply, and so stop when they matter
+most. A reader can see fields of two consecutive reports, which delays a decision by a tick at worst.
+"""
+
+from __future__ import annotations
+
+from array import array
+
+from cluster.ipc.message_types import Status
+from cluster.ipc.shared_cell import shared_cell
+
+
+class SharedStatus:
+    """Raises OSError if its files can't be created."""
+
+    def __init__(self, run_dir: str) -> None:
+        self._raft = shared_cell(run_dir, "raft-status", len(Status._fields)).cast("B")
+        self._apply = shared_cell(run_dir, "apply-trouble")
+        self._packed, self._status = bytes(len(self._raft)), Status(0, 0, 0, 0)
+
+    def set_status(self, status: Status) -> None:
+        """Only raft calls it."""
+        self._raft[:] = array("Q", status).tobytes()
+
+    def status(self) -> Status:
+        """Returns the same object until raft reports again."""
+        packed = self._raft.tobytes()
+        if packed != self._packed:
+            self._packed, self._status = packed, Status._make(array("Q", packed))
+        return self._status
+
+    def set_apply_trouble(self, trouble: int) -> None:
+        """Only apply calls it."""
+        self._apply[0] = trouble
+
+    def apply_trouble(self) -> int:
+        return self._apply[0]

@@ -1,0 +1,93 @@
+"""Decides whether this member serves its clients or lets them go.
+
+    serves ──it has trouble, and the others serve──▶ redirects ──an election timeout, or a full disk──▶ has left
+       ▲────────────────── the trouble ends, or the others cannot serve either ─────────────────────────────┘
+
+*Trouble* is whatever keeps the member from applying entries promptly. Raft and apply each report their own. Raft also
+reports a silent apply process, and a silent raft process is noticed here. Little disk space alone is no trouble.
+
+A member that *redirects* steers new calls to the others, and ends nothing, so brief trouble costs a client nothing even
+if it knows no other member. A member that *has left* also ends all streams and refuses new connections, as a stopped
+etcd would. If no other member could do more, it serves what it can: serializable reads, Status and repairs (D6).
+
+A member that is *cut off* cannot tell a partition from a lost quorum. Like etcd, it ends only the streams that require
+a leader.
+
+Apply, watch and each gateway evaluate this rule on the same reports (cluster/ipc/shared_status.py), so it holds
+whichever process is dead. Each counts its own ticks, so a pause of the whole machine moves no client. The effects are
+in cluster/apply/readiness.py, cluster/watch/dismissal.py and cluster/gateway/client_port.py. Safety does not depend on
+any of this. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.ipc.message_types import DISK_FULL, NEVER_IN_TOUCH, Status
+
+CUT_OFF_ELECTIONS: Final = 3
+"""Election timeouts without a leader, after which a member expects none soon. etcd takes three to five."""
+
+
+def out_of_touch_ticks(election_ticks: int) -> int:
+    """An election without a split vote is over within two timeouts. The rest of the three that W10 promises is left for
+    the client to resume."""
+    return 2 * election_ticks + election_ticks // 4
+
+
+class Availability:
+    """The attributes are those of the last update()."""
+
+    def __init__(self, election_ticks: int) -> None:
+        self._election_ticks = election_ticks
+        self._status: Status | None = None
+        self._status_at = self._leader_at = self._in_touch_at = 0
+        self._stayed_at = 0  # the last tick without a certain reason to leave
+        self.others_serve: bool | None = None
+        """None until raft has had the time to find out."""
+        self.redirects = False
+        self.has_left = False
+        self.is_disk_full = False
+        self.is_cut_off = False
+        """It has no contact with a leader that has a majority."""
+        self.is_out_of_touch = False
+        """It may be missing commits, for any reason. This is true earlier than `is_cut_off`, and is for native streams,
+        which resume without an error for the application."""
+
+    def update(self, now: int, status: Status, apply_trouble: int) -> None:
+        """Call it at least once in each tick.
+
+        Args:
+          now: the tick of this process.
+          status: raft's last report. It must be the same object until raft reports again.
+        """
+        election = self._election_ticks
+        if status is not self._status:
+            self._on_status(now, status)
+        self.is_cut_off = now - self._leader_at >= CUT_OFF_ELECTIONS * election
+        self.is_out_of_touch = now - self._in_touch_at >= out_of_touch_ticks(election)
+        self.is_disk_full = DISK_FULL in (status.trouble, apply_trouble)
+
+        is_raft_silent = now - self._status_at >= out_of_touch_ticks(election)
+        has_trouble = is_raft_silent or bool(status.trouble or apply_trouble)
+        # A leader in trouble hands over first. So an overload that slows all members down cannot make them all leave.
+        leads = bool(status.is_leader) and not is_raft_silent
+        self.redirects = has_trouble and self.others_serve is not False and not leads
+        must_leave = self.redirects and self.others_serve is True
+        if not must_leave:
+            self._stayed_at = now
+        # Raft's DISK_FULL can be brief, while it allocates a segment. Apply's is confirmed by the file system.
+        is_lasting = self.has_left or apply_trouble == DISK_FULL or now - self._stayed_at >= election
+        self.has_left = must_leave and is_lasting
+
+    def _on_status(self, now: int, status: Status) -> None:
+        """A restarted raft process knows nothing of earlier contacts, so what was known before still counts."""
+        self._status, self._status_at = status, now
+        self._leader_at = max(self._leader_at, now - status.leaderless)
+        self._in_touch_at = max(self._in_touch_at, now - status.out_of_touch)
+        cut_off_ticks = CUT_OFF_ELECTIONS * self._election_ticks
+        if not (status.others_can_serve or status.is_overtaken):
+            self.others_serve = False
+        elif status.leaderless < NEVER_IN_TOUCH or status.age >= cut_off_ticks:
+            # An election neither sends clients away nor brings them back.
+            self.others_serve = status.leaderless < (cut_off_ticks if self.redirects else self._election_ticks)

@@ -1,0 +1,74 @@
+"""What etcd's clients find at a member that cannot serve them."""
+
+import pytest
+
+from cluster.gateway.gateway_link import Disconnected
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, Tick
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
+from native import edge
+from tests.gateway.harness import CALL, Said, World, local
+from tests.gateway.http.jsonclient import Client, said
+
+STOPPED = [Said(edge.END, errors.Stopped.code, errors.Stopped.text.encode())]
+
+
+def mode_after(world, ticks):
+    for _ in range(ticks):
+        world.arrives(Tick())
+    return world.front.mode
+
+
+def test_lasting_trouble_ends_every_kind_of_stream_and_no_call():
+    world = World()
+    world.event(edge.BEGUN, CALL, method=Method.WATCH)
+    world.event(edge.BEGUN, CALL + 2, method=Method.LEASE_KEEP_ALIVE)
+    world.event(edge.BEGUN, CALL + 4, method=Method.LEASE_KEEP_ALIVE, status=edge.HAS_LEADER)
+    world.event(edge.CALL, CALL + 6, method=local("/v3electionpb.Election/Observe"))
+    world.event(edge.CALL, CALL + 8, method=local("/v3lockpb.Lock/Lock"))
+    world.event(edge.CALL, CALL + 10, method=Method.PUT)
+    world.link.reports.apply_trouble = BEHIND
+    assert (mode_after(world, 9), world.front.said) == (edge.HOLD, {})
+    assert mode_after(world, 1) == edge.REFUSE
+    assert (world.front.said, world.front.failed) == ({CALL + more: STOPPED for more in range(0, 10, 2)}, [])
+    world.link.reports.apply_trouble = NO_TROUBLE
+    world.run()
+    assert world.front.mode == edge.SERVE, "without waiting for a tick"
+
+
+def test_json_clients_are_disconnected_and_pages_are_served():
+    world = World()
+    watcher, idle, writer, new, probe = (Client(world, number << 32) for number in range(1, 6))
+    watcher.post("/v3/watch", b'{"create_request":{"key":"dw=="}}')
+    idle.get("/version")
+    writer.post("/v3/kv/put", b'{"key":"dw=="}')
+    world.link.reports.apply_trouble = DISK_FULL
+    assert mode_after(world, 1) == edge.SHUT
+    new.post("/v3/kv/put", b'{"key":"dw=="}')
+    (put,) = [record for record in world.link.apply if record.method == Method.PUT]
+    world.applied(put, b"")
+    probe.get("/version")
+    assert b"server stopped" in watcher.got()
+    assert (idle.closed, new.closed, new.got()) == (True, True, b"")
+    assert said(writer.got())[0] == said(probe.got())[0] == 200
+
+
+@pytest.mark.parametrize(("others", "dead", "crashing"), [(1, edge.REFUSE, edge.SHUT), (0, edge.HOLD, edge.REFUSE)])
+def test_no_client_waits_for_an_apply_process_that_keeps_crashing(others, dead, crashing):
+    world = World()
+    world.link.reports.raft = {"others_can_serve": others}
+    world.event(edge.BEGUN, CALL, method=Method.WATCH)
+    world.arrives(Disconnected("apply"))
+    assert (world.front.mode, mode_after(world, 10)) == (edge.HOLD, dead)
+    world.link.crash_loops = ["apply"]
+    assert (mode_after(world, 1), world.front.said) == (crashing, {CALL: STOPPED})
+    world.applied(world.link.apply[-1], pb.StatusResponse(leader=2).SerializeToString())
+    assert world.front.mode == edge.SERVE
+
+
+def test_calls_at_a_frozen_apply_process_fail_soon_after_the_member_has_left():
+    world = World()
+    world.link.reports.raft = {"trouble": BEHIND}
+    mode_after(world, 45)
+    assert Method.PUT in world.front.failed
