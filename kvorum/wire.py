@@ -73,7 +73,8 @@ class Kind(IntEnum):
     CHUNK = 13
     """The payload is the next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
     UNREAD = 14
-    """Internal to a node: a gateway holds so many bytes of responses (u64) for the connection `id` >> 32."""
+    """Internal to a node: a gateway holds so many bytes of responses (u64) for the connection `id` >> 32. The highest
+    bit is set if the client withholds flow control from them."""
 
 
 class Method(IntEnum):

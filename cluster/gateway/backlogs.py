@@ -3,6 +3,7 @@
 Apply makes the responses, so its budget decides who waits and who is disconnected (cluster/serving/budget.py). A
 client's backlog is what the edge holds of its unary responses, plus the JSON that is being converted or written for it.
 The edge's streams are left out: they are paused one by one, and a client may leave them unread while it makes calls.
+The report also says whether the client withholds flow control, because it may then be waiting for another response.
 Pure.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.ipc.origins import WITHHELD
 from kvorum import wire
 from kvorum.wire import Kind
 
@@ -20,6 +22,7 @@ STEP_BYTES = 256 << 10
 class _Backlog:
     def __init__(self) -> None:
         self.in_edge = self.as_json = self.reported = 0
+        self.withheld = 0  # or WITHHELD
 
 
 class Backlogs:
@@ -30,10 +33,12 @@ class Backlogs:
         self._backlogs: dict[int, _Backlog] = {}
         self.json_bytes = 0
 
-    def set_in_edge(self, id: int, size: int) -> None:
-        backlog = self._of(id)
-        backlog.in_edge = size
-        self._report(id, backlog)
+    def set_in_edge(self, id: int, report: int) -> None:
+        """`report` is a size, possibly with WITHHELD."""
+        backlog, withheld = self._of(id), report & WITHHELD
+        is_urgent = withheld != backlog.withheld
+        backlog.in_edge, backlog.withheld = report - withheld, withheld
+        self._report(id, backlog, is_urgent)
 
     def add_json(self, id: int, size: int) -> None:
         backlog = self._of(id)
@@ -53,10 +58,10 @@ class Backlogs:
             backlog = self._backlogs[id >> 32] = _Backlog()
         return backlog
 
-    def _report(self, id: int, backlog: _Backlog) -> None:
+    def _report(self, id: int, backlog: _Backlog, is_urgent: bool = False) -> None:
         size = backlog.in_edge + backlog.as_json
-        if abs(size - backlog.reported) >= STEP_BYTES or (backlog.reported and not size):
+        if is_urgent or abs(size - backlog.reported) >= STEP_BYTES or (backlog.reported and not size):
             backlog.reported = size
-            self._to_apply(wire.encode(0, Kind.UNREAD, 0, id >> 32 << 32, size.to_bytes(8, "little")))
+            self._to_apply(wire.encode(0, Kind.UNREAD, 0, id >> 32 << 32, (size | backlog.withheld).to_bytes(8, "little")))
         if not size:
             del self._backlogs[id >> 32]

@@ -4,19 +4,33 @@ Every byte is charged to a connection, as one of three kinds:
 
     requests   that wait to be served       without room, further ones are refused
     building   unfinished responses         without room, they wait
-    unread     finished responses           without room, the connection's further reads and writes wait
+    unread     finished responses           without room, the connection's further large responses wait
 
 Room is shared by dynamic thresholds (Choudhury and Hahne, 1998): the less is free, the less a connection may hold.
 Unread responses have BYTES, and the other kinds a quarter as much each, so responses never cause a refusal. One
 connection can take a sixth of a kind's room and one address half. So the largest holder is the first without room, and
 a lighter one still finds some.
 
-Unfinished responses could wait for each other for ever, and one can exceed its connection's share. So one that waits
-is always *first*, and is completed regardless of room. It gives that place up as soon as it is finished, so no client's
-pace decides how long the others wait. Only BYTES of unread responses stop this. The largest holders are then
-disconnected, if others have waited PATIENCE_TICKS and the readers have freed almost nothing meanwhile. Those that
-have read something go last, but no client's pace alone decides, because socket buffers hide it for seconds. Events and
-the responses to writes cannot always wait, so at twice BYTES the largest holders are disconnected at once. Pure.
+A response waits only for those of its own size or less. A large one is *granted* its memory before it is made. The size
+of any other is known too late, so calls wait only for the *ungranted* bytes, which have shares of their own:
+
+    a call starts                      while its connection's ungranted bytes are within their share
+    a response grows to `short_bytes`  while they are within a quarter of it: it *passes*, one at a time
+    a response grows further           while all of the connection's responses are within their shares
+
+Transports report only how much is unread, not of which response. What a client reads is taken from its ungranted bytes
+first. That may let further calls start, but the sum stays within both shares.
+
+A response must not wait for memory that no one will free. Unfinished ones could wait for each other for ever, and a
+client may *withhold* flow control from its finished ones until it has got another. So among the connections that have
+nothing to read, one waiting response is always *first*, and is completed regardless of shares. It gives that place up
+as soon as it is finished, so no client's pace decides how long the others wait. Clients that withhold leave the last
+quarter of BYTES to the others, and their reads that wait for it are refused after WITHHELD_TICKS.
+
+At BYTES of unread responses, no one is first. The largest holders are then disconnected, if others have waited
+PATIENCE_TICKS and the readers have freed almost nothing meanwhile. Those that have read something go last, but no
+client's pace alone decides, because socket buffers hide it for seconds. Events and the responses to writes cannot
+always wait, so at twice BYTES the largest holders are disconnected at once. Pure.
 """
 
 from __future__ import annotations
@@ -30,6 +44,7 @@ BYTES = 1 << 30
 SMALL_BYTES = 64 << 10
 """A connection always has room for this much of each kind."""
 PATIENCE_TICKS = 20
+WITHHELD_TICKS = 50
 ITEM_BYTES: Final = 256
 """The memory of a queued request or task, besides its payload."""
 
@@ -39,11 +54,17 @@ def bytes_max() -> int:
     return 2 * BYTES
 
 
+def short_bytes() -> int:
+    """The size up to which an unfinished response can pass larger ones: 1 MiB, which is a slice of a read."""
+    return 16 * SMALL_BYTES
+
+
 class Usage:
     """The bytes of a connection, of an address, or of the whole process."""
 
     def __init__(self) -> None:
         self.requests = self.building = self.unread = 0
+        self.ungranted = 0  # a part of `building` and `unread`
 
     @property
     def held(self) -> int:
@@ -64,6 +85,11 @@ class Holder(Usage):
         self.address, self._total, self.disconnect = address, total, disconnect
         self.responding: dict[Share, None] = {}  # jobs that wait for the client to read
         self.parked: dict[Share, None] = {}  # jobs that wait to continue a response
+        self.parked_short: dict[Share, None] = {}  # those of them that can pass
+        self.passing: Share | None = None
+        self.withholds = False  # the client reads its connection, but accepts no more of its unread responses
+        self.withheld_ticks = 0  # for which it has waited at the limit
+        self._granted = self._owed = 0
 
     def add_requests(self, size: int) -> None:
         self.requests += size
@@ -79,6 +105,30 @@ class Holder(Usage):
         self.unread += size
         self.address.unread += size
         self._total.unread += size
+        if size:
+            self.withheld_ticks = 0
+            self._count_ungranted()
+
+    def add_owed(self, size: int) -> None:
+        """So much of `building` is for the responses to writes, which have begun without a grant."""
+        self._owed += size
+        self._count_ungranted()
+
+    def grant(self, size: int) -> None:
+        """Expect a response of this size, and end the grants for what has been read. `add_unread` cannot end them,
+        because a response is briefly uncounted on its way to a socket or a gateway."""
+        self._granted = min(self._granted, self.unread) + size
+        self._count_ungranted()
+
+    def _count_ungranted(self) -> None:
+        change = max(self.unread - self._granted, 0) + self._owed - self.ungranted
+        self.ungranted += change
+        self.address.ungranted += change
+        self._total.ungranted += change
+
+    @property
+    def has_grant(self) -> bool:
+        return self._granted > 0
 
 
 def _fits(own: int, address: int, free: int) -> bool:
@@ -94,9 +144,12 @@ class Budget:
         self._addresses: dict[str, _Address] = {}
         self._holders: dict[Holder, None] = {}
         self._waiting: dict[Holder, None] = {}  # in the order in which they become first
+        self._granted: dict[Holder, None] = {}
         self._first: Share | None = None
         self._stuck_ticks = self._stuck_bytes = 0
         self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
+        self.on_refuse: list[Callable[[Holder], object]] = []
+        """Fail the connection's parked reads."""
 
     def open(self, address: str, disconnect: Callable[[], None] | None) -> Holder:
         """The holder of a new connection. `disconnect` ends it and releases its responses; a process of this node has
@@ -124,14 +177,22 @@ class Budget:
 
     def has_room(self, holder: Holder) -> bool:
         """Whether the connection's unfinished responses may grow."""
-        if not self.keeps_up(holder) or (holder.building >= SMALL_BYTES and self.total.unread >= BYTES):
+        if not _fits(holder.unread, holder.address.unread, BYTES - self.total.unread):
+            return False
+        if holder.building >= SMALL_BYTES and self.total.unread >= BYTES:
             return False
         return _fits(holder.building, holder.address.building, BYTES // 4 - self.total.building)
 
     def keeps_up(self, holder: Holder) -> bool:
-        """Whether the client has read enough to get further responses. Its unfinished ones don't count, so that its
-        short calls do not wait for its long ones."""
-        return _fits(holder.unread, holder.address.unread, BYTES - self.total.unread)
+        """Whether the client has read enough for further calls to start."""
+        return holder.ungranted < SMALL_BYTES or self._fits_ungranted(holder, 1)
+
+    def _fits_ungranted(self, holder: Holder, weight: int) -> bool:
+        free = min(BYTES // weight - self.total.ungranted, bytes_max() - self.total.unread)
+        return _fits(holder.ungranted, holder.address.ungranted, free)
+
+    def _may_pass(self, holder: Holder) -> bool:
+        return self._fits_ungranted(holder, 4)
 
     def may_respond(self, holder: Holder, job: Share) -> bool:
         """Like `keeps_up`. Otherwise the job is woken when it may."""
@@ -140,16 +201,34 @@ class Budget:
         holder.responding[job] = self._waiting[holder] = None
         return False
 
-    def may_build(self, holder: Holder, job: Share) -> bool:
-        """Whether the job may add to its response. Otherwise it is woken when it may. Call `end_building` at last."""
+    def may_build(self, holder: Holder, job: Share, size: int) -> bool:
+        """Whether the job may add to its response, which has reached this size. Otherwise it is woken when it may. Call
+        `finish` or `end_building` at last."""
+        if job is holder.passing:
+            holder.passing = None
         if job is self._first or self.has_room(holder):
             return True
+        if size <= short_bytes():
+            if holder.passing is None and self._may_pass(holder):
+                holder.passing = job
+                return True
+            holder.parked_short[job] = None
         holder.parked[job] = self._waiting[holder] = None
         return False
 
+    def finish(self, holder: Holder, job: Share, size: int) -> None:
+        """The step that `may_build` allowed has finished the response. Call it before the response is charged."""
+        if job is not holder.passing:
+            holder.grant(size)
+            self._granted[holder] = None
+        self.end_building(holder, job)
+
     def end_building(self, holder: Holder, job: Share) -> None:
-        """The job's response is finished or dropped."""
+        """The job's response is dropped, or waits for something else."""
         holder.parked.pop(job, None)
+        holder.parked_short.pop(job, None)
+        if job is holder.passing:
+            holder.passing = None
         if job is self._first:
             self._first = None
 
@@ -165,29 +244,52 @@ class Budget:
                     self._scheduler.wake(job)
                 holder.responding.clear()
             if holder.parked and self.has_room(holder):
-                self._unpark(holder)
+                self._unpark(holder, holder.parked)
+            elif holder.parked_short and holder.passing is None and self._may_pass(holder):
+                holder.passing = self._unpark(holder, holder.parked_short)
             if not (holder.responding or holder.parked):
                 del self._waiting[holder]
         if self._first is None and self.total.unread < BYTES:
             starved = self._starved()
             if starved:
                 holder = min(starved, key=lambda one: one.address.held)
-                self._first, self._stuck_ticks = self._unpark(holder), 0
+                self._first, self._stuck_ticks = self._unpark(holder, holder.parked), 0
                 self._waiting[holder] = self._waiting.pop(holder)
 
-    def _unpark(self, holder: Holder) -> Share:
-        job = next(iter(holder.parked))
+    def _unpark(self, holder: Holder, jobs: dict[Share, None]) -> Share:
+        job = next(iter(jobs))
         del holder.parked[job]
+        holder.parked_short.pop(job, None)
         self._scheduler.wake(job)
         return job
 
     def _starved(self) -> list[Holder]:
         """The connections that wait, and cannot get room by reading."""
-        return [holder for holder in self._waiting if holder.parked and holder.unread < SMALL_BYTES]
+        spare = self._has_spare()
+        return [one for one in self._waiting if one.parked and (one.unread < SMALL_BYTES or (one.withholds and spare))]
 
-    # ---- disconnecting
+    def _has_spare(self) -> bool:
+        return self.total.unread < BYTES - BYTES // 4
+
+    # ---- time
 
     def tick(self) -> None:
+        for holder in list(self._granted):
+            holder.grant(0)
+            if not holder.has_grant:
+                del self._granted[holder]
+        self._refuse_withheld()
+        self._disconnect_stuck()
+
+    def _refuse_withheld(self) -> None:
+        for holder in list(self._waiting):
+            holder.withheld_ticks = holder.withheld_ticks + 1 if holder.withholds and not self._has_spare() else 0
+            if holder.withheld_ticks > WITHHELD_TICKS:
+                holder.withheld_ticks = 0
+                for callback in self.on_refuse:
+                    callback(holder)
+
+    def _disconnect_stuck(self) -> None:
         unread = self.total.unread
         if unread < BYTES or not self._starved():
             self._stuck_ticks, self._stuck = 0, {}

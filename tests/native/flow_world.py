@@ -15,6 +15,7 @@ from itertools import accumulate
 
 import hpack
 
+from cluster.ipc.origins import WITHHELD
 from native import edge
 from native.edge import Edge, Limits, Method, record
 
@@ -161,6 +162,7 @@ class World:
         self.pending: list[tuple[int, bytes]] = []
         self.passed: list[int] = []
         self.unread: dict[int, int] = {}  # by connection: the last report
+        self.withheld: dict[int, int] = {}
         self.unread_max = 1 << 40
         self.blocked: set[int] = set()
         self.ended: set[int] = set()  # streams
@@ -192,10 +194,14 @@ class World:
                 self.ended.add(id)
                 self.blocked.discard(id)
             elif kind == edge.UNREAD:
-                before, now = self.unread.get(id, 0), int.from_bytes(payload, "little")
-                assert abs(now - before) >= self.limits.outbound_high or (before and not now)
-                self.counts["rises" if now > before else "falls" if now else "zeros"] += 1
-                self.unread[id] = now
+                before, (withheld, now) = self.unread.get(id, 0), divmod(int.from_bytes(payload, "little"), WITHHELD)
+                if now == before:
+                    assert withheld != self.withheld[id]
+                else:
+                    assert abs(now - before) >= self.limits.outbound_high or (before and not now)
+                    self.counts["rises" if now > before else "falls" if now else "zeros"] += 1
+                assert now or not withheld
+                self.unread[id], self.withheld[id] = now, withheld
             elif kind == edge.BLOCKED:
                 assert method == CHAT
                 if id not in self.ended:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from cluster.apply.proposer.callers import Caller
-from cluster.ipc.origins import Origins
+from cluster.ipc.origins import WITHHELD, Origins
 from cluster.scheduler import Scheduler
 from cluster.serving.budget import Budget, Holder
 from cluster.serving.connection import Connections
@@ -44,7 +44,8 @@ class _Peer:
         self.users: dict[str, Client] = {}
         self.unread = 0
 
-    def set_unread(self, size: int) -> None:
+    def set_unread(self, report: int) -> None:
+        size, self.holder.withholds = report % WITHHELD, report >= WITHHELD
         self.holder.add_unread(size - self.unread)
         self.unread = size
 

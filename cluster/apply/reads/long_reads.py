@@ -5,9 +5,10 @@
                │ ▼ no room (cluster/serving/budget.py)
               parked
 
-A finished response is charged to its connection until the client has read it, and is never made again. A read that has
-no room after its first slice gives that slice up, and starts again later: a read has no effect, and any later state of
-the store is as good. So any number of reads can wait, and none of them keeps iterators open.
+A response that has got its memory is charged to its connection until the client has read it, and is never made again. A
+read that has no room after its first slice, or turns out too large to pass others, gives up what it has and starts
+again later: a read has no effect, and any later state of the store is as good. So any number of reads can wait, and
+none of them keeps iterators open.
 
 A list of 100,000 keys has 28 MB, and each copy of it in one piece would block this process and the gateway. A native
 client still gets it in one piece, because its protocol has no parts. If this process dies between two parts, the
@@ -27,7 +28,7 @@ from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.store_reads import StoreReads
 from cluster.scheduler import Share
 from cluster.serving import budget
-from cluster.serving.budget import ITEM_BYTES
+from cluster.serving.budget import ITEM_BYTES, Holder
 from kvorum import errors, wire
 from kvorum.wire import Kind
 from storage.keyspace import Result, Scan
@@ -60,6 +61,7 @@ class _Read:
         self.work: Result | Scan | None = None  # None: it must start again
         self.pieces: deque[bytes] | None = None  # the rest of a response that is being sent
         self.building = self.unread = 0
+        self.size = 0  # the most that the unfinished response has had
 
     def _step(self) -> bool:
         return self._owner.step(self)
@@ -67,6 +69,8 @@ class _Read:
     def hold(self, building: int, unread: int) -> None:
         holder = self.group.holder
         holder.add_building(building - self.building)
+        if self.payload is None:
+            holder.add_owed(building - self.building)
         holder.add_unread(unread - self.unread)
         self.building, self.unread = building, unread
 
@@ -83,6 +87,7 @@ class LongReads:
         self._groups: dict[Client, _Group] = {}
         self.count = 0
         calls.clients.on_forget.append(lambda client: self._groups.pop(client, None))
+        calls.budget.on_refuse.append(self._refuse)
 
     def begin(self, client: Client, caller: Caller, payload: bytes | None, work: Result | Scan, began: float) -> None:
         """Continue a read after its first slice or, without a `payload`, the response to a write."""
@@ -93,8 +98,10 @@ class LongReads:
         group.reads[read] = None
         group.holder.add_requests(read.request_bytes)
         self.count += 1
-        may_start_again = payload is not None and isinstance(work, Scan)
-        if (not may_start_again or self._budget.may_build(group.holder, read.job)) and self._continue(read, work):
+        can_wait = payload is not None and (isinstance(work, Scan) or self._store.is_repeatable(caller))
+        if can_wait and not self._budget.may_build(group.holder, read.job, 0):
+            return
+        if self._continue(read, work, is_allowed=can_wait):
             self._scheduler.wake(read.job)
 
     def drop(self, client: Client, ids: Container[int] | None) -> int:
@@ -109,6 +116,12 @@ class LongReads:
             self._end(read)
         return len(dropped)
 
+    def _refuse(self, holder: Holder) -> None:
+        for read in [read for group in self._groups.values() if group.holder is holder for read in group.reads]:
+            if read.payload is not None and read.job in holder.parked:
+                self._end(read)
+                self._replies.fail(read.caller, errors.TooManyRequests())
+
     # ---- the job
 
     def step(self, read: _Read) -> bool:
@@ -116,23 +129,32 @@ class LongReads:
         connection = self._connections.get(caller.identity)
         if read.pieces is not None or isinstance(work, Result):
             return self._outbox.has_space(connection, read.job) and self._send(read)
+        holder = read.group.holder
+        was_passing = read.job is holder.passing
         if connection.address and not self._outbox.has_space(connection, read.job):  # it could only queue up
-            self._budget.end_building(read.group.holder, read.job)
+            if not was_passing:
+                self._budget.end_building(holder, read.job)
             return False
-        if not self._budget.may_build(read.group.holder, read.job):
+        if not self._budget.may_build(holder, read.job, read.size):
+            if was_passing and read.payload is not None:
+                read.work = None
+                read.hold(0, 0)
             return False
         if work is not None:
             return self._continue(read, self._store.step(work))
         read.began = self._store.clock()
         return self._continue(read, self._store.start(caller, read.payload or b""))
 
-    def _continue(self, read: _Read, work: Result | Scan | None) -> bool:
-        """Returns False if the read has ended."""
+    def _continue(self, read: _Read, work: Result | Scan | None, is_allowed: bool = True) -> bool:
+        """`is_allowed`: the budget was asked for this work. Returns False if the read has ended."""
         read.work = work
         if isinstance(work, Result):
-            read.hold(0, size_of(work))
-            self._budget.end_building(read.group.holder, read.job)
+            size = size_of(work)
+            if is_allowed:
+                self._budget.finish(read.group.holder, read.job, size)
+            read.hold(0, size)
         elif work is not None:
+            read.size = max(read.size, work.kept_bytes)
             read.hold(SCAN_BYTES + work.kept_bytes, 0)
         if read.building + read.unread > budget.bytes_max():
             text = f"kvorum: the response exceeds {budget.bytes_max()} bytes: use a limit, or RangeStream"

@@ -4,9 +4,9 @@
                                                                                               └──▶ long_reads.py
 
 The first slice is small, and a client's reads of single keys have a queue of their own. So a short read never waits for
-a long one, even on the same connection. A queue waits while its client does not read (cluster/serving/). Requests are
-charged to their connection from their arrival, and one without room gets "too many requests". A read whose client
-cancels it or disconnects is dropped, wherever it is.
+a long one, even on the same connection. A queue waits only while its client leaves many short responses unread
+(cluster/serving/budget.py). Requests are charged to their connection from their arrival, and one without room gets "too
+many requests". A read whose client cancels it or disconnects is dropped, wherever it is.
 """
 
 from __future__ import annotations

@@ -44,6 +44,10 @@ class StoreReads:
             self._replies.fail(caller, self._health.found(found))
         return None
 
+    def is_repeatable(self, caller: Caller) -> bool:
+        """Whether the result of `start` can be dropped. A route's own handler may have recorded that it was sent."""
+        return self._routes[caller.method].read is None
+
     def step(self, scan: Scan) -> Result | Scan:
         """Run the next slice."""
         try:

@@ -86,7 +86,8 @@ enum edge_event_kind {
     EDGE_TRACED = 13,                 /* a call that edge_trace() chose has ended; method; status: gRPC's; payload:
                                          struct edge_span */
     EDGE_UNREAD = 14                  /* a connection; payload: the memory of its unsent responses to EDGE_PIPE, u64.
-                                         Reported when that has changed by outbound_high, or has become 0 */
+                                         Reported when that has changed by outbound_high, or has become 0. Bit 63 says
+                                         that only the streams' windows hold them back; its changes are reported too */
 };
 
 enum edge_protocol { EDGE_HTTP2 = 2, EDGE_HTTP1 = 1 };

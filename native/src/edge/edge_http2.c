@@ -359,6 +359,7 @@ void edge_http2_input(struct edge_connection *k, const uint8_t *bytes, size_t si
         return;
     }
     if (nghttp2_session_want_write(k->session) || !nghttp2_session_want_read(k->session)) edge_ready(k);
+    if (k->unread_told) edge_ready(k); /* the connection's window counts for EDGE_UNREAD */
 }
 
 void edge_http2_fill(struct edge_connection *k) {

@@ -286,6 +286,7 @@ struct edge_connection {
     uint32_t out_at, out_size;
     struct edge_queue queue;        /* HTTP/1: bytes to write */
     uint64_t unread, unread_told;   /* see EDGE_UNREAD: now, and as last reported */
+    bool withheld_told;
     /* flow control, of HTTP/2 alone */
     bool released;                  /* a message has left since the last edge_flow_turn() */
     uint32_t window;                /* the last SETTINGS_INITIAL_WINDOW_SIZE that was submitted */

@@ -94,12 +94,21 @@ static void finish_writing(struct edge_connection *k) {
     if (edge_timer_set(e, &k->timer, e->now + EDGE_LINGER_MS)) e->failed = true;
 }
 
+/* The connection could carry more, so only the windows of their streams hold its responses back. */
+static bool is_withheld(struct edge_connection *k) {
+    return k->unread && k->session && !k->out && !k->more && nghttp2_session_get_remote_window_size(k->session) > 0;
+}
+
 static void tell_unread(struct edge_connection *k) {
     uint64_t change = k->unread > k->unread_told ? k->unread - k->unread_told : k->unread_told - k->unread;
-    if (!change || (k->unread && change < k->edge->config.outbound_high)) return;
+    if (!k->unread || change >= k->edge->config.outbound_high) k->unread_told = k->unread;
+    else change = 0;
+    bool withheld = k->unread_told && is_withheld(k);
+    if (!change && withheld == k->withheld_told) return;
+    k->withheld_told = withheld;
+    uint64_t report = k->unread_told | (uint64_t)withheld << 63;
     uint8_t bytes[8];
-    for (int i = 0; i < 8; i++) bytes[i] = (uint8_t)(k->unread >> 8 * i);
-    k->unread_told = k->unread;
+    for (int i = 0; i < 8; i++) bytes[i] = (uint8_t)(report >> 8 * i);
     edge_event(k->edge, edge_connection_id(k), EDGE_UNREAD, 0, 0, 0, bytes, sizeof bytes, NULL, 0);
 }
 

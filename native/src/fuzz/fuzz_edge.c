@@ -109,7 +109,7 @@ static void answer_event(struct edge *e, const struct edge_event *event, const u
         answer(e, EDGE_REPLY, 12, call, payload, length);
         break;
     case EDGE_UNREAD:
-        CHECK(length == 8 && !(uint32_t)call && little(payload, 8) <= 2 * config.memory_max);
+        CHECK(length == 8 && !(uint32_t)call && (little(payload, 8) & INT64_MAX) <= 2 * config.memory_max);
         if (choices & 128) answer(e, EDGE_DROP, 0, call, NULL, 0);
         break;
     case EDGE_BLOCKED:
