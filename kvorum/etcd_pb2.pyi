@@ -1074,16 +1074,18 @@ class Role(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., keyPermission: _Optional[_Iterable[_Union[Permission, _Mapping]]] = ...) -> None: ...
 
 class HelloRequest(_message.Message):
-    __slots__ = ("protocol", "client", "chunks", "watches")
+    __slots__ = ("protocol", "client", "chunks", "watches", "parts")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     CHUNKS_FIELD_NUMBER: _ClassVar[int]
     WATCHES_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     client: str
     chunks: bool
     watches: bool
-    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ..., watches: bool = ...) -> None: ...
+    parts: bool
+    def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ..., watches: bool = ..., parts: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
     __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches")

@@ -34,7 +34,7 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 import zmq
 
 from kvorum._resolver import Lookup, NotFound, Resolver, has_name
-from kvorum.core.chunks import BrokenChunks, Chunks
+from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.publications import joined
 from kvorum.keys import Curve, Keyring
@@ -93,7 +93,7 @@ class Socket:
         context = _context()
         self.curve = curve
         self._encrypted = curve is not None and address.startswith("tcp://")
-        self._chunks = Chunks(RECEIVE_BYTES_MAX)
+        self._chunks, self._parts = Chunks(RECEIVE_BYTES_MAX), Parts(RECEIVE_BYTES_MAX)
         self._abandoned = False
         self.up = False
         self.unread = True
@@ -148,7 +148,7 @@ class Socket:
         """The next batch, or None. It is empty while the chunks of one arrive. Broken chunks end the connection."""
         frame = self.receive_frame()
         try:
-            return None if frame is None else self._chunks.join(frame)
+            return None if frame is None else self._parts.join(self._chunks.join(frame))
         except BrokenChunks as error:
             self.abandon(str(error))
             return None

@@ -63,8 +63,8 @@ class Kind(IntEnum):
     connection, as in the IDs of its calls. An empty payload means that the client has disconnected or, to a gateway,
     that it must be disconnected."""
     PART = 10
-    """Internal to a node: a part of the reply to a call that came through a gateway. The first one has status 1, and
-    begins with the total length as a u32."""
+    """A part of a large reply. The first one has status 1, and begins with the total length as a u32. An empty one
+    ends the reply to a cancelled call."""
     SESSION = 11
     """The writes that follow in this batch belong to the session in the payload. `id` is the lowest ID of a write
     whose result the client still needs. It has no reply."""

@@ -19,6 +19,7 @@ from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
+from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.browsing import Browser
 from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.sender import Snapshots
@@ -50,9 +51,14 @@ def method_table(
         for method, row in STORE_METHODS.items()
         if method in wire.METHODS
     }
+
+    def hello(caller: Caller, payload: bytes) -> None:
+        maintenance.hello(caller, payload)
+        reader.long.negotiate(caller, payload)
+
     table: Routes = {
         # Methods that the member serves itself.
-        Method.HELLO: Route(Access.ANYONE, call=maintenance.hello),
+        Method.HELLO: Route(Access.ANYONE, call=hello),
         Method.STATUS: Route(Access.USER, call=maintenance.status, check_call=guard.check_status),
         Method.CALLERS: Route(Access.ROOT, call=activity.callers, needs_current_store=True),
         Method.DEFRAGMENT: Route(Access.ROOT, call=space.defragmenter.defragment, needs_current_store=True),

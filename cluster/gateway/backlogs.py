@@ -62,6 +62,8 @@ class Backlogs:
         size = backlog.in_edge + backlog.as_json
         if is_urgent or abs(size - backlog.reported) >= STEP_BYTES or (backlog.reported and not size):
             backlog.reported = size
-            self._to_apply(wire.encode(0, Kind.UNREAD, 0, id >> 32 << 32, (size | backlog.withheld).to_bytes(8, "little")))
+            self._to_apply(
+                wire.encode(0, Kind.UNREAD, 0, id >> 32 << 32, (size | backlog.withheld).to_bytes(8, "little"))
+            )
         if not size:
             del self._backlogs[id >> 32]

@@ -20,7 +20,7 @@ JSON_CALL = 3 << 30
 """Both bits are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's calls for
 gRPC clients never have the lower one."""
 WITHHELD = 1 << 63
-"""Set in a report of unread bytes if the client reads its connection, but gives their streams no flow-control window."""
+"""Set in a report of unread bytes if the client reads its connection, but gives their streams no window."""
 
 
 class Origin(NamedTuple):

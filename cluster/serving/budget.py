@@ -11,8 +11,8 @@ Unread responses have BYTES, and the other kinds a quarter as much each, so resp
 connection can take a sixth of a kind's room and one address half. So the largest holder is the first without room, and
 a lighter one still finds some.
 
-A response waits only for those of its own size or less. A large one is *granted* its memory before it is made. The size
-of any other is known too late, so calls wait only for the *ungranted* bytes, which have shares of their own:
+Short responses do not wait for large ones. A large one is *granted* its memory before it is made. A call's request does
+not show the size of its response, so calls wait only for the *ungranted* bytes, which have shares of their own:
 
     a call starts                      while its connection's ungranted bytes are within their share
     a response grows to `short_bytes`  while they are within a quarter of it: it *passes*, one at a time

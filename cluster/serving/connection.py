@@ -23,7 +23,8 @@ class Sockets(Protocol):
         ...
 
     def queued_bytes(self, identity: bytes) -> int:
-        """The size of the frames that a queue has accepted, and that the kernel has not taken yet."""
+        """The size of the frames that a queue has accepted, and that the kernel has not taken yet. If a client's
+        queue has any, it wakes the process when it is empty."""
         ...
 
     def address(self, identity: bytes) -> str | None:
@@ -50,6 +51,8 @@ class Connection:
     def __init__(self, identity: bytes, address: str, holder: Holder) -> None:
         self.identity, self.address, self.holder = identity, address, holder
         self.gone = False
+        self.accepts_parts = False  # a native client has said so in its Hello
+        self.in_parts: set[int] = set()  # the IDs of its replies of which only some parts are sent
         self.check_at = 0  # its index in Connections._checks
         self.records: list[bytes | OpenRecord] = []  # not yet in a frame
         self.frames: deque[bytes] = deque()  # that its queue has refused
@@ -60,6 +63,8 @@ class Connection:
         self.full = False
         self.overdraft = 0  # the unsent bytes that were put although it was full
         self.waiting: dict[Share, dict[Share, None]] = {}  # jobs that wait until it is not full, by their parents
+        self.paced: dict[Share, None] = {}  # jobs that wait to send a part
+        self.since_part = 0  # the bytes of the frames after its last part
 
 
 class Connections:

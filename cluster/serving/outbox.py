@@ -26,6 +26,9 @@ from cluster.serving.connection import Connection, Connections, OpenRecord
 FRAME_BYTES = 128 << 10
 BUFFERED_BYTES = 16 << 10
 """A socket's buffer takes this much at once, so a queue is measured only after more."""
+PACED_BYTES = 512 << 10
+"""A native client gets a further part when it has less than this to read up to the end of the last one. So parts and
+other responses do not hold each other up."""
 RETRIES = 32
 """The number of backlogs that a turn or a step retries, and of jobs that a turn wakes for each connection."""
 RECENT_TICKS: Final = 2
@@ -60,6 +63,13 @@ class Outbox:
             self.wait(connection, job)
         return not connection.full
 
+    def has_space_for_part(self, connection: Connection, job: Share) -> bool:
+        """Like `has_space`. A gateway takes parts at once, and interleaves them itself."""
+        if connection.address and connection.backlog - connection.since_part >= PACED_BYTES:
+            connection.paced[job] = None
+            return False
+        return self.has_space(connection, job)
+
     def wait(self, connection: Connection, job: Share) -> None:
         """Wake the job when the connection is no longer full."""
         assert job.parent is not None
@@ -68,6 +78,15 @@ class Outbox:
     def put(self, connection: Connection, record: bytes) -> None:
         connection.records.append(record)
         self.count(connection, len(record))
+
+    def put_part(self, connection: Connection, record: bytes) -> None:
+        """Send a part of a response, in a frame of its own."""
+        if connection.records:
+            self._frame_records(connection)
+        connection.since_part = -len(record)
+        self.put(connection, record)
+        if connection.records:
+            self._send(connection)
 
     def put_to(self, identity: bytes, record: bytes) -> None:
         """The process's own calls have no identity, and get no response."""
@@ -129,6 +148,7 @@ class Outbox:
             if frame:
                 connection.frames.append(frame)
                 connection.unsent_bytes += len(frame)
+                connection.since_part += len(frame)
 
     def _measure(self, connection: Connection) -> None:
         """Update what the connection holds, and whether it is full."""
@@ -143,6 +163,10 @@ class Outbox:
         connection.overdraft = min(connection.overdraft, connection.unsent_bytes)
         if connection.waiting and not connection.full:
             self._waking[connection] = None
+        if connection.paced and backlog - connection.since_part < PACED_BYTES:
+            for job in connection.paced:
+                self._scheduler.wake(job)
+            connection.paced.clear()
 
     def _settle(self, connection: Connection) -> None:
         if connection.gone:

@@ -1,4 +1,4 @@
-"""Joins the chunk records in which a node sends a large batch (docs/protocol.md, "Chunks"). Pure."""
+"""Joins the chunks of a large batch, and the parts of a large reply (docs/protocol.md, "Chunks" and "Parts"). Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from kvorum.wire import HEADER, Kind
 
 _KIND_AT = 5
 _CHUNK = int(Kind.CHUNK)
+_PART = int(Kind.PART)
+_LENGTH_BYTES = 4
 
 
 class BrokenChunks(Exception):
@@ -42,3 +44,34 @@ class Chunks:
             return b""
         pieces, self._pieces, self._size = self._pieces, [], 0
         return b"".join(pieces)
+
+
+class Parts:
+    """The unfinished replies of one connection. Each may have up to `bytes_max`."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._replies: dict[int, tuple[int, list[bytes | memoryview]]] = {}  # by ID: the missing bytes, and the pieces
+
+    def join(self, batch: bytes) -> bytes:
+        """The batch itself or, for a part, the reply that it completes. Otherwise like `Chunks.join`."""
+        if len(batch) < HEADER.size or batch[_KIND_AT] != _PART:
+            return batch
+        length, method, _, first, id = HEADER.unpack_from(batch)
+        piece = memoryview(batch)[HEADER.size :]
+        if length != len(piece) or first != (id not in self._replies) or (first and length < _LENGTH_BYTES):
+            raise BrokenChunks("sent a malformed part")
+        if first:
+            size, piece = int.from_bytes(piece[:_LENGTH_BYTES], "little"), piece[_LENGTH_BYTES:]
+            if size > self._bytes_max:
+                raise BrokenChunks(f"sent a response of more than {self._bytes_max} bytes")
+            self._replies[id] = size, [HEADER.pack(size, method, Kind.REPLY, 0, id)]
+        missing, pieces = self._replies.pop(id)
+        if len(piece) > missing:
+            raise BrokenChunks("sent a malformed part")
+        pieces.append(piece)
+        if len(piece) == missing:
+            return b"".join(pieces)
+        if length:
+            self._replies[id] = missing - len(piece), pieces
+        return b""

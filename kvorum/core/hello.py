@@ -9,7 +9,7 @@ from kvorum.wire import PROTOCOL
 
 
 def hello_request(client: str) -> bytes:
-    return pb.HelloRequest(protocol=PROTOCOL, client=client, chunks=True).SerializeToString()
+    return pb.HelloRequest(protocol=PROTOCOL, client=client, chunks=True, parts=True).SerializeToString()
 
 
 def is_direct(address: str, hello: pb.HelloResponse) -> bool:

@@ -1,4 +1,4 @@
-"""Joining the chunks of a batch."""
+"""Joining the chunks of a batch, and the parts of a reply."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 import zmq
 
 from kvorum import transport, wire
-from kvorum.core.chunks import BrokenChunks, Chunks
+from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.wire import Kind, Method
 
 BATCH = wire.encode(Method.RANGE, Kind.REPLY, 0, 7, b"0123456789")
@@ -44,6 +44,27 @@ def test_a_broken_sequence_is_rejected(frame: bytes, reason: str) -> None:
     chunks.join(chunk(b"first", 1))
     with pytest.raises(BrokenChunks, match=reason):
         chunks.join(frame)
+
+
+def part(id: int, piece: bytes, total: int | None = None) -> bytes:
+    head = b"" if total is None else total.to_bytes(4, "little")
+    return wire.encode(Method.RANGE, Kind.PART, bool(head), id, head + piece)
+
+
+def test_parts_interleave_with_other_replies_and_an_empty_one_drops_its_reply() -> None:
+    parts = Parts(10)
+    batches = [part(7, b"012", 10), part(8, b"x", 5), BATCH, part(8, b""), part(7, b"3456789"), part(8, b"", 5)]
+    assert [parts.join(batch) for batch in batches] == [b"", b"", BATCH, b"", BATCH, b""]
+
+
+@pytest.mark.parametrize(
+    "batch", [part(7, b"x", 5), part(8, b"x"), part(7, bytes(8)), part(7, b"x") + BATCH, part(8, b"", 11)]
+)
+def test_a_broken_part_is_rejected(batch: bytes) -> None:
+    parts = Parts(10)
+    parts.join(part(7, b"012", 10))
+    with pytest.raises(BrokenChunks):
+        parts.join(batch)
 
 
 @pytest.fixture

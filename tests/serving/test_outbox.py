@@ -178,3 +178,19 @@ def test_end_of_a_silent_connection_is_noticed(port):
     port.ended.add(b"c")
     port.tick(CHECK_TICKS)
     assert (port.removed, list(port.connections.by_identity)) == ([b"c"], [b"d"])
+
+
+def test_part_waits_for_earlier_parts_but_not_for_later_responses():
+    port, part = Port(), bytes(outbox.PACED_BYTES)
+    port.capacity[b"a"] = 100
+    connection, job = port.connections.get(b"a"), port.job("parts")
+    port.outbox.put(connection, b"before")
+    port.outbox.put_part(connection, part)
+    assert not port.outbox.has_space_for_part(connection, job)
+    port.outbox.put(connection, 2 * part)
+    port.turn()
+    assert (port.queues[b"a"], port.woken) == ([b"before", part, 2 * part], [])
+    del port.queues[b"a"][:2]
+    port.turn()
+    assert port.woken == ["parts"]
+    assert port.outbox.has_space_for_part(connection, job)

@@ -11,6 +11,7 @@ const chunk = (status: number, payload: Buffer) =>
   encodeBatch([{ method: 0, kind: Kind.Chunk, status, id: 0, payload }]);
 
 const VIOLATIONS: Record<string, (request: Received) => void> = {
+  "a part without a first one": (request) => request.send({ kind: Kind.Part, payload: Buffer.of(1) }),
   "several frames": (request) => request.sendFrames(Buffer.of(), Buffer.of()),
   "a truncated header": (request) => request.sendFrames(Buffer.alloc(15)),
   "a truncated payload": (request) => request.sendFrames(encodeBatch([request.record]).subarray(0, -1)),
@@ -47,6 +48,21 @@ test("chunks are joined, and empty frames and unknown IDs are ignored", async (t
   for (const frame of [chunk(1, batch.subarray(0, 5)), Buffer.of(), chunk(0, batch.subarray(5))])
     request.sendFrames(frame);
   assert.equal((await get)?.lease, 2n ** 63n - 1n);
+});
+
+test("parts are joined, and other replies pass between them", async (t) => {
+  const { a, client } = await setUp(t);
+  const [large, small] = [client.get("large"), client.get("small")];
+  const [request, other] = [await a.next(), await a.next()];
+  const payload = pb.RangeResponse.encode(pb.RangeResponse.create({ kvs: [{ lease: 7n }] })).finish();
+  const first = { kind: Kind.Part, status: 1, payload: Buffer.of(payload.length, 0, 0, 0, payload[0]) };
+  request.send(first);
+  request.send({ kind: Kind.Part, status: 0, payload: Buffer.of() });
+  request.send(first);
+  other.send({ payload });
+  await small;
+  request.send({ kind: Kind.Part, status: 0, payload: payload.subarray(1) });
+  assert.equal((await large)?.lease, 7n);
 });
 
 test("a node that shuts down completes its calls, and new ones go elsewhere", async (t) => {

@@ -1,6 +1,6 @@
 """Continues the reads that need more than their first slice, and sends large responses. Each is a job of its own.
 
-    begin ──▶ slices ──▶ the response, to an etcd client in parts
+    begin ──▶ slices ──▶ the response, in parts
                ▲ │
                │ ▼ no room (cluster/serving/budget.py)
               parked
@@ -10,9 +10,9 @@ read that has no room after its first slice, or turns out too large to pass othe
 again later: a read has no effect, and any later state of the store is as good. So any number of reads can wait, and
 none of them keeps iterators open.
 
-A list of 100,000 keys has 28 MB, and each copy of it in one piece would block this process and the gateway. A native
-client still gets it in one piece, because its protocol has no parts. If this process dies between two parts, the
-gateway's edge resets the call, and the etcd client gets "unavailable". Pure.
+A list of 100,000 keys has 28 MB, and each copy of it in one piece would block this process and the gateway. Other
+responses of its connection pass between the parts. A native client gets parts only if its Hello asks for them. If this
+process dies between two parts, the gateway's edge resets the call, and the etcd client gets "unavailable". Pure.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ from cluster.apply.reads.store_reads import StoreReads
 from cluster.scheduler import Share
 from cluster.serving import budget
 from cluster.serving.budget import ITEM_BYTES, Holder
+from cluster.serving.connection import Connection
 from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
 from storage.keyspace import Result, Scan
 
@@ -89,6 +91,12 @@ class LongReads:
         calls.clients.on_forget.append(lambda client: self._groups.pop(client, None))
         calls.budget.on_refuse.append(self._refuse)
 
+    def negotiate(self, caller: Caller, hello: bytes) -> None:
+        """Note whether a native client's valid Hello asks for parts."""
+        connection = self._connections.get(caller.identity)
+        if connection.address and pb.HelloRequest.FromString(hello).parts:
+            connection.accepts_parts = True
+
     def begin(self, client: Client, caller: Caller, payload: bytes | None, work: Result | Scan, began: float) -> None:
         """Continue a read after its first slice or, without a `payload`, the response to a write."""
         group = self._groups.get(client)
@@ -113,6 +121,10 @@ class LongReads:
         for read in dropped:
             if read.payload is None and read.pieces is None:  # it was applied, and belongs into the audit log
                 self._replies.record_success(read.caller)
+            connection = self._connections.by_identity.get(client.identity)
+            if read.pieces is not None and connection is not None and connection.accepts_parts:
+                connection.in_parts.discard(read.caller.id)
+                self._outbox.put_part(connection, wire.encode(read.caller.method, Kind.PART, 0, read.caller.id, b""))
             self._end(read)
         return len(dropped)
 
@@ -127,8 +139,11 @@ class LongReads:
     def step(self, read: _Read) -> bool:
         work, caller = read.work, read.caller
         connection = self._connections.get(caller.identity)
-        if read.pieces is not None or isinstance(work, Result):
-            return self._outbox.has_space(connection, read.job) and self._send(read)
+        if read.pieces is not None:
+            has_space = self._outbox.has_space_for_part(connection, read.job)
+            return has_space and self._send_part(read, connection, read.pieces)
+        if isinstance(work, Result):
+            return self._outbox.has_space(connection, read.job) and self._send(read, connection, work)
         holder = read.group.holder
         was_passing = read.job is holder.passing
         if connection.address and not self._outbox.has_space(connection, read.job):  # it could only queue up
@@ -164,30 +179,38 @@ class LongReads:
             self._end(read)
         return read.work is not None
 
-    def _send(self, read: _Read) -> bool:
-        if read.pieces is not None:
-            return self._send_part(read, read.pieces)
-        result, caller = read.work, read.caller
-        assert isinstance(result, Result)
+    def _accepts_parts(self, connection: Connection, id: int) -> bool:
+        if connection.accepts_parts:
+            return id not in connection.in_parts  # a resent call can have two replies
+        return self._origins.accepts_parts(connection.identity, id)
+
+    def _send(self, read: _Read, connection: Connection, result: Result) -> bool:
+        caller = read.caller
         if read.payload is not None:
             self._store.record(caller, result, read.began)
-        if result.parts is None or not self._origins.accepts_parts(caller.identity, caller.id):
+        if result.parts is None or not self._accepts_parts(connection, caller.id):
             self._end(read)
             self._store.respond(caller, result)
             return False
         header = self._replies.header(result.revision)
-        read.pieces, read.work = deque([_WHOLE.pack(len(header) + read.unread), header, *result.parts]), None
+        read.pieces, read.work = (
+            deque([_WHOLE.pack(len(header) + read.unread), header, *filter(None, result.parts)]),
+            None,
+        )
         self._replies.record_success(caller)
-        return self._send_part(read, read.pieces, first=True)
+        if connection.accepts_parts:
+            connection.in_parts.add(caller.id)
+        return self._send_part(read, connection, read.pieces, first=True)
 
-    def _send_part(self, read: _Read, pieces: deque[bytes], first: bool = False) -> bool:
+    def _send_part(self, read: _Read, connection: Connection, pieces: deque[bytes], first: bool = False) -> bool:
         caller, part, size = read.caller, list[bytes](), 0
         while pieces and size < PART_BYTES:
             part.append(pieces.popleft())
             size += len(part[-1])
         head = wire.HEADER.pack(size, caller.method, Kind.PART, first, caller.id)
-        self._outbox.put_to(caller.identity, b"".join([head, *part]))
+        self._outbox.put_part(connection, b"".join([head, *part]))
         if not pieces:
+            connection.in_parts.discard(caller.id)
             self._end(read)
             return False
         read.hold(0, max(read.unread - size, 0))

@@ -193,7 +193,7 @@ static void end(struct meter_client *c, const struct header *h, const char *payl
 
 /* A response in parts ends its call with the first one, which begins with the total length. */
 static void end_with_part(struct meter_client *c, struct header h, const char *payload, double now) {
-    if (!c->local || h.status != 1 || h.length < sizeof h.length) return;
+    if (h.status != 1 || h.length < sizeof h.length) return;
     memcpy(&h.length, payload, sizeof h.length);
     h.status = 0;
     end(c, &h, payload, now);

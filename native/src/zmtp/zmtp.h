@@ -139,7 +139,8 @@ int zmtp_send(struct zmtp *z, const void *name, size_t name_size, const void *he
  * zmtp_borrows. A local connection is fast, and gets none: so a gateway's client cannot enable them for the gateway. */
 void zmtp_enable_chunks(struct zmtp *z, const void *name, size_t name_size);
 
-/* The bytes that wait to be written to this connection of a ROUTER; 0 if it is gone. */
+/* The bytes that wait to be written to this connection of a ROUTER; 0 if it is gone. If a client's queue has
+ * any, the owner is woken when it is empty, as after EAGAIN. */
 uint64_t zmtp_queued(struct zmtp *z, const void *name, size_t name_size);
 /* End this connection of a ROUTER, and drop what waits to be written to it. */
 void zmtp_disconnect(struct zmtp *z, const void *name, size_t name_size);

@@ -45,10 +45,11 @@ void zmtp_clear_backlog(struct connection *c) {
 
 uint64_t zmtp_queued(struct zmtp *z, const void *name, size_t name_size) {
     pthread_mutex_lock(&z->lock);
-    const struct connection *c = zmtp_named(z, name, name_size);
+    struct connection *c = zmtp_named(z, name, name_size);
     uint64_t bytes = c ? c->out.bytes + c->backlog.bytes : 0;
     if (c && !STAILQ_EMPTY(&c->out.pieces)) bytes -= STAILQ_FIRST(&c->out.pieces)->sent;
     if (c && c->backlog.count) bytes -= STAILQ_FIRST(&c->backlog.batches)->sent;
+    if (bytes && *c->address) c->room_wanted = true;
     pthread_mutex_unlock(&z->lock);
     return bytes;
 }

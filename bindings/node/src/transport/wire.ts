@@ -9,6 +9,7 @@ export enum Kind {
   StreamPause = 5,
   StreamResume = 6,
   Token = 8,
+  Part = 10,
   Session = 11,
   RecordedError = 12,
   Chunk = 13,
@@ -59,11 +60,33 @@ export function decodeBatch(batch: Buffer): WireRecord[] {
   return records;
 }
 
-/** Turns the frames of a connection into records, and joins chunks. */
+/** Turns the frames of a connection into records, and joins chunks and parts. */
 export class FrameReader {
   #pieces: Uint8Array[] = [];
+  #replies = new Map<number, { missing: number; pieces: Uint8Array[] }>();
 
   read(frame: Buffer): WireRecord[] {
+    const records = this.#joinChunks(frame);
+    return records.length === 1 && records[0].kind === Kind.Part ? this.#joinParts(records[0]) : records;
+  }
+
+  #joinParts(part: WireRecord): WireRecord[] {
+    let reply = this.#replies.get(part.id);
+    let piece = part.payload;
+    if (reply ? part.status !== 0 : part.status !== 1 || piece.length < 4) throw new Error("a malformed part");
+    if (!reply) {
+      reply = { missing: Buffer.from(piece.subarray(0, 4)).readUInt32LE(), pieces: [] };
+      piece = piece.subarray(4);
+    }
+    reply.pieces.push(piece);
+    reply.missing -= piece.length;
+    if (reply.missing < 0) throw new Error("a malformed part");
+    if (reply.missing && part.payload.length) this.#replies.set(part.id, reply);
+    else this.#replies.delete(part.id);
+    return reply.missing ? [] : [{ ...part, kind: Kind.Reply, status: 0, payload: Buffer.concat(reply.pieces) }];
+  }
+
+  #joinChunks(frame: Buffer): WireRecord[] {
     const records = decodeBatch(frame);
     if (records.length === 1 && records[0].kind === Kind.Chunk) {
       this.#pieces.push(records[0].payload);

@@ -19,7 +19,7 @@ import org.zeromq.ZMQException;
 import zmq.Msg;
 
 /**
- * One DEALER socket, for one TCP connection. It collects records into batches, and joins chunks.
+ * One DEALER socket, for one TCP connection. It collects records into batches, and joins chunks and parts.
  *
  * <p>JeroMQ has no event for a completed handshake, so records are queued from the start and the first response shows
  * that the connection works. Its owner sends nothing before that which is unsafe to repeat.
@@ -54,6 +54,7 @@ final class Connection {
     private final Handler handler;
     private final List<byte[]> unsent = new ArrayList<>();
     private final List<ByteBuffer> chunks = new ArrayList<>();
+    private final Parts parts = new Parts();
     private final ByteBuffer batch = ByteBuffer.allocate(BATCH_BYTES).order(ByteOrder.LITTLE_ENDIAN);
     private final AtomicInteger silentHeartbeats = new AtomicInteger();
     private ZMQ.Socket socket;
@@ -287,7 +288,7 @@ final class Connection {
         } else if (!chunks.isEmpty()) {
             throw new ProtocolViolation("a batch between the chunks of another");
         }
-        for (WireRecord record : records) {
+        for (WireRecord record : parts.join(records)) {
             if (record.kind() == WireRecord.CHUNK) {
                 throw record.unexpected();
             }

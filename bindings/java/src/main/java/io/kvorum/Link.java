@@ -11,7 +11,7 @@ import java.util.function.Function;
 /** A connection to a member's request port: its Hello, and the calls in flight on it. */
 final class Link {
     static final HelloRequest HELLO =
-            HelloRequest.newBuilder().setProtocol(1).setClient("kvorum-java").setChunks(true).build();
+            HelloRequest.newBuilder().setProtocol(1).setClient("kvorum-java").setChunks(true).setParts(true).build();
 
     final Members.Member member;
     /** The member's turn when the link was made, which selects its IP address. */

@@ -23,6 +23,7 @@ record WireRecord(int method, int kind, int status, long id, ByteBuffer payload)
     static final int STREAM_CLOSE = 4;
     static final int STREAM_RESUME = 6;
     static final int TOKEN = 8;
+    static final int PART = 10;
     static final int SESSION = 11;
     static final int RECORDED_ERROR = 12;
     static final int CHUNK = 13;
