@@ -50,6 +50,19 @@ def test_a_short_read_passes_the_unread_ones_of_its_connection() -> None:
         w.finish([short])
 
 
+def test_responses_are_withheld_only_while_their_connection_could_carry_more() -> None:
+    with world() as w:
+        client = stalled(w, [LARGE] * 60)
+        w.settle()
+        assert w.withheld[client.id]
+        client.set_window(OPEN)
+        client.send()
+        for _ in range(3):
+            w.poll()
+        assert w.unread[client.id]
+        assert not w.withheld[client.id]
+
+
 def test_a_cancellation_is_reported_although_nothing_is_written() -> None:
     with world() as w:
         client = stalled(w, [LARGE])

@@ -10,7 +10,7 @@ import pytest
 from cluster import scheduler
 from cluster.scheduler import Scheduler, Share
 from cluster.serving import budget
-from cluster.serving.budget import PATIENCE_TICKS, Budget
+from cluster.serving.budget import PATIENCE_TICKS, WITHHELD_TICKS, Budget
 
 BYTES, SMALL, STEP = 12_000, 20, 100
 
@@ -25,16 +25,24 @@ def small_limits(monkeypatch):
 class Response:
     def __init__(self, client, size):
         self.client, self.size, self.built = client, size, 0
+        self.reached = 0
         self.job = Share(client.share, self.step)
 
     def step(self):
         client, holder = self.client, self.client.holder
-        if not client.process.budget.may_build(holder, self.job):
+        was_passing = self.job is holder.passing
+        if not client.process.budget.may_build(holder, self.job, self.reached):
+            if was_passing:
+                holder.add_building(-self.built)
+                self.built = 0
             return False
         holder.add_building(STEP)
         self.built += STEP
+        self.reached = max(self.reached, self.built)
         if self.built < self.size:
             return True
+        client.passed += self.size * (self.job is holder.passing)
+        client.process.budget.finish(holder, self.job, self.size)
         self.end()
         client.hold(self.size)
         client.finished += 1
@@ -48,9 +56,11 @@ class Response:
 
 
 class Client:
-    """Reads `pace` bytes in each tick. `unread` is the model's count."""
+    """Reads `pace` bytes in each tick. `unread` is the model's count. One that `withholds` reads nothing until all
+    its responses are finished."""
 
-    def __init__(self, process, address, pace=0, unread=0):
+    def __init__(self, process, address, pace=0, unread=0, withholds=False):
+        self.withholds, self.refused, self.passed = withholds, 0, 0
         self.process, self.address, self.pace = process, address, pace
         self.holder = process.budget.open(address, self.disconnect if address else None)
         self.share = process.scheduler.connect(address)
@@ -61,6 +71,11 @@ class Client:
     def hold(self, size):
         self.unread += size
         self.holder.add_unread(size)
+
+    def read(self):
+        self.holder.withholds = bool(self.withholds and self.responses and self.unread)
+        if not self.holder.withholds:
+            self.hold(-min(self.pace, self.unread))
 
     def ask(self, size):
         self.responses.append(Response(self, size))
@@ -84,6 +99,12 @@ class Process:
         self.clients, self.dropped = [], []
         self.scheduler = Scheduler(float)
         self.budget = Budget(self.scheduler, lambda: self.dropped.append(self.budget.total.unread))
+        self.budget.on_refuse.append(self.refuse)
+
+    def refuse(self, holder):
+        for response in [each for client in self.clients for each in client.responses if each.job in holder.parked]:
+            response.client.refused += 1
+            response.end()
 
     def settle(self):
         """Run turns until the process would sleep."""
@@ -96,7 +117,7 @@ class Process:
         for _ in range(count):
             self.settle()
             for client in self.clients:
-                client.hold(-min(client.pace, client.unread))
+                client.read()
             self.budget.tick()
             self.settle()
 
@@ -168,10 +189,60 @@ def test_lone_huge_response_is_kept_however_long_it_is_not_read():
     process = Process()
     huge = Client(process, "a").ask(budget.bytes_max() - STEP)
     process.settle()
-    huge.ask(STEP)
+    huge.ask(10 * STEP)
     light = Client(process, "b").ask(STEP)
     process.tick(5 * PATIENCE_TICKS)
     assert (huge.finished, light.finished, process.dropped) == (1, 1, [])
+
+
+@pytest.mark.parametrize("sizes", [[BYTES // 3], [BYTES // 20] * 8, [3 * BYTES // 2]])
+def test_calls_and_short_responses_pass_the_large_ones_of_their_connection(sizes):
+    process = Process()
+    client = Client(process, "a")
+    for size in [*sizes, sizes[0]]:
+        client.ask(size)
+    process.tick(2)
+    waiting = list(client.responses)
+    assert waiting
+    client.ask(2 * STEP)
+    process.tick()
+    assert client.responses == waiting
+    assert process.budget.keeps_up(client.holder)
+
+
+def test_client_that_never_reads_holds_two_shares_and_its_calls_stop_last():
+    process = Process()
+    client = Client(process, "a")
+    for _ in range(100):
+        client.ask(STEP)
+    process.tick(2)
+    assert client.unread == pytest.approx(BYTES / 6 + BYTES / 24, abs=2 * STEP)
+    while process.budget.keeps_up(client.holder):
+        client.hold(1)
+    assert client.unread == pytest.approx(BYTES / 3, abs=STEP)
+
+
+def test_grant_ends_when_its_response_is_read():
+    process = Process()
+    client = Client(process, "a", pace=BYTES).ask(BYTES // 2)
+    process.tick()
+    client.hold(BYTES // 6)
+    assert not process.budget.keeps_up(client.holder)
+
+
+@pytest.mark.parametrize(("count", "refused"), [(8, 0), (15, 0), (20, 5)])
+def test_client_that_withholds_is_served_up_to_its_limit_and_delays_no_other(count, refused):
+    process = Process()
+    client = Client(process, "a", withholds=True)
+    for _ in range(count):
+        client.ask(BYTES // 20)
+    process.tick(WITHHELD_TICKS)
+    assert (client.finished, client.refused) == (count - refused, 0)
+    others = [Client(process, address).ask(BYTES // 10) for address in "ab"]
+    process.settle()
+    assert [other.finished for other in others] == [1, 1]
+    process.tick(2)
+    assert (client.refused, client.responses, process.dropped) == (refused, [], [])
 
 
 def test_steady_reader_is_not_disconnected_while_others_wait():
@@ -239,7 +310,10 @@ def check_against_the_model(process, seen):
         unread_at[client.address] += client.unread
     assert memory.total.held == held
     assert memory.total.unread <= budget.bytes_max()
+    assert memory.total.ungranted == sum(client.holder.ungranted for client in clients)
     for client in clients:
+        assert client.holder.ungranted <= min(client.unread, client.passed)
+        assert client.withholds or not client.refused
         built, free = client.held - client.unread, BYTES // 4 - (held - unread)
         keeps_up = client.unread < SMALL or 4 * client.unread + unread_at[client.address] < BYTES - unread
         has_room = keeps_up and (built < SMALL or (unread < BYTES and 4 * built + built_at[client.address] < free))
@@ -247,15 +321,17 @@ def check_against_the_model(process, seen):
         if client.responses:  # the process sleeps, so they wait for a reader
             assert not has_room
             assert client.unread >= SMALL or memory.total.unread >= BYTES
+            assert not client.holder.withholds or unread >= BYTES * 3 // 4
+            assert client.holder.ungranted or all(each.reached > budget.short_bytes() for each in client.responses)
             seen["waits for itself" if client.unread else "waits for others"] += 1
 
 
-@pytest.mark.parametrize("paces", [(300, 3000), (0, 0, 300, 3000)])
-def test_every_client_that_reads_gets_its_responses(paces):
+@pytest.mark.parametrize(("paces", "withholding"), [((300, 3000), 0), ((0, 0, 300, 3000), 0), ((0, 300, 3000), 3)])
+def test_every_client_that_reads_gets_its_responses(paces, withholding):
     seen = Counter()
     for seed in range(20):
         dice, process = random.Random(seed), Process()
-        clients = [Client(process, dice.choice("abc"), dice.choice(paces)) for _ in range(8)]
+        clients = [Client(process, dice.choice("abc"), dice.choice(paces), withholds=n < withholding) for n in range(8)]
         for tick in range(3000):
             client = dice.choice(clients)
             if tick < 40 and not client.gone:
@@ -269,6 +345,8 @@ def test_every_client_that_reads_gets_its_responses(paces):
         else:
             pytest.fail(f"seed {seed}: a client that reads still waits")
         assert all(unread > BYTES // 2 for unread in process.dropped)
+        seen["passed"] += any(client.passed for client in clients)
+        seen["refused"] += any(client.refused for client in clients)
         seen["disconnected"] += len(process.dropped)
         for client in clients:
             if not client.gone:
@@ -277,4 +355,6 @@ def test_every_client_that_reads_gets_its_responses(paces):
         memory = process.budget
         assert (memory.total.held, memory._addresses, memory._waiting, memory._first) == (0, {}, {}, None)
     assert seen["waits for itself"] > 10 < seen["waits for others"]
+    assert seen["passed"]
+    assert bool(seen["refused"]) == bool(withholding)
     assert bool(seen["disconnected"]) == (0 in paces)

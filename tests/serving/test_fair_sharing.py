@@ -18,6 +18,7 @@ from cluster.apply.proposer.callers import RANGED
 from cluster.apply.proposer.features import SESSIONS
 from cluster.apply.reads import long_reads
 from cluster.apply.writes import entries
+from cluster.ipc.origins import WITHHELD
 from cluster.ipc.transport import ClientFrame
 from cluster.serving import budget, intake, outbox
 from kvorum import errors, wire
@@ -36,6 +37,7 @@ RARE = (
     *("parked before its start", "parked after its start", "first response", "response in parts", "stream"),
     *("refused", "sliced frame", "paused input", "cancelled", "left with work", "connection full"),
     *("native client is behind", "gateway's client is behind", "native client dropped", "gateway's client dropped"),
+    *("passing response", "withheld reads refused", "native response in parts", "part waited"),
     *("write waited", "ranged write waited", "large response to a write", "applying ran out of time"),
     *("deferred transaction", "deferred read cancelled", "deferred write cancelled"),
     *("write returned", "write of a session returned", "write of a user returned", "writes of two users returned"),
@@ -45,8 +47,9 @@ RARE = (
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
     for module, values in (
-        (budget, {"BYTES": BUDGET, "SMALL_BYTES": 1000, "PATIENCE_TICKS": 0}),
-        (outbox, {"FRAME_BYTES": 3000, "BUFFERED_BYTES": 500, "RETRIES": 2}),
+        (budget, {"BYTES": BUDGET, "SMALL_BYTES": 1000, "PATIENCE_TICKS": 0, "WITHHELD_TICKS": 0}),
+        (budget, {"short_bytes": lambda: 3000}),
+        (outbox, {"PACED_BYTES": 1500, "FRAME_BYTES": 3000, "BUFFERED_BYTES": 500, "RETRIES": 2}),
         (intake, {"SLICE_RECORDS": 4}),
         (long_reads, {"PART_BYTES": 1000, "SCAN_BYTES": 1000}),
         (entries, {"WINDOW": 20, "ENTRY_COST": 16, "RANGED_ENTRIES": 2}),
@@ -143,6 +146,10 @@ class Trial:
         for number in self.behind_gateway:
             self.report(Kind.CLIENT, number, b"10.0.0.%d" % (number % 2))
         self.sessions = {name: self.open_session(name) for name in self.native}
+        hello = pb.HelloRequest(protocol=wire.PROTOCOL, parts=True).SerializeToString()
+        for name in self.native[seed % 2 :: 2]:
+            self.member.turn(ClientFrame(name, wire.encode(Method.HELLO, Kind.CALL, 0, 1, hello)))
+            assert self.member.answers(name)[1][0] == 0
         self.member.slow[b"n2"] = []
         self.spy()
 
@@ -184,6 +191,7 @@ class Trial:
         def begun(_, client, caller, payload, work, began):
             seen["large response to a write"] += payload is None
 
+        apply._calls.budget.on_refuse.insert(0, lambda one: seen.update({"withheld reads refused": len(one.parked)}))
         after(apply._admission.queue, "put_back", returned)
         after(apply._calls.budget, "keeps_up", asked)
         after(apply._reads.reader.long, "begin", begun)
@@ -251,6 +259,10 @@ class Trial:
         size = self.dice.choice([0, BUDGET // 4, BUDGET // 3, BUDGET // 3, 2 * BUDGET])
         self.report(Kind.UNREAD, self.dice.choice(self.behind_gateway), size.to_bytes(8, "little"))
 
+    def withhold(self):
+        size = self.dice.choice([BUDGET // 4, 3 * BUDGET // 4]) | WITHHELD
+        self.report(Kind.UNREAD, self.dice.choice(self.behind_gateway), size.to_bytes(8, "little"))
+
     def change_pace(self):
         self.member.pace = self.dice.choice([0.0, 0.0, 0.0002, 0.004])
 
@@ -284,6 +296,9 @@ class Trial:
         seen["parked before its start"] += any(read.work is None for read in parked)
         seen["parked after its start"] += any(read.work is not None for read in parked)
         seen["first response"] += memory._first is not None
+        seen["passing response"] += any(holder.passing for holder in memory._holders)
+        seen["native response in parts"] += any(each.in_parts for each in apply._calls.connections.by_identity.values())
+        seen["part waited"] += any(each.paced for each in apply._calls.connections.by_identity.values())
         seen["sliced frame"] += bool(apply._intake.inputs)
         seen["paused input"] += bool(self.member.paused)
         seen["write waited"] += bool(lanes - {RANGED})
@@ -298,7 +313,7 @@ class Trial:
     def run(self):
         member = self.member
         steps = {self.send: 5, self.serve: 4, member.turn: 10, self.tick: 3, self.cancel: 1, self.leave: 0.3}
-        steps |= {self.change_reading: 1, self.report_unread: 1, self.change_pace: 2}
+        steps |= {self.change_reading: 1, self.report_unread: 1, self.withhold: 1, self.change_pace: 2}
         for step in self.dice.choices(list(steps), list(steps.values()), k=100):
             step()
             self.reconnect()
@@ -320,6 +335,8 @@ class Trial:
         assert (total.requests, total.building, total.unread, calls.budget._first) == (0, 0, 0, None)
         assert (list(calls.clients.all()), member.paused, calls.scheduler._accounts) == ([], set(), {})
         assert set(calls.budget._holders) == {each.holder for each in calls.connections.by_identity.values()}
+        assert (total.ungranted, calls.budget._granted) == (0, {})
+        assert not any(each.in_parts or each.holder.passing for each in calls.connections.by_identity.values())
         assert pending.costs == pending.counts == [0, 0, 0]
         assert member.apply.metrics.clients_dropped.value >= len(member.dropped) + len(self.closed)
         self.seen["cancelled"] += member.apply.metrics.reads_abandoned.value

@@ -46,17 +46,28 @@ async def slow_list(stage: Stage) -> None:
     await _read_late(stage, [link], [slow])
 
 
-async def call_behind_slow_list(stage: Stage) -> None:
-    """The link passes two thirds of the list. The sockets' buffers hold a few megabytes of it in front of the get."""
+async def call_behind_slow_list(stage: Stage, lists: int = 1) -> None:
+    """The link passes two thirds of a list. The sockets' buffers hold a few megabytes of it in front of the calls."""
     link = Link(limit=BEGUN_BYTES)
     client = await stage.connect(link)
-    slow = stage.start(LARGE.list(client))
+    slow = [stage.start(LARGE.list(client)) for _ in range(lists)]
     await _begin(stage, [link])
+    if lists > 1:
+        await stage.finish("the lists fill their share", asyncio.sleep(PATIENCE_SECONDS))
     link.rate, link.limit = 5_000_000, LARGE.count * LARGE.value_bytes * 2 // 3
-    await stage.finish("the get behind the list", client.call(Method.RANGE, GET))
-    assert not slow.done()
+    calls = (Method.RANGE, GET), (Method.RANGE, MANY.range(limit=200)), (Method.PUT, pb.PutRequest(key=OWN))
+    await stage.finish("the calls behind the lists", *(client.call(*call) for call in calls))
+    assert not any(task.done() for task in slow)
     link.release()
-    await stage.finish("the list", slow)
+    await stage.finish("the lists", *slow)
+
+
+async def withheld_lists(stage: Stage) -> None:
+    """The client starts twelve lists, and reads them one at a time, from the last to the first."""
+    client = await stage.connect()
+    for call in reversed([client.start(Method.RANGE, LARGE.range()) for _ in range(12)]):
+        (response,) = await stage.finish("a list beside unread ones", call.read())
+        assert len(pb.RangeResponse.FromString(response).kvs) == LARGE.count
 
 
 async def unread_lists(stage: Stage, clients: int, lists: int) -> None:

@@ -30,8 +30,8 @@ class Row(NamedTuple):
 
 ONE_CONNECTION = ("native", "grpc")
 """JSON has a connection for each call."""
-INTERLEAVED = ("grpc",)
-"""Only HTTP/2 interleaves a large response with others, and has flow control for each stream."""
+FLOW_CONTROLLED = ("grpc",)
+"""Only HTTP/2 has flow control for each stream."""
 
 _import = partial(writers.overtakes, heavy=writers.BULK, count=600, ahead_max=12_288 // 128)
 _sorting = partial(writers.overtakes, heavy=writers.SORTING, count=24, ahead_max=5)
@@ -45,7 +45,8 @@ TABLE = {
     "untaken-branch": Row(partial(writers.keeps_up, make=writers.untaken_list)),
     "past-revision": Row(partial(writers.keeps_up, make=writers.past_range)),
     # F1: a short call does not wait for a long one, and no heavy client starves or has another refused.
-    "call-behind-slow-list": Row(readers.call_behind_slow_list, INTERLEAVED),
+    "call-behind-slow-list": Row(readers.call_behind_slow_list, ONE_CONNECTION),
+    "call-behind-slow-lists": Row(partial(readers.call_behind_slow_list, lists=10), ONE_CONNECTION),
     "many-listers": Row(readers.many_listers),
     "many-streams": Row(readers.many_streams, ONE_CONNECTION),
     "four-snapshots": Row(readers.snapshots),
@@ -60,7 +61,8 @@ TABLE = {
     "unread-previous-values": Row(readers.unread_previous_values),
     "slow-watchers": Row(partial(readers.lagging_watchers, rate=100_000)),
     "unread-events": Row(partial(readers.lagging_watchers, limit=readers.BEGUN_BYTES)),
-    "unread-stream": Row(readers.unread_stream, INTERLEAVED),
+    "unread-stream": Row(readers.unread_stream, FLOW_CONTROLLED),
+    "withheld-lists": Row(readers.withheld_lists, FLOW_CONTROLLED),
     # F4: one connection cannot reach the limit. If many do, the largest holders are disconnected.
     "beyond-a-share": Row(partial(readers.unread_lists, clients=1, lists=20), ONE_CONNECTION),
     "beyond-the-limit": Row(readers.unread_lists_beyond_the_limit),

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum import json_codec, wire
+from kvorum.core.chunks import Chunks, Parts
 from kvorum.wire import Kind, Method
 from tests.support import zmtp
 
@@ -53,7 +54,7 @@ async def _open(port: int, source: str = "127.0.0.1") -> tuple[asyncio.StreamRea
 
 
 class _Dealer:
-    """A native connection. Like kvorum's clients, it sends heartbeats and accepts chunks."""
+    """A native connection. Like kvorum's clients, it sends heartbeats and accepts chunks and parts."""
 
     def __init__(self, port: int) -> None:
         self._ids = itertools.count(1)
@@ -123,21 +124,15 @@ class _Dealer:
         return flags, await reader.readexactly(size)
 
     async def _receive(self, reader: asyncio.StreamReader) -> None:
-        chunks = []
+        chunks, parts = Chunks(1 << 31), Parts(1 << 31)
         while True:
             flags, body = await self._frame(reader)
             if flags & zmtp.COMMAND:
                 if body.startswith(b"\x04PING"):
                     self._outbox.put_nowait(zmtp.frame(b"\x04PONG" + body[7:], zmtp.COMMAND))
                 continue
-            records = wire.decode(body, bytes_max=len(body))
-            if records and records[0].kind == Kind.CHUNK:
-                chunks.append(records[0].payload)
-                if records[0].status:
-                    continue
-                body, chunks = b"".join(chunks), []
-                records = wire.decode(body, bytes_max=len(body))
-            for record in records:
+            body = parts.join(chunks.join(body))
+            for record in wire.decode(body, bytes_max=len(body)):
                 if inbox := self._inboxes.get(record.id):  # a cancelled call has none
                     inbox.put_nowait(record)
 
@@ -151,7 +146,7 @@ class Native:
 
     async def call(self, method, request):
         if not self._greeted:
-            await self._calls.call(Method.HELLO, pb.HelloRequest(protocol=wire.PROTOCOL, chunks=True))
+            await self._calls.call(Method.HELLO, pb.HelloRequest(protocol=wire.PROTOCOL, chunks=True, parts=True))
             self._greeted = True
         return await self._calls.call(method, request)
 
@@ -204,9 +199,12 @@ class Grpc:
     async def close(self):
         await self._channel.close()
 
+    def start(self, method, request):
+        """A call whose response gets no further window until its `read` is called."""
+        return self._channel.unary_stream(wire.METHODS[method].path)(request.SerializeToString())
+
     async def _stream(self, method, request):
-        shape = wire.METHODS[method]
-        stream = self._channel.unary_stream(shape.path)(request.SerializeToString())
+        shape, stream = wire.METHODS[method], self.start(method, request)
         try:
             while (response := await stream.read()) is not grpc.aio.EOF:
                 yield shape.response.FromString(response)
