@@ -9,6 +9,7 @@ import pytest
 
 from cluster.gateway.backlogs import STEP_BYTES
 from cluster.gateway.gateway_link import ResponseFrame
+from cluster.ipc.origins import WITHHELD
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -31,7 +32,7 @@ def test_an_unread_grpc_response_is_reported_until_it_is_gone(end: str) -> None:
         node.respond(call, LISTING)
         ((connection, size),) = node.link.unread.items()
         assert connection == call.id >> 32 << 32
-        assert len(LISTING) <= size < len(LISTING) + 200
+        assert len(LISTING) <= size - WITHHELD < len(LISTING) + 200
         if end == "read":
             client.h2.increment_flow_control_window(1 << 30)
             client.h2.increment_flow_control_window(1 << 30, stream)
