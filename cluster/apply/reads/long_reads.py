@@ -32,7 +32,7 @@ from cluster.serving.budget import ITEM_BYTES, Holder
 from cluster.serving.connection import Connection
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Kind
+from kvorum.wire import Kind, Method
 from storage.keyspace import Result, Scan
 
 PART_BYTES = 160 << 10
@@ -129,8 +129,9 @@ class LongReads:
         return len(dropped)
 
     def _refuse(self, holder: Holder) -> None:
+        """A write has been applied, and the parts of a RangeStream can pass, so neither is refused."""
         for read in [read for group in self._groups.values() if group.holder is holder for read in group.reads]:
-            if read.payload is not None and read.job in holder.parked:
+            if read.payload is not None and read.caller.method != Method.RANGE_STREAM and read.job in holder.parked:
                 self._end(read)
                 self._replies.fail(read.caller, errors.TooManyRequests())
 
