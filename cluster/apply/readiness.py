@@ -85,8 +85,9 @@ class Readiness:
 
     def _set_trouble(self, trouble: int) -> None:
         self._share_trouble(trouble)
-        self._metrics.catching_up.set(trouble == BEHIND and self._raft.status.leader != 0)
         self.availability.update(self._raft.ticks, self._raft.status, trouble)
+        has_leader = self._raft.status.leader != 0 and not self.availability.is_raft_silent
+        self._metrics.catching_up.set(trouble == BEHIND and has_leader)
 
     def _trouble(self) -> tuple[int, str]:
         """Apply's trouble, and why the member is not ready."""
@@ -98,10 +99,12 @@ class Readiness:
         if self._catch_up.receiving or space.defragmenter.needs_reopen:
             return BEHIND, "its store is being replaced or reopened"
         trouble = BEHIND if self._reads.wants_index else NO_TROUBLE
+        if self.availability.is_raft_silent and self._raft.first_status is not None:
+            return trouble, "its raft process does not respond"
         if status.trouble == DISK_FULL:
             return trouble, "the disk of its WAL is nearly full"
         if status.trouble:
-            return trouble, "the disk of its WAL hangs, or its store lacks entries"
+            return trouble, "its store lacks entries, or its apply process or the disk of its WAL has stalled"
         if space.quota.disk_full and not status.others_can_serve:  # then it refuses writes (space/quota.py)
             return trouble, NO_SPACE
         if trouble:

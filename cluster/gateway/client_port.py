@@ -58,9 +58,13 @@ class ClientPort:
             return edge.SERVE, ""
         if availability.has_left and availability.is_disk_full:
             return edge.SHUT, "a disk of this member is full, and the other members serve"
-        for process in self._crashing():
-            if process in ("raft", "apply"):  # waiting for it would hang clients, also if there is no other member
-                return edge.SHUT if availability.redirects else edge.REFUSE, f"the {process} process keeps crashing"
+        # Clients must not wait for a process that keeps crashing, whatever is known about the other members.
+        crashing = [process for process in self._crashing() if process in ("raft", "apply")]
+        reason = f"crash loop of {', '.join(crashing)}"
+        if crashing and (availability.has_left or availability.others_serve is None):
+            return edge.SHUT, reason
+        if "apply" in crashing and not availability.redirects:
+            return edge.REFUSE, reason
         if availability.has_left:
             return edge.REFUSE, "this member is behind, and the other members serve"
         return edge.HOLD, ""

@@ -114,6 +114,9 @@ class GatewayLink:
     def reports(self) -> tuple[Status, int]:
         return self._shared_status.status(), self._shared_status.apply_trouble()
 
+    def watch_ticks(self) -> int:
+        return self._shared_status.watch_ticks()
+
     def crashing(self) -> list[str]:
         return crash_loops.read(self._node.run_dir)
 

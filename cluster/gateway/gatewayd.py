@@ -6,7 +6,7 @@
                         └──bytes of HTTP/1.1─────▶ JsonGateway     JSON, /health and the like: cluster/http
 
 The gateway's only state is the calls and streams in flight. If it exits, connections break and clients reconnect. If
-apply or watch exits, or apply hangs, all calls in flight there fail with etcd's "connection lost" error, which etcd's
+apply or watch exits or hangs, all calls in flight there fail with etcd's "connection lost" error, which etcd's
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
 process drops the failed streams when it resumes.
 
@@ -74,6 +74,8 @@ HANG_SECONDS = 30.0
 """Apply is treated as disconnected after this long without a response. Its own request timeouts are much shorter."""
 REFUSING_HANG_ELECTIONS = 4
 """The same in election timeouts, once the member has left. A restarted apply process holds requests for three."""
+WATCH_HANG_SECONDS = 10.0
+"""Watch is treated as disconnected after this long without a tick."""
 REFUSING_WAIT_MS: Final = 20
 """While clients are refused, every turn checks whether the member is back, because they come as soon as it is ready."""
 GRACE_SECONDS = 2.0
@@ -84,6 +86,10 @@ class Link(outgoing.Sender, Protocol):
     def reconnect(self, process: str) -> None: ...
     def reports(self) -> tuple[Status, int]:
         """Raft's last status, and apply's trouble (cluster/ipc/shared_status.py)."""
+        ...
+
+    def watch_ticks(self) -> int:
+        """Rises for as long as the watch process runs."""
         ...
 
     def crashing(self) -> list[str]:
@@ -140,6 +146,7 @@ class Gateway:
         self._tick_seconds, self._hang_ticks = tick_seconds, round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
         self._ticks = 0
+        self._watch_ticks = self._watch_ticked_at = 0  # its count, and the tick of this process at which that rose
         self._hanging: set[str] = set()  # processes found hung in this turn
 
     @property
@@ -288,6 +295,7 @@ class Gateway:
         if port.update(self._ticks, status, apply_trouble, dispatcher.has_apply):
             self.front.set_mode(port.mode)  # first, so that the clients of the ended streams reconnect elsewhere
             dispatcher.refuses = port.refuses
+            self.metrics.refusing.set(port.refuses)
             if port.refuses and self._json is not None:
                 self._json.close_idle()
         if port.refuses:
@@ -324,6 +332,7 @@ class Gateway:
         if self._ticks % COUNT_TICKS == 1:  # includes the first tick, so that all series exist from the start
             self._write_counts()
             self._check_edge()
+            self._check_watch()
         self.dispatcher.snapshots.tick(self._ticks)
         self._update_port()
         if self._ticks % self._status_ticks == 0 or not self._is_settled:
@@ -333,6 +342,16 @@ class Gateway:
             if self._tls_log is not None:
                 self._tls_log.check()
         self.metrics.streams.set(self.dispatcher.stream_count)
+
+    def _check_watch(self) -> None:
+        """Open streams send nothing to a hung watch process, so only its ticks show that they have gone stale."""
+        ticks = self.link.watch_ticks()
+        if ticks != self._watch_ticks:
+            self._watch_ticks, self._watch_ticked_at = ticks, self._ticks
+        elif (self._ticks - self._watch_ticked_at) * self._tick_seconds >= WATCH_HANG_SECONDS:
+            log.warn(f"the watch process has not run for {WATCH_HANG_SECONDS:.0f} s; ending its streams")
+            self._watch_ticked_at = self._ticks
+            self._on_hanging("watch")
 
     def _check_edge(self) -> None:
         stats = self.front.stats()

@@ -1,7 +1,7 @@
-"""Raft's last Status and apply's trouble, in memory that all processes of a node share.
+"""Raft's last Status, apply's trouble and watch's ticks, in memory that all processes of a node share.
 
-They are the inputs of cluster/serving/availability.py. Messages would pass through apply, and so stop when they matter
-most. A reader can see fields of two consecutive reports, which delays a decision by a tick at worst.
+They decide when clients leave (cluster/serving/availability.py). Messages would pass through apply, and so stop when
+they matter most. A reader can see fields of two consecutive reports, which at worst delays a decision.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ class SharedStatus:
     def __init__(self, run_dir: str) -> None:
         self._raft = shared_cell(run_dir, "raft-status", len(Status._fields)).cast("B")
         self._apply = shared_cell(run_dir, "apply-trouble")
+        self._watch = shared_cell(run_dir, "watch-ticks")
         self._packed, self._status = bytes(len(self._raft)), Status(0, 0, 0, 0)
 
     def set_status(self, status: Status) -> None:
@@ -37,3 +38,10 @@ class SharedStatus:
 
     def apply_trouble(self) -> int:
         return self._apply[0]
+
+    def count_watch_tick(self) -> None:
+        """Only watch calls it."""
+        self._watch[0] += 1
+
+    def watch_ticks(self) -> int:
+        return self._watch[0]

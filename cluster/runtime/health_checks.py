@@ -10,6 +10,7 @@ import os
 import time
 from functools import cached_property
 
+from cluster.runtime import crash_loops
 from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import Labels, MetricSet, SeriesSpec
 from cluster.runtime.metrics import LAST_TURN, ApplyMetrics, metrics_directory
@@ -84,9 +85,17 @@ class HealthChecks:
     def is_catching_up(self) -> bool:
         """Whether apply reports that it is catching up, and does not hang."""
         path = os.path.join(metrics_directory(self._run_dir), "apply")
-        if not (os.path.exists(path) and self._apply.value(path, "kvorum_member_catching_up")):
-            return False
-        return time.time() - self._apply.value(path, LAST_TURN) < HANG_SECONDS
+        return bool(self._apply.value(path, "kvorum_member_catching_up")) and not self.does_apply_hang()
+
+    def does_apply_hang(self) -> bool:
+        return 0 < self._apply_turned_at() < time.time() - HANG_SECONDS
+
+    def is_apply_down(self) -> bool:
+        """Whether apply keeps crashing, and does not run now."""
+        return "apply" in crash_loops.read(self._run_dir) and not self._apply_turned_at()
+
+    def _apply_turned_at(self) -> float:
+        return self._apply.value(os.path.join(metrics_directory(self._run_dir), "apply"), LAST_TURN)
 
     def health(self, healthy: bool) -> None:
         self._metrics.responses[healthy].add()

@@ -594,6 +594,9 @@ class GatewayMetrics(MetricSet):
         self.streams = self.gauge(
             "kvorum_gateway_streams", "Watch, lease and range streams open in the gateway process.", which
         )
+        self.refusing = self.gauge(
+            "kvorum_gateway_refusing", "1 while the gateway process refuses clients because the member cannot serve.", which
+        )
         self.reads_abandoned = self.counter(
             "kvorum_gateway_abandoned_reads_total",
             "Reads and transactions that the gateway process cancelled because their client no longer waited.",

@@ -45,11 +45,14 @@ class Availability:
         self._stayed_at = 0  # the last tick without a certain reason to leave
         self.others_serve: bool | None = None
         """None until raft has had the time to find out."""
+        self._had_contact = self._is_leaderless = False  # according to the last report
+        self.is_raft_silent = False
         self.redirects = False
         self.has_left = False
         self.is_disk_full = False
         self.is_cut_off = False
-        """It has no contact with a leader that has a majority."""
+        """It has no contact with a leader that has a majority. Not while it is about to leave: applications take the
+        error "no leader" as final, but resume after a member has stopped."""
         self.is_out_of_touch = False
         """It may be missing commits, for any reason. This is true earlier than `is_cut_off`, and is for native streams,
         which resume without an error for the application."""
@@ -64,21 +67,24 @@ class Availability:
         election = self._election_ticks
         if status is not self._status:
             self._on_status(now, status)
-        self.is_cut_off = now - self._leader_at >= CUT_OFF_ELECTIONS * election
         self.is_out_of_touch = now - self._in_touch_at >= out_of_touch_ticks(election)
         self.is_disk_full = DISK_FULL in (status.trouble, apply_trouble)
 
-        is_raft_silent = now - self._status_at >= out_of_touch_ticks(election)
+        self.is_raft_silent = is_raft_silent = now - self._status_at >= out_of_touch_ticks(election)
+        if is_raft_silent and self._had_contact:
+            self.others_serve = True  # whatever problems they have reported, they can do more than this member
         has_trouble = is_raft_silent or bool(status.trouble or apply_trouble)
         # A leader in trouble hands over first. So an overload that slows all members down cannot make them all leave.
         leads = bool(status.is_leader) and not is_raft_silent
         self.redirects = has_trouble and self.others_serve is not False and not leads
-        must_leave = self.redirects and self.others_serve is True
+        # While nothing is known about the others, clients wait, unless raft cannot find out.
+        must_leave = self.redirects and (self.others_serve is True or is_raft_silent)
         if not must_leave:
             self._stayed_at = now
         # Raft's DISK_FULL can be brief, while it allocates a segment. Apply's is confirmed by the file system.
         is_lasting = self.has_left or apply_trouble == DISK_FULL or now - self._stayed_at >= election
         self.has_left = must_leave and is_lasting
+        self.is_cut_off = self._is_leaderless and not must_leave
 
     def _on_status(self, now: int, status: Status) -> None:
         """A restarted raft process knows nothing of earlier contacts, so what was known before still counts."""
@@ -86,6 +92,9 @@ class Availability:
         self._leader_at = max(self._leader_at, now - status.leaderless)
         self._in_touch_at = max(self._in_touch_at, now - status.out_of_touch)
         cut_off_ticks = CUT_OFF_ELECTIONS * self._election_ticks
+        self._is_leaderless = now - self._leader_at >= cut_off_ticks
+        if status.leaderless < NEVER_IN_TOUCH:
+            self._had_contact = status.leaderless < cut_off_ticks and not status.alone
         if not (status.others_can_serve or status.is_overtaken):
             self.others_serve = False
         elif status.leaderless < NEVER_IN_TOUCH or status.age >= cut_off_ticks:

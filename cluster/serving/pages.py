@@ -73,6 +73,7 @@ T = TypeVar("T")
 Query = ReadQuery | StatusQuery | LeaderQuery | UnreadyQuery | VersionQuery | CrashLoopQuery | MetricsQuery
 Steps = Generator[Query, Any, T]
 
+_APPLY_DOWN = "kvorum: the apply process keeps exiting; the log has the reason"
 _NOT_FOUND: Page = (404, TEXT, b"404 page not found\n")
 _NOT_ALLOWED: Page = (405, TEXT, b"Method Not Allowed\n")
 
@@ -99,7 +100,9 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
     if checks is not None:
         return (yield from _probe("/" + path.split("/")[1], checks, results, verbose="verbose" in query))
     serializable = query.get("serializable", [""])[-1] == "true"
-    if serializable and results.is_catching_up():
+    if results.is_apply_down():
+        health = _health_page(f"RANGE ERROR:{_APPLY_DOWN}")
+    elif serializable and results.is_catching_up():
         health = _health_page("")
     else:
         health = yield from _health(query.get("exclude", []), serializable=serializable)
@@ -156,8 +159,14 @@ def _checks(path: str, query: Mapping[str, list[str]]) -> list[str] | None:
 def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose: bool) -> Steps[Page]:
     lines, failed = [], False
     for check in checks:
-        is_excused = (probe, check) == ("/livez", "serializable_read") and results.is_catching_up()
-        why = "" if is_excused else (yield from _run_check(check))
+        if check != "processes" and results.is_apply_down():
+            why = _APPLY_DOWN
+        elif (probe, check) == ("/livez", "serializable_read") and results.is_catching_up():
+            why = ""
+        else:
+            why = yield from _run_check(check)
+            if why and results.does_apply_hang():
+                why += " (the apply process hangs)"
         results.check(probe, check, not why)
         lines.append(f"[-]{check} failed: {why}" if why else f"[+]{check} ok")
         failed = failed or bool(why)

@@ -98,6 +98,7 @@ class WatchLink:
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)
             self._adopter.tick()
+            self._shared_status.count_watch_tick()
             self._meter.tick(_now())
             if self._port:
                 self._port.tick()

@@ -257,8 +257,8 @@ def _disks(survey: Survey) -> Iterator[Problem]:
             free = disk_free(one, directory)
             if free is not None and min(free - snapshot, writable) < thresholds.DISK_SPARE_BYTES:
                 remedy = (
-                    f"Free space on the disk of its --{directory}-dir. It refuses writes when the rest is needed to "
-                    "rewrite the store: 64 MiB to about 2 GiB. A member that was down for long receives a snapshot of "
+                    f"Free space on the disk of its --{directory}-dir. A member keeps 64 MiB to about 2 GiB to rewrite "
+                    "its store, and stops serving on a full disk. One that was down for long receives a snapshot of "
                     "the whole store, which also needs space."
                 )
                 yield Problem(one.name, f"Its disk is nearly full: {size(free)} are free.", remedy)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from array import array
 from collections import deque
 from typing import NamedTuple
@@ -91,6 +92,7 @@ class Link:
         self.refusing = ""  # a process that accepts nothing
         self.reconnected: list[str] = []
         self.reports, self.crash_loops = Reports(), []
+        self.watch_ticks = itertools.count(1).__next__
 
     def crashing(self) -> list[str]:
         return self.crash_loops

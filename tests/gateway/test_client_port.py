@@ -72,3 +72,12 @@ def test_calls_at_a_frozen_apply_process_fail_soon_after_the_member_has_left():
     world.link.reports.raft = {"trouble": BEHIND}
     mode_after(world, 45)
     assert Method.PUT in world.front.failed
+
+
+def test_a_frozen_watch_process_loses_its_streams_and_calls_continue():
+    world = World()
+    world.event(edge.BEGUN, CALL, method=Method.WATCH)
+    assert (mode_after(world, 120), world.front.said) == (edge.SERVE, {})
+    world.link.watch_ticks = lambda: 0
+    assert (mode_after(world, 110), world.front.failed) == (edge.SERVE, [])
+    assert [(one.kind, one.status) for one in world.front.said[CALL]] == [(edge.END, errors.Code.UNAVAILABLE)]

@@ -59,17 +59,32 @@ def test_a_starting_member_refuses_no_one_before_it_knows_that_others_serve():
     assert member.run(ELECTION, BEHIND) == "r" * 9 + "l"
 
 
+def test_clients_do_not_wait_for_a_raft_process_that_hangs_at_its_start():
+    member = Member()
+    member.reports.is_raft_silent = True
+    assert member.run(32, BEHIND) == "r" * 31 + "l"
+
+
 def test_a_restart_of_raft_without_a_quorum_moves_no_client():
     member = Member()
     assert member.run(1, BEHIND, age=3 * ELECTION, **NO_CONTACT) + member.run(20, BEHIND, **NO_CONTACT) == "s" * 21
 
 
-@pytest.mark.parametrize("is_leader", [0, 1])
-def test_a_silent_raft_process_is_trouble(is_leader):
+@pytest.mark.parametrize("last", [{}, {"is_leader": 1}, {"others_can_serve": 0}])
+def test_a_silent_raft_process_is_trouble_and_no_partition(last):
     member = Member()
-    member.run(1, is_leader=is_leader)
+    member.run(1, **last)
     member.reports.is_raft_silent = True
     assert member.run(31) == "s" * 21 + "r" * 9 + "l"
+    assert not member.rule.is_cut_off
+
+
+@pytest.mark.parametrize("last", [{"alone": 1, "others_can_serve": 0}, {"leaderless": 3 * ELECTION}])
+def test_without_others_a_silent_raft_process_moves_no_client(last):
+    member = Member()
+    member.run(1, **last)
+    member.reports.is_raft_silent = True
+    assert member.run(50) == "s" * 50
 
 
 def test_a_partition_is_timed_from_the_last_contact():

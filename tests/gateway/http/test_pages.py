@@ -140,6 +140,14 @@ def test_a_member_that_catches_up_is_alive(client: Client, monkeypatch: pytest.M
     assert not client.got(), "it waits for the store"
 
 
+@pytest.mark.parametrize("path", ["/livez", "/readyz", "/health"])
+def test_probes_name_a_crash_loop_of_apply_at_once(client: Client, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    monkeypatch.setattr("cluster.runtime.crash_loops.read", lambda run_dir: ["apply"])
+    client.get(path)
+    status, body = said(client.got())
+    assert (status, b"apply process keeps exiting" in body) == (503, True)
+
+
 def test_readyz_gives_the_reason_why_a_member_is_not_ready(
     world: World, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
