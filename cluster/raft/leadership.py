@@ -30,6 +30,9 @@ from cluster.raft.quorum import VoteResult, Voters
 from cluster.raft.writes import WRITTEN_BYTES, Writes
 from storage.log.entry import Entry, EntryKind
 
+REPEATED_PROBE_BYTES_MAX = 512
+"""A probe is repeated with every heartbeat, so the copies of a larger one could fill a slow link."""
+
 
 class TransferRefused(ValueError):
     """The leadership can't be transferred: this member is not the leader, or the other one is not a voter."""
@@ -292,7 +295,9 @@ class Leadership:
 
     def _replicate(self, peer: int, progress: Progress) -> None:
         if progress.state is not ProgressState.REPLICATE:
-            self._send_append(peer, progress, empty=progress.state is ProgressState.SNAPSHOT)
+            empty = progress.large_probe_sent or progress.state is ProgressState.SNAPSHOT
+            entries = self._send_append(peer, progress, empty=empty)
+            progress.large_probe_sent |= sum(entry_bytes(entry) for entry in entries) > REPEATED_PROBE_BYTES_MAX
             progress.paused = True
             return
         while progress.next <= self._log.last_index and not progress.inflight.full:

@@ -7,7 +7,8 @@
               rejected: an append was lost                    accepted: it has that entry
 
     PROBE      The leader doesn't know yet where the two logs agree. It sends one append at a time, from `next` on. It
-               sends another after the response, or after a heartbeat response, which shows that the probe was lost.
+               sends another after the response. After a heartbeat response it repeats the probe, which may be lost,
+               but without large entries: on a slow link, heartbeats overtake them.
     REPLICATE  The logs agree up to `match`. The leader sends entries without waiting for responses (pipelining), as far
                as the window of appends in flight allows, and moves `next` forward.
     SNAPSHOT   The member's log ends before ours begins, so it needs a snapshot of the store. The caller transfers one,
@@ -83,6 +84,8 @@ class Progress:
     state: ProgressState = ProgressState.PROBE
     paused: bool = False
     """PROBE and SNAPSHOT: an append was sent and has no response yet."""
+    large_probe_sent: bool = False
+    """PROBE: the entries from `next` on were sent, and are too large to repeat."""
     snapshot_requested: bool = False
     """SNAPSHOT: the snapshot was requested, and `Raft.snapshot_ended` has not been called yet."""
     append_due: bool = False
@@ -139,7 +142,7 @@ class Progress:
     def become_probe(self, next: int) -> None:
         self.state = ProgressState.PROBE
         self.next = next
-        self.paused = False
+        self.paused = self.large_probe_sent = False
         self.append_due = False
         self.sent_commit = min(self.sent_commit, self.match)
         self.inflight.clear()

@@ -320,3 +320,23 @@ def test_a_message_for_a_member_that_was_replaced_is_not_taken() -> None:
     cluster = Cluster()
     cluster[1].step(Message(M.APPEND, 7, 2, 1, entries=(Entry(1, 1, 0, b"x"),)))
     assert (cluster[1].term, cluster[1].log.last_index) == (0, 0)
+
+
+def test_a_large_probe_is_not_repeated_with_every_heartbeat_that_overtakes_it() -> None:
+    cluster = Cluster(3)
+    cluster.elect(1)
+    cluster.cut(1, 2)
+    cluster.propose(1, bytes(10_000))
+    cluster.stabilize()
+    cluster.heal()
+    for _ in range(5):
+        cluster.tick(1)
+        is_probing = any(m.entries for m in cluster.waiting(MessageType.APPEND, 2))
+        cluster.deliver(2, (lambda m: m.type is MessageType.HEARTBEAT) if is_probing else (lambda m: True))
+        cluster.deliver(1)
+    first, *repeated = cluster.waiting(MessageType.APPEND, 2)
+    assert first.entries
+    assert {m.entries for m in repeated} == {()}
+    cluster.drop(2, lambda m: bool(m.entries))
+    cluster.stabilize()
+    assert cluster.data(2) == cluster.data(1)
