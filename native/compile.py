@@ -229,6 +229,7 @@ MODULES = {
         "cluster.gateway.gatewayd",
         "cluster.gateway.gateway_link",
         "cluster.replica.peer_codec",
+        "cluster.replica.peer_connections",
         "cluster.replica.raft_link",
         "cluster.ipc.shared_clock",
         "cluster.ipc.visible_revision",

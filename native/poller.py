@@ -249,6 +249,12 @@ class Poller:
         found: int = lib.poller_disconnected(self._poller, source)
         return bool(found)
 
+    def retransmissions(self, source: int) -> int | None:
+        """How many of TCP's retransmission timeouts have passed on a Dealer's connection since its peer last
+        acknowledged data. None if it has no open connection."""
+        count: int = lib.poller_retransmissions(self._poller, source)
+        return None if count < 0 else count
+
     def closed_ports(self, source: int) -> int:
         """How many of a Dealer's attempts to connect have found nobody listening since the last call."""
         count: int = lib.poller_closed_ports(self._poller, source)

@@ -34,9 +34,11 @@ from cluster.replica import peer_codec as codec
 from cluster.replica.cluster_clock import AGREEMENT, ClusterClock
 from cluster.replica.links import FromPeer, Input
 from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
+from cluster.replica.peer_connections import EXPRESS_TYPES, PeerConnections
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
+from cluster.replica.peers import LINKS_MAX
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
 from cluster.runtime import log
@@ -50,6 +52,8 @@ ECHO_SECONDS_MAX = 600.0
 REMOVED_LINKS_MAX = 8
 """The limit on connections to removed members. Together with LINKS_MAX peer connections, the snapshot relay's
 FETCHERS_MAX, and three sources of the process itself, they fit into a Poller."""
+EXPRESS_PEERS_MAX = LINKS_MAX // 2
+"""With more peers, the Poller has no room for express connections."""
 
 
 class SnapshotCall(NamedTuple):
@@ -64,6 +68,7 @@ class SnapshotCall(NamedTuple):
 _HEAD_BYTES: Final = HEAD.size
 _pack_head: Final = HEAD.pack
 _unpack_head: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = HEAD.unpack_from
+_EXPRESS_KINDS: Final = (protocol.REQUEST, protocol.RESPONSE, protocol.QUORUM_SILENCE)
 _JOIN_REQUEST: Final = _pack_head(VERSION, JOIN, 0, 0, 0)
 
 
@@ -79,10 +84,10 @@ def _in_range(time_ns: int) -> int:
 
 
 class _Peer:
-    """The connection to a member, and the bytes sent and received since the last tick."""
+    """The connections to a member, and the bytes sent and received since the last tick."""
 
-    def __init__(self, route: PeerRoute, socket: int, head: bytes, failures: PeerFailures) -> None:
-        self.route, self.address, self.socket = route, route.address, socket
+    def __init__(self, route: PeerRoute, connections: PeerConnections, head: bytes, failures: PeerFailures) -> None:
+        self.route, self.address, self.connections = route, route.address, connections
         self.head = head  # the header of the core's messages to this member
         self.failures = failures
         self.identity = b""  # of the connection at the peer port that brought its last message
@@ -111,6 +116,7 @@ class RaftLink:
         self._version_page = VersionPage(own.poller, self._listener, node.run_dir)
         self._apply = own.add(sockets.local_listener(node.ipc("raft")))
         self._peers: dict[int, _Peer] = {}
+        self._has_express = False
         self._removed: dict[int, str] = {}  # addresses of removed members
         self._removed_sockets: dict[
             int, int
@@ -134,9 +140,12 @@ class RaftLink:
     def connect(self, urls: Mapping[int, str], removed: Mapping[int, str]) -> None:
         """Link to these members, whose peer URLs are separated by commas. A removed member is notified of its removal
         whenever it sends a message."""
+        self._has_express = len(urls) <= EXPRESS_PEERS_MAX
         for id, other in list(self._peers.items()):
             if urls.get(id) != other.route.urls:
-                self._sockets.remove(self._peers.pop(id).socket)
+                self._peers.pop(id).connections.close()
+            elif not self._has_express:
+                other.connections.close_express()
         for id, text in urls.items():
             if id not in self._peers:
                 route = PeerRoute(text)
@@ -157,16 +166,16 @@ class RaftLink:
         now = time.monotonic()
         for other in self._peers.values():
             if other.route.switch(now, sent=other.sent > 0, failed=other.send_failed):
-                self._sockets.remove(other.socket)
+                other.connections.close()
                 other.address = other.route.address
-                other.socket = self._add_peer(other.address)
+                other.connections = self._add_peer(other.address)
             other.send_failed = False
 
     def _head(self, kind: int, to: int) -> bytes:
         return _pack_head(VERSION, kind, self._history, self._id, to)
 
-    def _add_peer(self, address: str) -> int:
-        return self._sockets.add(sockets.peer_dealer(address, self._node.peer_tls, notify=True))
+    def _add_peer(self, address: str) -> PeerConnections:
+        return PeerConnections(self._sockets, sockets.peer_dealer(address, self._node.peer_tls, notify=True))
 
     def wait(self, *, idle: bool, disk: bool) -> None:
         """Wait until a message arrives, the next tick is due, or, with `disk`, the WAL reports progress."""
@@ -185,6 +194,7 @@ class RaftLink:
             item = self._peer_item(frames)
             if isinstance(item, peer.Message):
                 self._count(item.sender, frames)
+                self._peers[item.sender].connections.wants_express = self._has_express
                 yield item
             elif item is None:
                 self._metrics.malformed_frames.add()
@@ -203,7 +213,7 @@ class RaftLink:
                 else:
                     yield item
         for id, other in self._peers.items():
-            if self._sockets.readable(other.socket):
+            if self._sockets.readable(other.connections.main):
                 yield self._lost(id, other)
         for frames in self._sockets.receive(self._apply):
             self._sender = frames[0]
@@ -213,6 +223,8 @@ class RaftLink:
         if self._ticker.due():
             self._log_connection_failures()
             self._switch_addresses()
+            for other in self._peers.values():
+                other.connections.tick(time.monotonic())
             self._tls_watch.check()
             self._version_page.tick()
             self._ping()
@@ -227,9 +239,10 @@ class RaftLink:
 
     def _lost(self, id: int, other: _Peer) -> PeerLost:
         """Take the news of a peer's socket. It discards its input, so it is readable only after a failure."""
+        other.connections.failed(time.monotonic())
         poller = self._sockets.poller
-        poller.disconnected(other.socket)
-        refusals = poller.closed_ports(other.socket)
+        poller.disconnected(other.connections.main)
+        refusals = poller.closed_ports(other.connections.main)
         return PeerLost(id, refusals if poller.address(self._listener, other.identity) is None else 0)
 
     def connections(self) -> int:
@@ -287,7 +300,7 @@ class RaftLink:
         """Log the reasons for failed peer connections."""
         self._sockets.report_refusals(self._listener, "peer port", self._refusals)
         for other in self._peers.values():
-            if reason := self._sockets.poller.refusal(other.socket):
+            if reason := self._sockets.poller.refusal(other.connections.main):
                 other.failures.failed(for_clients(other.address), reason)
             elif other.sent:
                 other.failures.connected()
@@ -380,7 +393,7 @@ class RaftLink:
     def send(self, messages: Sequence[peer.Message]) -> None:
         for message in messages:
             head, body = peer.encode(message)
-            self._send(message.to, RAFT, head, body)
+            self._send(message.to, RAFT, head, body, message.type in EXPRESS_TYPES)
 
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         for id in self._peers:
@@ -431,14 +444,14 @@ class RaftLink:
 
     def _send_control(self, to: int, encoded: Encoded) -> None:
         kind, head, body = encoded
-        self._send(to, kind, head, body)
+        self._send(to, kind, head, body, kind in _EXPRESS_KINDS)
 
-    def _send(self, to: int, kind: int, head: bytes, body: bytes = b"") -> None:
+    def _send(self, to: int, kind: int, head: bytes, body: bytes, express: bool) -> None:
         other = self._peers.get(to)
         if other is None:
             return  # a new member, whose address is not known yet
         head = (other.head if kind == RAFT else self._head(kind, to)) + head
-        if self._sockets.send(other.socket, head, body):
+        if other.connections.send(head, body, express):
             other.sent += len(head) + len(body)
         else:  # not connected, or the queue is full: Raft repeats the message
             other.send_failed = True

@@ -360,6 +360,10 @@ int poller_disconnected(struct poller *p, int source) {
     return zmtp_disconnected(p->sources[source].zmtp);
 }
 
+int poller_retransmissions(struct poller *p, int source) {
+    return zmtp_retransmissions(p->sources[source].zmtp);
+}
+
 uint32_t poller_closed_ports(struct poller *p, int source) {
     return zmtp_closed_ports(p->sources[source].zmtp);
 }

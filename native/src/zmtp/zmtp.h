@@ -122,6 +122,9 @@ bool zmtp_has_messages(const struct zmtp *z);
 bool zmtp_has_something(const struct zmtp *z);
 /* Whether a DEALER has lost its connection since the last call. All messages that it received were taken before. */
 bool zmtp_disconnected(struct zmtp *z);
+/* How many of TCP's retransmission timeouts have passed on a DEALER's connection since the peer last acknowledged data.
+ * A peer that only does not read causes none. -1: there is no open connection. */
+int zmtp_retransmissions(const struct zmtp *z);
 /* With notify_closed_port: how many attempts to connect have found nobody listening since the last call. */
 uint32_t zmtp_closed_ports(struct zmtp *z);
 
