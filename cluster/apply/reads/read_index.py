@@ -2,11 +2,14 @@
 
     linearizable ──▶ arrived ──one request for all──▶ requested ──leader confirms──▶ confirmed ──applied──▶ served
                         ▲                               │
-                        └── failed, lost, raft restarted ┘ the next request has a new context
+                        └── failed, or raft restarted ───┘ the next request has a new context
 
 A read index confirms only reads that arrived before it was requested. Each request has its own context, so a late
 response to an earlier request cannot confirm a later one (etcd #20418). One request is in flight at a time, and the
 reads that arrive meanwhile share the next one. So the busier a node is, the more reads share a request.
+
+A request without a response is *overdue* after an election timeout, and another is sent. Its reads accept the response
+to it or to any later request, so a leader also serves them if the round trip to its followers is longer than that.
 
 A process that has just started opens the store as of the last flush, which can be older than what the node has revealed
 before. So it serves no reads, not even serializable ones, until one read index is confirmed and applied. Without a
@@ -65,6 +68,7 @@ class PendingReads:
         self._arrived: list[Read] = []
         self._serializable: list[Read] = []  # wait for the end of the recovery
         self._in_flight: _Request | None = None
+        self._overdue: list[_Request] = []  # oldest first; each has reads
         self._confirmed: deque[tuple[int, _Request]] = deque()  # by index
 
     def add(self, read: Read, *, serializable: bool = False) -> None:
@@ -74,7 +78,9 @@ class PendingReads:
 
     def start_request(self, now: int) -> int | None:
         """Begin a request for all reads that have arrived. Returns its context, or None if no request is needed now."""
-        if self._in_flight is not None or not (self._arrived or (self.wants_index and not self._confirmed)):
+        if self._in_flight is not None:
+            return None
+        if not (self._arrived or self._overdue or (self.wants_index and not self._confirmed)):
             return None
         self._context += 1
         self._in_flight = _Request(self._context, self._arrived, now)
@@ -82,15 +88,19 @@ class PendingReads:
         return self._context
 
     def confirmed(self, context: int, upto: int) -> None:
-        """The reads of this request can be served once entry `upto` is applied. Responses to earlier requests are
-        ignored."""
+        """The reads of this request, and of the overdue ones before it, can be served once entry `upto` is applied."""
+        while self._overdue and self._overdue[0].context <= context:
+            self._await_index(self._overdue.pop(0), upto)
         request = self._in_flight
         if request is not None and request.context == context:
             self._in_flight = None
-            at = len(self._confirmed)  # normally a later request has a higher index
-            while at and self._confirmed[at - 1][0] > upto:
-                at -= 1
-            self._confirmed.insert(at, (upto, request))
+            self._await_index(request, upto)
+
+    def _await_index(self, request: _Request, upto: int) -> None:
+        at = len(self._confirmed)  # normally a later request has a higher index
+        while at and self._confirmed[at - 1][0] > upto:
+            at -= 1
+        self._confirmed.insert(at, (upto, request))
 
     def failed(self, context: int) -> None:
         """The reads of this request wait for the next one."""
@@ -100,11 +110,17 @@ class PendingReads:
             self._arrived[:0] = request.reads
 
     def retry_request(self, sent_before: int | None = None) -> None:
-        """Abandon the request in flight, which may be lost, if it was sent at or before this tick. Its reads wait for
-        the next one."""
+        """Allow another request: the one in flight is overdue if it was sent at or before this tick. Without a tick,
+        it has failed."""
         request = self._in_flight
-        if request is not None and (sent_before is None or request.sent <= sent_before):
+        if request is None:
+            return
+        if sent_before is None:
             self.failed(request.context)
+        elif request.sent <= sent_before:
+            self._in_flight = None
+            if request.reads:
+                self._overdue.append(request)
 
     def pop_ready(self, applied: int) -> list[Read]:
         """Remove and return the reads that can be served, given that the store has applied entry `applied`."""
@@ -140,7 +156,8 @@ class PendingReads:
 
     def _lists(self) -> list[list[Read]]:
         request = self._in_flight.reads if self._in_flight is not None else []
-        return [self._arrived, self._serializable, request, *[one.reads for _, one in self._confirmed]]
+        overdue = [one.reads for one in self._overdue]
+        return [self._arrived, self._serializable, *overdue, request, *[one.reads for _, one in self._confirmed]]
 
     def _remove(self, lists: list[list[Read]], matches: Callable[[Read], bool]) -> list[Read]:
         removed: list[Read] = []
@@ -149,6 +166,7 @@ class PendingReads:
             reads[:] = [read for read in reads if not matches(read)]
         if removed:
             self.waiting -= len(removed)
+            self._overdue = [one for one in self._overdue if one.reads]
             first = list(self._confirmed)[:1] if self.recovering else []  # the recovery still needs this index
             self._confirmed = deque([one for one in self._confirmed if one[1].reads] or first)
         return removed

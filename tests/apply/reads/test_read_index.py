@@ -121,3 +121,17 @@ def test_a_read_is_given_up_by_its_age_whatever_it_waits_for() -> None:
     assert sorted(names(reads.expire(4))) == [b"arrived", b"asked", b"confirmed", b"early"]
     assert reads.waiting == 1
     assert reads.expire(4) == []
+
+
+def test_a_late_response_confirms_only_the_reads_that_arrived_before_its_request() -> None:
+    reads = recovered()
+    contexts = []
+    for now, name in enumerate((b"a", b"b", b"c")):
+        reads.add(read(name))
+        contexts.append(reads.start_request(now))
+        reads.retry_request(sent_before=now)
+    assert contexts[1] is not None
+    reads.confirmed(contexts[1], 0)
+    assert names(reads.pop_ready(0)) == [b"a", b"b"]
+    assert names(reads.expire(9)) == [b"c"]
+    assert (reads.waiting, reads.start_request(9)) == (0, None)
