@@ -1,6 +1,6 @@
 """The messages between the processes of a node, and the control messages between raft processes.
 
-    apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, ForwardResponse,
+    apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, RelayRequest, ForwardResponse,
                       MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
                       ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming
@@ -229,8 +229,15 @@ class MoveLeader(NamedTuple):
 
 
 class ForwardRequest(NamedTuple):
-    """A request to the leader's apply process, which gets it as ForwardedRequest. If it is lost, it is sent again under
-    a new number."""
+    """A request to the leader's apply process, which gets it as ForwardedRequest. If it is lost, it is sent again."""
+
+    session: int
+    number: int
+    body: bytes
+
+
+class RelayRequest(NamedTuple):
+    """Like ForwardRequest, but to other followers, which pass it on to their leader."""
 
     session: int
     number: int
@@ -266,7 +273,7 @@ class SnapshotReady(NamedTuple):
 
 
 class PeerRequest(NamedTuple):
-    """Between raft processes: a ForwardRequest on its way to the leader."""
+    """Between raft processes: a ForwardRequest or RelayRequest on its way to the leader."""
 
     sender: int
     number: int
@@ -388,7 +395,7 @@ class ChangeRefused(NamedTuple):
 
 
 class ForwardedRequest(NamedTuple):
-    """A request from the apply process of `member` (ForwardRequest). This member is the leader."""
+    """A request from the apply process of `member` (ForwardRequest or RelayRequest)."""
 
     session: int
     member: int
@@ -584,6 +591,7 @@ class RevisionPart(NamedTuple):
 
 Message = (
     Attach | Propose | ReadIndex | Applied | MoveLeader | ForwardRequest | ForwardResponse | MembershipApplied
+    | RelayRequest
     | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost

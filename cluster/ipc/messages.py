@@ -54,6 +54,7 @@ _TWO = struct.Struct("<QQ")
 _WITH_BODY: dict[int, tuple[type, struct.Struct]] = {
     1: (types.Attach, struct.Struct("<QQQQ")),
     6: (types.ForwardRequest, _TWO),
+    60: (types.RelayRequest, _TWO),
     7: (types.ForwardResponse, struct.Struct("<QQQ")),
     8: (types.MembershipApplied, _TWO),
     9: (types.ChangeMembership, _TWO),

@@ -70,6 +70,7 @@ from cluster.ipc.message_types import (
     ReadIndex,
     ReadReady,
     Rejected,
+    RelayRequest,
     Removed,
     Replay,
     SnapshotNeeded,
@@ -104,6 +105,8 @@ from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
 from storage.log.wal import WalStats
 
+RELAYS = 2
+"""The members that get a RelayRequest. One of them may be the leader that this member has just lost."""
 DURABLE_INDEX_TICKS = 10
 LOG_BYTES_MAX = 128 << 20
 """The size limit for the WAL's segments, not counting one spare segment."""
@@ -356,6 +359,10 @@ class Raftd:
             case ForwardRequest(session, number, body):
                 if self._check_session(session) and self.core.leader not in (0, self.core.config.id):
                     self.link.send_request(self.core.leader, number, body)
+            case RelayRequest(session, number, body):
+                if self._check_session(session):
+                    for relay in [id for id in self.active_peers() if id != self.core.leader][:RELAYS]:
+                        self.link.send_request(relay, number, body)
             case ForwardResponse(session, member, number, body):
                 if self._check_session(session) and member in self._peers.urls:
                     self.link.send_response(member, number, body)

@@ -11,15 +11,20 @@ anything. cluster/apply/leases/lease_timer.py shows why the promises of a confir
 A renewal waits for no disk. Only an answer that tells of this member's store waits until the member has applied as much
 as the lessor knew: that a lease is gone, and so its keys, or which keys it has.
 
-A request or response may be lost or repeated. A request without a response is sent again under a new number, and only a
-response to the newest number counts. Renewing a lease twice is harmless. If the lessor cannot answer a call yet (an
-entry about the lease is in flight, or the lessor's LeaseLead is not applied yet), it tries again at the next tick.
-Pure.
+A request or response may be lost or repeated. A request without a response is sent again under the same number, and the
+first response counts, however slow the link is. A number always stands for the same calls, which arrived before it was
+first sent. Renewing a lease twice is harmless. If the lessor cannot answer a call yet (an entry about the lease is in
+flight, or the lessor's LeaseLead is not applied yet), it tries again at the next tick.
+
+The link to the leader may be the only bad one. So a repeated request, and any request of a member without a leader,
+also goes to other members. Such a *relay* sends it to its own leader under a number of its own, and returns the
+response. It repeats nothing and uses no further relay. Members before release 0.5.0 drop the request. Pure.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import OrderedDict
 from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
@@ -31,6 +36,10 @@ _ITEM = struct.Struct("<Bq")
 _APPLIED = struct.Struct("<Q")
 _RESULT = struct.Struct("<qq")
 WAITING_MAX = 500_000
+RELAYED_MAX = 10_000
+"""A relay remembers so many requests without a response. One more replaces the oldest."""
+REPEATED_MAX = 4
+"""If more requests become overdue in one tick, they are repeated as one, under a new number."""
 
 
 class Call(NamedTuple):
@@ -70,10 +79,11 @@ class RemoteRequest(NamedTuple):
 
 
 class _Request(NamedTuple):
-    """The calls of a request to the lessor, and the tick in which it was sent."""
+    """The calls of a request to the lessor, and the tick in which it was last sent."""
 
     calls: list[Call]
     sent: int
+    is_repeated: bool = False
 
 
 class KeepAlives:
@@ -83,6 +93,7 @@ class KeepAlives:
       send_request: sends (number, body) to the leader, if there is one.
       send_response: sends (number, body) to a member.
       reset: resets the checkpoints of these leases, through the log.
+      send_to_relays: sends (number, body) to some members other than the leader.
       first: request numbers begin after this one. They must not have been used by an earlier process of this member.
     """
 
@@ -93,13 +104,17 @@ class KeepAlives:
         send_response: Callable[[int, int, bytes], None],
         reset: Callable[[list[int]], None],
         *,
+        send_to_relays: Callable[[int, bytes], None],
         first: int,
     ) -> None:
         self._timer, self._send_request, self._send_response, self._reset = timer, send_request, send_response, reset
+        self._send_to_relays = send_to_relays
         self._number = first
+        self._relayed: OrderedDict[int, tuple[int, int]] = OrderedDict()  # the member and its number, by ours
         self._arrived: list[Call] = []
         self._postponed: list[Call] = []  # until the next tick
         self._in_flight: dict[int, _Request] = {}
+        self._overdue: dict[int, list[Call]] = {}  # the requests to send again, by number
         self._remote: list[RemoteRequest] = []
         self._remote_postponed: list[RemoteRequest] = []
         self._results: list[tuple[int, list[LeaseTime]]] = []  # new ones, each with the index that the lessor knew
@@ -124,15 +139,36 @@ class KeepAlives:
 
     # ---- requests and responses
 
-    def send(self, now: int) -> None:
-        """On a follower: send all calls that have arrived to the leader."""
+    def send(self, now: int, *, has_leader: bool = True) -> None:
+        """On a follower: send all calls and requests that have arrived towards the leader."""
+        if has_leader:
+            for remote in self._remote:
+                self._relay(remote)
         self._remote.clear()
         self._remote_postponed.clear()
+        if self._overdue:
+            for number, calls in self._overdue.items():
+                self._send(number, _Request(calls, now, True), has_leader)
+            self._overdue = {}
         if self._arrived:
             self._number += 1
-            self._in_flight[self._number] = _Request(self._arrived, now)
-            self._send_request(self._number, b"".join([_ITEM.pack(call.kind, call.lease) for call in self._arrived]))
+            self._send(self._number, _Request(self._arrived, now), has_leader)
             self._arrived = []
+
+    def _send(self, number: int, request: _Request, has_leader: bool) -> None:
+        self._in_flight[number] = request
+        body = b"".join([_ITEM.pack(call.kind, call.lease) for call in request.calls])
+        if has_leader:
+            self._send_request(number, body)
+        if request.is_repeated or not has_leader:
+            self._send_to_relays(number, body)
+
+    def _relay(self, remote: RemoteRequest) -> None:
+        if len(self._relayed) == RELAYED_MAX:
+            self._relayed.popitem(last=False)
+        self._number += 1
+        self._relayed[self._number] = (remote.member, remote.number)
+        self._send_request(self._number, b"".join([_ITEM.pack(kind, lease) for kind, lease in remote.items]))
 
     def drain(self) -> tuple[list[Call], list[RemoteRequest]] | None:
         """On the leader: remove and return all calls and requests that have arrived, to confirm them together. None
@@ -146,6 +182,16 @@ class KeepAlives:
     def requeue(self, calls: list[Call]) -> None:
         """Queue the calls again: this member no longer leads, or its leadership was not confirmed."""
         self._arrived += calls
+
+    def extend(self, calls: list[Call], remotes: list[RemoteRequest], arrived: float) -> None:
+        """Count the TTL of these renewals from their arrival, although they cannot be answered yet."""
+        for call in calls:
+            if call.kind == KEEP_ALIVE:
+                self._timer.extend(call.lease, arrived)
+        for remote in remotes:
+            for kind, lease in remote.items:
+                if kind == KEEP_ALIVE:
+                    self._timer.extend(lease, arrived)
 
     def confirmed(
         self, calls: list[Call], remotes: list[RemoteRequest], now: float, index: int, unsettled: Container[int] = ()
@@ -186,13 +232,19 @@ class KeepAlives:
         return ttl, ttl
 
     def on_response(self, number: int, body: bytes) -> None:
-        """Accept the lessor's response. A response to an earlier number is ignored."""
-        request = self._in_flight.get(number)
-        if request is None or len(body) != _APPLIED.size + _RESULT.size * len(request.calls):
+        """Accept the lessor's first response to a request."""
+        if number in self._relayed:
+            member, its_number = self._relayed.pop(number)
+            self._send_response(member, its_number, body)
             return
-        del self._in_flight[number]
+        request = self._in_flight.get(number)
+        calls = self._overdue.get(number) if request is None else request.calls
+        if calls is None or len(body) != _APPLIED.size + _RESULT.size * len(calls):
+            return
+        self._in_flight.pop(number, None)
+        self._overdue.pop(number, None)
         (index,) = _APPLIED.unpack_from(body)
-        results = zip(request.calls, _RESULT.iter_unpack(body[_APPLIED.size :]), strict=True)
+        results = zip(calls, _RESULT.iter_unpack(body[_APPLIED.size :]), strict=True)
         self._results.append((index, [LeaseTime(call, *result) for call, result in results]))
 
     def ready(self, applied: int) -> list[LeaseTime]:
@@ -217,10 +269,21 @@ class KeepAlives:
         self._arrived += self._postponed
         self._remote += self._remote_postponed
         self._postponed, self._remote_postponed = [], []
+        first_time: list[int] = []
         for number, request in list(self._in_flight.items()):
             if sent_before is None or request.sent <= sent_before:
-                del self._in_flight[number]
-                self._arrived += request.calls
+                self._overdue[number] = self._in_flight.pop(number).calls
+                if not request.is_repeated:
+                    first_time.append(number)
+        if sent_before is None:  # this member may be the next lessor
+            self._arrived += self._withdraw(list(self._overdue))
+        elif len(first_time) > REPEATED_MAX:
+            self._number += 1
+            self._overdue[self._number] = self._withdraw(first_time)
+
+    def _withdraw(self, numbers: list[int]) -> list[Call]:
+        """Forget these overdue requests. Returns their calls."""
+        return [call for number in numbers for call in self._overdue.pop(number)]
 
     def expire(self, limit: int) -> list[Call]:
         """Remove and return the calls that arrived at or before tick `limit`.
@@ -228,6 +291,8 @@ class KeepAlives:
         Calls in flight to the lessor expire after `tick` has queued them again. Calls with a result expire, too, if
         this member does not apply what the lessor had applied.
         """
+        old = [number for number, calls in self._overdue.items() if any(call.arrived <= limit for call in calls)]
+        self._arrived += self._withdraw(old)
         expired = [call for call in self._arrived if call.arrived <= limit]
         if expired:
             self._arrived = [call for call in self._arrived if call.arrived > limit]

@@ -155,6 +155,13 @@ class LeaseTimer:
         self._set(id, now + ttl)
         return ttl
 
+    def extend(self, id: int, arrived: float) -> None:
+        """Keep a lease for its TTL after the arrival of a renewal that is not answered yet. This promises nothing, so
+        it needs neither a confirmed leadership nor the reset of a checkpoint."""
+        ttl = self._leases.granted.get(id)
+        if ttl is not None and id not in self._expiring and (arrived + ttl) * 1000 > self._deadlines.get(id, 0):
+            self._set(id, arrived + ttl)
+
     def needs_reset(self, id: int) -> bool:
         """Whether a checkpoint records less time than a renewal would promise. It must be reset before the renewal."""
         return id in self._leases.remaining and id not in self._expiring

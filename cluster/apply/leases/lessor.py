@@ -25,7 +25,7 @@ from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import Caller, Confirmation
 from cluster.apply.reads.builder import Reads
 from cluster.apply.reads.read_index import Read
-from cluster.ipc.message_types import ForwardRequest, ForwardResponse
+from cluster.ipc.message_types import ForwardRequest, ForwardResponse, RelayRequest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -42,6 +42,7 @@ _LEASE = struct.Struct("<q")
 class _Confirming(NamedTuple):
     calls: list[Call]
     remotes: list[RemoteRequest]
+    arrived: float
 
 
 class Lessor:
@@ -58,12 +59,19 @@ class Lessor:
         self._leases = session.keyspace.leases
         self._timer = LeaseTimer(self._leases, retry_seconds=PATIENCE_SECONDS)
         self.calls = KeepAlives(
-            self._timer, self._send_request, self._send_response, self._reset, first=session.raft.epoch << 32
+            self._timer,
+            self._send_request,
+            self._send_response,
+            self._reset,
+            send_to_relays=self._send_to_relays,
+            first=session.raft.epoch << 32,
         )
         self.lookahead = Lookahead()
         self._asked = (0, 0)  # the term and the leader to which calls were sent
+        self._asked_since = 0  # the tick in which they changed
         self._confirming: dict[int, _Confirming] = {}
         self._confirmations = 0
+        self._extended = 0  # the last confirmation that `_extend_unconfirmed` has seen
         self._lead_proposed = (0, 0)  # term, tick
         self._resetting: dict[int, float] = {}  # the times at which resets of checkpoints were proposed, by lease
         self._suspended = False  # by the CORRUPT alarm, which might also have refused entries in flight
@@ -76,18 +84,19 @@ class Lessor:
         raft = self._raft
         if raft.status.term != self._asked[0] or raft.status.leader != self._asked[1]:
             self._asked = (raft.status.term, raft.status.leader)
+            self._asked_since = raft.ticks
             self.calls.tick(None)  # the calls in flight may be lost with the previous leader
         if self._timer.leading:
             taken = self.calls.drain()
             if taken is not None:
                 self._confirmations += 1
-                self._confirming[self._confirmations] = _Confirming(*taken)
+                self._confirming[self._confirmations] = _Confirming(taken[0], taken[1], self._clock())
                 caller = Confirmation(b"", self._confirmations, Method.LEASE_KEEP_ALIVE)
                 self._pending.add(Read(caller, b"", raft.ticks))
             if self._timer.busy(self._clock()):
                 self._expire()
-        elif raft.status.leader and raft.status.leader != raft.member_id:
-            self.calls.send(raft.ticks)
+        elif raft.session and raft.status.leader != raft.member_id:
+            self.calls.send(raft.ticks, has_leader=raft.status.leader != 0)
         self._reply(self.calls.ready(self._keyspace.applied[0]))
 
     @property
@@ -103,7 +112,9 @@ class Lessor:
     def tick(self, limit: int) -> None:
         """Fail the calls that arrived at or before tick `limit`, and let the timer do its work."""
         raft = self._raft
-        self.calls.tick(raft.ticks - raft.election_ticks)
+        # Connections may still be recovering when a leader appears, so a request is then more likely lost than slow.
+        is_settled = raft.status.leader != 0 and raft.ticks - self._asked_since > raft.election_ticks
+        self.calls.tick(raft.ticks - (raft.election_ticks if is_settled else raft.election_ticks // 3))
         self._confirm_ahead()
         for call in self.calls.expire(limit):
             self._replies.fail(call.caller, errors.TimedOut() if raft.status.leader else errors.NoLeader())
@@ -166,11 +177,20 @@ class Lessor:
         if self._suspended:
             self._suspended = False
             self._timer.retry_expiries()
+        self._extend_unconfirmed()
         ended = self._timer.advance(self._clock())
         if ended:
             raft = self._raft
             expire = pb.LeaseExpire(term=raft.status.term, IDs=ended, applied=self._keyspace.applied[0])
             self._proposed[raft.propose(Method.LEASE_EXPIRE, expire)] = ended
+
+    def _extend_unconfirmed(self) -> None:
+        """A lease whose renewal has arrived in time must not expire because the confirmation is slow. Most renewals
+        are answered before the next decision about expiry, and never get here."""
+        for number, confirming in self._confirming.items():
+            if number > self._extended:
+                self.calls.extend(confirming.calls, confirming.remotes, confirming.arrived)
+        self._extended = self._confirmations
 
     def _checkpoint(self, checkpoints: list[tuple[int, int]], *, once: bool = False) -> int:
         each = [pb.LeaseCheckpoint(ID=id, remaining_TTL=left) for id, left in checkpoints]
@@ -282,6 +302,9 @@ class Lessor:
 
     def _send_request(self, number: int, body: bytes) -> None:
         self._raft.send(ForwardRequest(self._raft.status.session, number, body))
+
+    def _send_to_relays(self, number: int, body: bytes) -> None:
+        self._raft.send(RelayRequest(self._raft.status.session, number, body))
 
     def _send_response(self, member: int, number: int, body: bytes) -> None:
         self._raft.send(ForwardResponse(self._raft.status.session, member, number, body))

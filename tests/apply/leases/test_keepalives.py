@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.apply.leases.keepalives import KEEP_ALIVE, TIME_LEFT, Call, KeepAlives
+from cluster.apply.leases.keepalives import KEEP_ALIVE, RELAYED_MAX, REPEATED_MAX, TIME_LEFT, Call, KeepAlives
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.proposer.callers import Caller
 from storage.engine.base import Batch
@@ -20,6 +20,7 @@ class Member:
         self.leases = Leases(self.engine)
         self.lessor = LeaseTimer(self.leases, retry_seconds=10.0)
         self.sent: list[tuple[int, bytes]] = []
+        self.to_relays: list[tuple[int, bytes]] = []
         self.answers: list[tuple[int, int, bytes]] = []
         self.resets: list[list[int]] = []
         self.calls = KeepAlives(
@@ -27,6 +28,7 @@ class Member:
             lambda number, body: self.sent.append((number, body)),
             lambda member, number, body: self.answers.append((member, number, body)),
             self.resets.append,
+            send_to_relays=lambda number, body: self.to_relays.append((number, body)),
             first=FIRST,
         )
 
@@ -85,7 +87,7 @@ def test_others_ask_in_one_message_and_tell_of_an_end_when_they_have_applied_as_
     assert (other.calls.waiting, other.calls.ready(99)) == (0, [])
 
 
-def test_a_lost_question_is_asked_again_and_its_old_answer_means_nothing() -> None:
+def test_an_overdue_request_is_repeated_and_its_calls_are_answered_once() -> None:
     other, lessor = Member(), leader()
     lessor.grant(7)
     other.ask(7)
@@ -95,7 +97,8 @@ def test_a_lost_question_is_asked_again_and_its_old_answer_means_nothing() -> No
     assert len(other.sent) == 1, "it has not waited long yet"
     other.calls.tick(1)
     other.calls.send(12)
-    assert [number for number, _ in other.sent] == [FIRST + 1, FIRST + 2]
+    assert [number for number, _ in other.sent] == [FIRST + 1, FIRST + 1]
+    assert other.to_relays == other.sent[1:]
     for number, body in other.sent:
         lessor.calls.on_request(2, number, body)
     lessor.confirm()
@@ -158,3 +161,49 @@ def test_a_member_that_no_longer_leads_forgets_the_questions_of_others() -> None
     member.calls.on_request(2, 1, bytes(9))
     member.calls.send(1)
     assert member.calls.drain() is None
+
+
+def test_many_overdue_requests_are_merged_once() -> None:
+    other = Member()
+    for lease in range(REPEATED_MAX + 1):
+        other.ask(lease)
+        other.calls.send(0)
+    for now in (10, 20):
+        other.calls.tick(now - 10)
+        other.calls.send(now)
+    first, second = other.sent[REPEATED_MAX + 1 :]
+    assert first == second
+    other.calls.on_response(FIRST + 1, bytes(24))
+    other.calls.on_response(first[0], bytes(8 + 16 * (REPEATED_MAX + 1)))
+    assert [told.call.lease for told in other.calls.ready(0)] == list(range(REPEATED_MAX + 1))
+
+
+def test_only_the_old_calls_of_an_overdue_request_expire() -> None:
+    other = Member()
+    other.ask(7, arrived=5)
+    other.ask(8, arrived=9)
+    other.calls.send(9)
+    other.calls.tick(9)
+    assert [call.lease for call in other.calls.expire(7)] == [7]
+    other.calls.send(19)
+    other.calls.on_response(FIRST + 1, bytes(40))
+    other.calls.on_response(FIRST + 2, bytes(24))
+    assert [told.call.lease for told in other.calls.ready(0)] == [8]
+
+
+def test_a_relay_without_a_leader_drops_requests() -> None:
+    relay = Member()
+    relay.calls.on_request(2, 1, bytes(9))
+    relay.calls.send(0, has_leader=False)
+    relay.calls.send(1)
+    assert relay.sent == relay.to_relays == []
+
+
+def test_a_relay_forgets_its_oldest_request() -> None:
+    relay = Member()
+    for number in range(RELAYED_MAX + 1):
+        relay.calls.on_request(2, number, bytes(9))
+        relay.calls.send(0)
+    for number, _ in relay.sent[:2]:
+        relay.calls.on_response(number, b"response")
+    assert relay.answers == [(2, 1, b"response")]

@@ -358,3 +358,14 @@ def test_a_checkpoint_never_says_less_than_is_left(bench: Bench) -> None:
     found = dict(bench.lessor.checkpoints(bench.now))
     assert found
     assert all(left >= before[id] - bench.now for id, left in found.items())
+
+
+def test_an_unanswered_renewal_neither_shortens_a_lease_nor_revives_one(bench: Bench) -> None:
+    bench.grant(7, ttl=5)
+    bench.lessor.extend(7, bench.now - 3)
+    assert bench.pass_time(4.9) == {}
+    assert list(bench.pass_time(0.5, done=False)) == [7]
+    bench.lessor.extend(7, bench.now)
+    bench.lessor.extend(8, bench.now)
+    assert bench.lessor.renew(7, bench.now) is None
+    assert bench.pass_time(6, done=False) == {}

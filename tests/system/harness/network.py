@@ -110,6 +110,11 @@ class Network:
         """Lose everything that a node sends to clients. The other nodes still reach it."""
         self.cut(node, _CLIENTS)
 
+    def throttle(self, node: int, kbits: int) -> None:
+        """Limit what a node sends, for good. Packets queue for up to 0.4 s, and further ones are lost."""
+        shape = f"tc qdisc add dev eth0 root tbf rate {kbits}kbit burst 4k latency 400ms"
+        _ip("netns", "exec", self._namespace(node), *shape.split())
+
     def heal(self) -> None:
         for sender, receiver in self._cut:
             _ip("-n", self._namespace(sender), "neigh", "del", self.host(receiver), "dev", "eth0")
