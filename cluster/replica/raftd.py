@@ -177,6 +177,7 @@ class Raftd:
         # Session numbers must differ from all earlier ones, also from those of earlier processes. So the first one,
         # `session`, comes from the epoch.
         self._session = session
+        self._appended = (0, 0, 0, 0)  # the last own batch that it appended as the leader: term, session, number, index
         self._attached = False
         self._participation = Participation(
             core,
@@ -472,11 +473,20 @@ class Raftd:
         self._changes.changed()
 
     def _propose(self, number: int, data: bytes) -> None:
+        """Apply repeats a batch that takes long. A leader ignores it while its log has that batch or a later one
+        uncommitted: the copy could never be applied (cluster/apply/proposer/proposals.py), and would slow the link."""
+        core = self.core
+        term, session, newest, index = self._appended
+        if number <= newest and term == core.term and session == self._session and index > core.commit:
+            return
         self._proposer = 0
         try:
-            self.core.propose(data, self._ids.id_of(number))
+            core.propose(data, self._ids.id_of(number))
         except ProposalDropped as dropped:
             self.link.to_apply(Rejected(self._session, number, str(dropped)))
+            return
+        if core.leader == core.id:
+            self._appended = (core.term, self._session, number, core.log.last_index)
 
     def _applied(self, index: int, durable: int) -> None:
         self._silent_ticks = 0

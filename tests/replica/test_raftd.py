@@ -123,6 +123,16 @@ def test_a_new_session_is_fed_from_where_the_store_is() -> None:
     assert (fed.session, [entry.index for entry in fed.entries]) == (session, [2, 3])  # type: ignore[attr-defined]
 
 
+def test_a_leader_appends_no_copy_of_its_own_uncommitted_batch() -> None:
+    harness = RaftdHarness()
+    session = harness.make_leader()
+    before = harness.core.log.last_index
+    harness.turn(*[Propose(session, number, b"x") for number in (1, 2, 1, 2)])
+    assert harness.core.log.last_index == before + 2
+    harness.turn(Propose(harness.attach(epoch=99), 1, b"x"))
+    assert harness.core.log.last_index == before + 3
+
+
 def test_a_proposal_without_a_leader_is_refused() -> None:
     harness = RaftdHarness()
     session = harness.attach()
