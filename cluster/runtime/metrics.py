@@ -595,7 +595,9 @@ class GatewayMetrics(MetricSet):
             "kvorum_gateway_streams", "Watch, lease and range streams open in the gateway process.", which
         )
         self.refusing = self.gauge(
-            "kvorum_gateway_refusing", "1 while the gateway process refuses clients because the member cannot serve.", which
+            "kvorum_gateway_refusing",
+            "1 while the gateway process refuses clients because the member cannot serve.",
+            which,
         )
         self.reads_abandoned = self.counter(
             "kvorum_gateway_abandoned_reads_total",
