@@ -274,7 +274,7 @@ class Cluster:
 
     def gateway(self, node: int) -> str:
         """host:port for clients of etcd."""
-        return f"127.0.0.1:{self.places[node].port + local.STEP_GATEWAY}"
+        return f"{self.host(node)}:{self.places[node].port + local.STEP_GATEWAY}"
 
     @property
     def endpoints(self) -> list[str]:
