@@ -11,7 +11,7 @@
 #   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
-#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and Atheris
+#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, HAProxy, nft and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -182,6 +182,8 @@ soak)
     has ssh || optional openssh-client
     has debootstrap || optional debootstrap
     has podman || optional podman runc
+    has haproxy || optional haproxy
+    has nft || optional nftables
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"

@@ -25,6 +25,7 @@ PARTS = (
     Part("clients", ("bindings/", "client/", "system/client/")),
     Part("api", ("system/api/", "system/security/"), (ETCD,)),
     Part("faults", ("system/faults/",)),
+    Part("member-states", ("system/member_states/",), (ETCD, "tests.system.member_states.libraries:commands")),
     Part("sharing", ("system/sharing/",)),
     Part("members", ("system/members/",)),
     Part("operations", ("system/",), (ETCD, "tests.backup.seaweed:program")),

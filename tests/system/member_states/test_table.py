@@ -1,0 +1,60 @@
+"""While a follower is in trouble, no client of etcd fares worse on kvorum than on etcd 3.7.
+
+The table of each state is written to build/member-states/.
+"""
+
+import functools
+
+import pytest
+
+from tests import skips
+from tests.system.harness import catch_up
+from tests.system.harness.cluster import ROOT
+from tests.system.harness.disk import Disks
+from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.system.member_states import grades, libraries, routes, states, table
+from tests.system.member_states.etcd_states import COUNTERPARTS, EtcdCluster
+from tests.system.member_states.trial import Trial
+
+TABLES = ROOT / "build" / "member-states"
+DEFAULT_TIMING = {"election-timeout": "1000"}
+
+
+class KvorumCluster(PartitionedCluster, Disks):
+    pass
+
+
+def measure(kind, directory, state):
+    def make_cluster(settings):
+        try:
+            return kind(directory, Network(3), settings=DEFAULT_TIMING | settings)
+        except NoNamespaces as reason:
+            skips.lacking(f"network namespaces ({reason})")
+
+    commands = libraries.commands()
+    with states.prepared(make_cluster, state, "follower") as cluster:
+        found = Trial(cluster, commands).run(state)
+        if kind is KvorumCluster:
+            catch_up.expect_same_contents(cluster)
+    return found
+
+
+@pytest.fixture(scope="module")
+def measure_etcd(tmp_path_factory):
+    """Several states have the same counterpart."""
+    return functools.cache(lambda state: measure(EtcdCluster, tmp_path_factory.mktemp("etcd"), state))
+
+
+@pytest.mark.soak
+@pytest.mark.alone
+@pytest.mark.parametrize("state", COUNTERPARTS)
+def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
+    etcds, ours = measure_etcd(COUNTERPARTS[state]), measure(KvorumCluster, tmp_path, state)
+    worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
+    title = f"A follower is {state.__name__} (etcd: {COUNTERPARTS[state].__name__})".replace("_", " ")
+    TABLES.mkdir(parents=True, exist_ok=True)
+    (TABLES / f"{state.__name__}.md").write_text(table.markdown(title, ours, etcds, worse))
+    assert not worse, "\n".join(worse.values())
+    if state is not states.cut_off:
+        hanging = [row for row in etcds if row.route == routes.ALL and etcds[row]["gets"].word == grades.HANG]
+        assert not hanging, "the machine is so busy that etcd's grades are no measure"
