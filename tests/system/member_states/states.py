@@ -128,10 +128,10 @@ def low_on_space(cluster, node, hold):
 
 @on_small_disk
 def out_of_space(cluster, node, hold):
-    """No byte is free, but the member may still have space in its WAL and its memtables."""
+    """The disk fills once. The member may go on with its reserve and the space in its WAL."""
     ballast = fill(cluster.data_dir(node))
-    eventually(lambda: "disk is full" in cluster.http(node, "/readyz")[1])
-    catch_up.fill(cluster, "more", 20, 1_000_000)  # more than its WAL has allocated
+    eventually(lambda: "the disk has only" in cluster.log(node))
+    catch_up.fill(cluster, "more", 20, 1_000_000)
     hold()
     with kvorum.client(cluster.endpoint(node), discover=False) as client:
         assert client.get("native", serializable=True)[0] == b"v"
