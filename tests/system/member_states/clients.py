@@ -123,8 +123,8 @@ def driver(command: list[str], log: Path) -> Iterator[Driver]:
         reading = threads.submit(running.read)
         try:
             yield running
+            assert process.poll() is None, f"{command} has ended"
         finally:
-            code = process.poll()
             process.kill()
-            assert code is None, f"{command} has ended: {log.read_text()[-2000:]}"
+            print(f"--- {log.name}\n{log.read_text()[-2000:]}")
             reading.result()
