@@ -47,13 +47,17 @@ def haproxy(cluster: Cluster, count: int) -> Iterator[list[str]]:
 @contextlib.contextmanager
 def others_refusing(cluster: PartitionedCluster) -> Iterator[None]:
     """Members 1 and 2 refuse etcd's clients, some of which would choose a member at random."""
+    ports = ", ".join(cluster.gateway(node).partition(":")[2] for node in (1, 2))
+    rule = f"tcp dport {{ {ports} }} tcp flags == syn reject with tcp reset"
+    with filtering(cluster, 1, rule), filtering(cluster, 2, rule):
+        yield
 
-    def nft(node: int, script: str) -> None:
-        subprocess.run([*cluster.network.inside(node), skips.program("nft"), script], check=True)
 
-    for node in 1, 2:
-        rule = f"tcp dport {cluster.gateway(node).partition(':')[2]} tcp flags == syn reject with tcp reset"
-        nft(node, f"table ip clients {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}")
+@contextlib.contextmanager
+def filtering(cluster: PartitionedCluster, node: int, rule: str) -> Iterator[None]:
+    """Apply a rule of nftables to the packets that a member receives."""
+    nft = [*cluster.network.inside(node), skips.program("nft")]
+    chain = f"chain input {{ type filter hook input priority 0; {rule}; }}"
+    subprocess.run([*nft, f"table ip test {{ {chain}; }}"], check=True)
     yield
-    for node in 1, 2:
-        nft(node, "delete table ip clients")
+    subprocess.run([*nft, "delete table ip test"], check=True)

@@ -13,7 +13,7 @@ from tests.system.harness.cluster import ROOT
 from tests.system.harness.disk import Disks
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.member_states import grades, libraries, routes, states, table
-from tests.system.member_states.etcd_states import COUNTERPARTS, EtcdCluster
+from tests.system.member_states.etcd_states import COUNTERPARTS, JSON_COUNTERPARTS, EtcdCluster
 from tests.system.member_states.trial import Trial
 
 TABLES = ROOT / "build" / "member-states"
@@ -50,11 +50,16 @@ def measure_etcd(tmp_path_factory):
 @pytest.mark.parametrize("state", COUNTERPARTS)
 def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
     etcds, ours = measure_etcd(COUNTERPARTS[state]), measure(KvorumCluster, tmp_path, state)
-    worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
-    title = f"A follower is {state.__name__} (etcd: {COUNTERPARTS[state].__name__})".replace("_", " ")
-    TABLES.mkdir(parents=True, exist_ok=True)
-    (TABLES / f"{state.__name__}.md").write_text(table.markdown(title, ours, etcds, worse))
-    assert not worse, "\n".join(worse.values())
     if state is not states.cut_off:
         hanging = [row for row in etcds if row.route == routes.ALL and etcds[row]["gets"].word == grades.HANG]
         assert not hanging, "the machine is so busy that etcd's grades are no measure"
+    counterpart = COUNTERPARTS[state].__name__
+    if for_json := JSON_COUNTERPARTS.get(state):
+        rows = [row for row in etcds if row.library == "JSON" and row.route != routes.ONLY]
+        etcds = etcds | {row: measure_etcd(for_json)[row] for row in rows}
+        counterpart += f"; {for_json.__name__} for JSON with a choice of members"
+    worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
+    title = f"A follower is {state.__name__} (etcd: {counterpart})".replace("_", " ")
+    TABLES.mkdir(parents=True, exist_ok=True)
+    (TABLES / f"{state.__name__}.md").write_text(table.markdown(title, ours, etcds, worse))
+    assert not worse, "\n".join(worse.values())
