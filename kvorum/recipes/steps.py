@@ -111,21 +111,13 @@ Steps = Generator[Step, Any, T]
 
 
 def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps[bool]:
-    """Run `wait`, which is given the monotonic time at which to return False. An outage that lasts until then ends it
-    in the same way, with a warning in the log. A `timeout` of 0 asks only for the present state, so the error is
-    raised.
-    """
+    """Run `wait`, which is given the monotonic time at which to return False. An outage that lasts until then raises
+    its error, because False would tell the application that another client is in the way."""
     if timeout is None:
         return (yield from wait(math.inf))
     began = monotonic()
     yield Deadline.of(timeout)
-    try:
-        return (yield from wait(began + timeout))
-    except KvorumError as error:
-        if not (is_outage(error) and 0 < timeout <= monotonic() - began):
-            raise
-        logger.warning("the timeout of %g s has passed without a response from the cluster: %s", timeout, error)
-        return False
+    return (yield from wait(began + timeout))
 
 
 def is_outage(error: KvorumError) -> bool:

@@ -106,9 +106,11 @@ export class QueueEntry {
     const waiting = linkedController(options.signal);
     let entry: QueueEntry | undefined;
     let timer: NodeJS.Timeout | undefined;
-    // An outage must not prolong a limited wait. A wait of 0 asks for the present state, which is then unknown.
+    // An outage must not prolong a limited wait. Nor may it read as a taken lock: `timer` runs once a holder was seen.
     const giveUp = () =>
-      waiting.abort(wait ? TIME_UP : new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"));
+      waiting.abort(
+        timer ? TIME_UP : new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"),
+      );
     const longest = Math.max(wait, Math.min(wait + scope.timeout, LIMIT_MILLISECONDS_MIN));
     const limit = longest <= MAX_TIMER ? setTimeout(giveUp, longest) : undefined;
     try {

@@ -164,5 +164,5 @@ test("a try-lock does not outwait an outage", async (t) => {
   const { a, client } = await setUp(t, { timeout: 50 });
   grantLeases(a, 600);
   await client.lease(600, { timeout: 60_000 });
-  await assert.rejects(client.tryLock("name"), { name: "UnavailableError" });
+  for (const wait of [0, 20]) await assert.rejects(client.tryLock("name", { wait }), { name: "UnavailableError" });
 });

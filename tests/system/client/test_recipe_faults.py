@@ -192,7 +192,7 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
 
 
 @pytest.mark.parametrize("silent", [False, True])
-def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, caplog, monkeypatch, silent):
+def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, silent):
     for module in ("kvorum.recipes.steps", "kvorum.sync.watch"):
         monkeypatch.setattr(f"{module}.with_grace", lambda timeout: timeout + 0.2)
     with (
@@ -205,6 +205,7 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, caplog, monke
         waits = [
             lambda: leader.campaign("w", 0.1),
             lambda: client.lock("late").acquire(0.1),
+            lambda: client.lock("late").take(0.1),
             lambda: Lock(client, "late", lease=lease).acquire(0.1),
             lambda: Election(client, "late").campaign("v", 0.1),
             lambda: Barrier(client, "late").wait(0.1),
@@ -218,11 +219,11 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, caplog, monke
         with relay.outage(silent=silent), ThreadPoolExecutor(len(waits) + 2) as threads:
             began = time.monotonic()
             event, attempt = threads.submit(client.watch_once, "k", 0.1), threads.submit(client.lock("late").acquire, 0)
-            assert list(threads.map(lambda wait: wait(), waits)) == [False] * len(waits)
+            for waiting in [threads.submit(wait) for wait in waits]:
+                assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
             assert isinstance(event.exception(), errors.WatchTimedOut)
             assert isinstance(attempt.exception(), errors.KvorumError)
             assert time.monotonic() - began < 3 * slowness()
-        assert caplog.text.count("without a response from the cluster") == len(waits)
         with client.lock("late").take(WAIT):
             eventually(lambda: len(client.get_prefix("late/")) == 1)
 

@@ -50,6 +50,7 @@ final class QueueEntry {
     /** Completes once {@code revision} and {@code putInDoubt} have the outcome of that attempt. */
     private CompletableFuture<Void> putRecorded;
     private boolean putInDoubt;
+    private boolean sawHolder;
     private Removal deletion;
 
     /** Unless it {@code waits}, the entry gives up if another is before it. */
@@ -67,8 +68,7 @@ final class QueueEntry {
 
     /** Joins the queue, and completes when the entry is first, or with null. Cancelling the result leaves it. */
     CompletableFuture<QueueEntry> acquire(long limitNanos) {
-        Loop.Timer limit = core.loop.after(limitNanos, () -> giveUp(
-                new UnavailableException(Errors.DEADLINE_EXCEEDED, "deadline exceeded while waiting in the queue")));
+        Loop.Timer limit = core.loop.after(limitNanos, () -> giveUp(timeIsUp()));
         granted = ownsLease() ? Lease.grant(core, contender.ttlSeconds(), contender.timeoutNanos())
                 : CompletableFuture.completedFuture(contender.lease());
         granted.whenComplete((given, error) -> {
@@ -91,6 +91,15 @@ final class QueueEntry {
             }
         });
         return first;
+    }
+
+    /** The end of {@code maxWait} says that the lock is taken, so an outage must look different. */
+    private UnavailableException timeIsUp() {
+        if (sawHolder) {
+            return new UnavailableException(Errors.DEADLINE_EXCEEDED, "deadline exceeded while waiting in the queue");
+        }
+        return new UnavailableException(waits ? Errors.UNAVAILABLE : Errors.DEADLINE_EXCEEDED,
+                "the cluster did not answer in time");
     }
 
     private boolean ownsLease() {
@@ -116,6 +125,7 @@ final class QueueEntry {
         if (other == null) {
             putKey();
         } else if (waits || other.ended.isDone()) {
+            sawHolder |= !other.ended.isDone() && (other.sawHolder || other.first.isDone());
             other.successors.add(this);
         } else {
             giveUp(null);
@@ -167,6 +177,7 @@ final class QueueEntry {
             } else if (!waits) {
                 giveUp(null);
             } else {
+                sawHolder = true;
                 onDeletion(found.getResponses(0).getResponseRange().getKvs(0).getKey(), found, this::advance);
             }
         });

@@ -52,6 +52,12 @@ class ClientTest extends WithFakeNode {
     }
 
     @Test
+    void outageDoesNotReadAsATakenLock() {
+        CompletableFuture<Lock> lock = client.lock("name", Duration.ofSeconds(600), Duration.ofMillis(50));
+        assertEquals(Errors.UNAVAILABLE, failure(UnavailableException.class, lock).code());
+    }
+
+    @Test
     void closingFromCallbackEndsTheOtherCalls() {
         CompletableFuture<Void> closed = client.get("k").thenRun(client::close);
         FakeNode.Request get = node.expect(Method.RANGE);
