@@ -22,7 +22,8 @@ from weakref import ref
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
-from kvorum.recipes.owners import Caller, Owners, OwnerUnknown, thread_caller
+from kvorum.recipes.callers import Caller, thread_caller
+from kvorum.recipes.owners import Owners, OwnerUnknown
 from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
 from kvorum.recipes.steps import Steps, run, within
 from kvorum.txn import Key
@@ -43,11 +44,7 @@ class Holder:
 
     def is_acquired(self) -> bool:
         """Whether the lock was acquired and is not known to be lost. It may be lost at any moment: see `held`."""
-        try:
-            entry = self._entry()
-        except OwnerUnknown as unknown:
-            warnings.warn(str(unknown), RuntimeWarning, stacklevel=2)
-            return False
+        entry = self._entry()
         return entry is not None and entry.holds
 
     @property
@@ -137,6 +134,15 @@ class BaseLock(Holder):
     def _entry(self) -> QueueEntry | None:
         return self._owners.find(self._caller())
 
+    def is_acquired(self) -> bool:
+        """Whether the lock was acquired and is not known to be lost. It may be lost at any moment: see `held`."""
+        try:
+            entry = self._owners.find(self._caller(), uncontested=True)
+        except OwnerUnknown as unknown:
+            warnings.warn(str(unknown), RuntimeWarning, stacklevel=2)
+            return False
+        return entry is not None and entry.holds
+
     def _wait(self, entry: QueueEntry, timeout: float | None, report: Callable[[], object]) -> Steps[bool]:
         on_lost = self._on_lost and report
         try:
@@ -163,13 +169,16 @@ class BaseLock(Holder):
         if caller is self._caller() and (earlier := self._owners.own(caller)) is not None and earlier.holds:
             raise RuntimeError("this lock is held already")
         self._owners.begin(entry, caller)
-        return (yield from self._wait(entry, timeout, partial(self._report_loss, self, ref(caller))))
+        try:
+            return (yield from self._wait(entry, timeout, partial(self._report_loss, self, ref(caller))))
+        finally:
+            self._owners.end(entry, caller)
 
     def _release(self, entry: QueueEntry | None, caller: Caller) -> Steps[bool]:
         """Without an entry, a release that has failed is repeated."""
         self._leaving = entry = _required(entry or self._leaving)
+        self._owners.releasing(entry, caller)
         released = yield from entry.leave()
-        self._owners.released(entry, caller)
         if self._leaving is entry:
             self._leaving = None
         return released

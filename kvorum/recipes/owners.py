@@ -1,74 +1,67 @@
 """Which acquisition the methods of a Lock itself mean. Lock.take() needs none of this, because it returns a handle.
 
-An acquisition belongs to the *caller* of acquire(): a thread or a task. A task that it starts afterwards acts for it,
-until that task makes an attempt of its own. Another caller may use the acquisition only while the Lock has a single
-user, as in a program that acquires in one thread and releases in another. That is no longer certain once the attempts
-of two callers have overlapped. Nothing here takes a mutex, so signal handlers may use it.
+The Lock counts its unreleased acquisitions, including lost ones. A *caller* is a thread or a task, and the tasks that
+it starts act for it until they make an attempt of their own.
+
+    a caller that has an acquisition                        uses it
+    one whose last attempt failed, or who has released it   is *excluded*, and gets none
+    anyone else                                             uses the only one. Two are an error
+
+Exclusion keeps a second release, or one after a timeout, from ending the next holder's turn. It does not cover an
+acquisition that may have been made on the caller's behalf (`_Exclusion.covers`).
+
+Nothing here takes a mutex, so signal handlers may use it.
 
 Private (docs/python.md).
 """
 
 from __future__ import annotations
 
-import sys
-import threading
-from concurrent.futures import Future
+import itertools
 from contextvars import ContextVar
-from types import FrameType
-from typing import NamedTuple, Protocol
-from weakref import WeakKeyDictionary, WeakSet, ref
+from dataclasses import dataclass
+from typing import NamedTuple
+from weakref import WeakKeyDictionary, ref
 
+from kvorum.recipes.callers import Caller, pool_job
 from kvorum.recipes.queue import QueueEntry
 
 __all__: list[str] = []
+
+_moments = itertools.count()
 
 
 class OwnerUnknown(RuntimeError):
     def __init__(self) -> None:
         super().__init__(
-            "several threads or tasks share this Lock, and this one has not acquired it:"
-            " use Lock.take(), whose result can be passed on"
+            "this Lock has several unreleased acquisitions, and this thread or task has made none of them:"
+            " release a lock also after its loss, or use Lock.take(), whose result can be passed on"
         )
 
 
-class Caller(Protocol):
-    def done(self) -> bool: ...
+@dataclass
+class _Attempt:
+    caller: ref[Caller]
+    job: ref[object] | None
+    began: int
+    deputy_of: ref[Caller] | None
+    """Its caller has released this caller's lost acquisition, and replaces it, as an `on_lost` does."""
+    is_contested: bool = False
+    """Another attempt has failed while this one had the lock."""
 
 
-class _ThreadCaller:
-    def __init__(self) -> None:
-        self.thread = threading.current_thread()
+class _Exclusion(NamedTuple):
+    since: int
+    job: ref[object] | None
+    has_lost: bool
 
-    def done(self) -> bool:
-        return not self.thread.is_alive()
-
-
-_thread_caller: ContextVar[_ThreadCaller] = ContextVar("kvorum lock caller")
-
-
-def thread_caller() -> Caller:
-    """This thread. Each job of asyncio.to_thread() has its own context, and so is another caller."""
-    caller = _thread_caller.get(None)
-    if caller is None or caller.thread is not threading.current_thread():
-        _thread_caller.set(caller := _ThreadCaller())
-    return caller
-
-
-class _Job(NamedTuple):
-    """A job of a ThreadPoolExecutor. The pool chooses the thread by chance, so the thread does not identify a user."""
-
-    pool: object
-    future: Future[object]
-
-
-def _current_job() -> _Job | None:
-    frame: FrameType | None = sys._getframe()
-    while frame is not None:
-        if frame.f_code.co_name == "_worker" and frame.f_globals.get("__name__") == "concurrent.futures.thread":
-            names = frame.f_locals
-            return _Job(names["work_queue"], names["work_item"].future) if names.get("work_item") else None
-        frame = frame.f_back
-    return None
+    def covers(self, attempt: _Attempt, excluded: ref[Caller]) -> bool:
+        if self.job is not None and self.job != pool_job():
+            return False  # the thread now works for someone else
+        if self.has_lost:  # the caller may still believe that it has the lock
+            return attempt.deputy_of != excluded
+        helper = attempt.caller()  # one that has acquired and then ended has left the lock to another caller
+        return attempt.began < self.since or not (helper is None or helper.done())
 
 
 _principals: ContextVar[WeakKeyDictionary[Owners, ref[Caller]]] = ContextVar("kvorum lock principals")
@@ -79,64 +72,95 @@ class Owners:
     """The attempts of one Lock, in order, until they have failed or are released."""
 
     def __init__(self) -> None:
-        self._attempts: dict[QueueEntry, ref[Caller]] = {}
+        self._attempts: dict[QueueEntry, _Attempt] = {}
         self._blocks: list[ref[Caller]] = []  # the callers that are inside `with`
-        self._callers: WeakSet[Caller] = WeakSet()  # all that have made an attempt
-        self._losers: WeakSet[Caller] = WeakSet()  # those whose latest acquisition was lost
-        self._job: _Job | None = None  # of the latest attempt
-        self._is_shared = False
+        self._excluded: WeakKeyDictionary[Caller, _Exclusion] = WeakKeyDictionary()
+        self._deputies: WeakKeyDictionary[Caller, ref[Caller]] = WeakKeyDictionary()
 
-    def act_for(self, caller: ref[Caller]) -> None:
-        """Let this context, and the tasks that it starts, use the acquisitions of `caller`."""
+    def act_for(self, caller: ref[Caller] | None) -> None:
+        """Let this context, and the tasks that it starts from now on, act for `caller`, or for themselves."""
         principals = WeakKeyDictionary(_principals.get({}))
-        principals[self] = caller
+        if caller is None:
+            principals.pop(self, None)
+        else:
+            principals[self] = caller
         _principals.set(principals)
 
+    # ---- attempts
+
     def begin(self, entry: QueueEntry, caller: Caller) -> None:
-        self._attempts[entry], self._job = ref(caller), _current_job()
-        self._callers.add(caller)
-        self._losers.discard(caller)
-        for other, owner in self._attempts.copy().items():
-            is_open = other.granted or not other.ending.happened
-            if is_open and owner() is not caller:
-                self._is_shared = True
-            elif other.granted and not other.holds:
-                other.abandon()  # a program need not release a lock that it has lost
-            if not is_open or (other.ending.happened and _has_ended(owner)):
+        for other, attempt in self._attempts.copy().items():
+            if attempt.caller() is caller and other.granted and not other.holds:
+                other.abandon()  # a caller need not release its lost lock before it acquires again
+            if other.ending.happened and not other.granted:
                 self._attempts.pop(other, None)
+        self._attempts[entry] = _Attempt(ref(caller), pool_job(), next(_moments), self._deputies.get(caller))
+        self._exclude(caller)
+
+    def end(self, entry: QueueEntry, caller: Caller) -> None:
+        """The attempt has succeeded or failed."""
+        if entry.granted:
+            self._deputies.pop(caller, None)
+            return
+        self._attempts.pop(entry, None)
+        self._exclude(caller)
+        for attempt in self._unreleased().values():
+            attempt.is_contested = True
+
+    def releasing(self, entry: QueueEntry, caller: Caller) -> None:
+        """An owner whose acquisition was passed on intact may in turn be passed another's."""
+        if not entry.granted or (attempt := self._attempts.get(entry)) is None:
+            return
+        owner, has_lost = attempt.caller(), not entry.holds
+        if owner is caller:
+            self._exclude(caller, has_lost=has_lost)
+            self.act_for(None)
+        elif owner is not None and has_lost:
+            self._excluded[owner] = _Exclusion(next(_moments), attempt.job, has_lost=True)
+        elif owner is not None:
+            self._excluded.pop(owner, None)
+        if has_lost:
+            self._deputies[caller] = attempt.deputy_of or attempt.caller
+
+    def _exclude(self, caller: Caller, *, has_lost: bool = False) -> None:
+        self._excluded[caller] = _Exclusion(next(_moments), pool_job(), has_lost)
+
+    # ---- the rule
 
     def own(self, caller: Caller) -> QueueEntry | None:
         """What the caller has acquired and not released. It may be lost."""
         return self._latest_of(ref(caller))
 
-    def find(self, caller: Caller) -> QueueEntry | None:
-        """The acquisition that the caller may use, if any. Raises OwnerUnknown."""
-        principals = _principals.get(None)
-        principal = ref(caller) if principals is None else principals.get(self, ref(caller))
+    def find(self, caller: Caller, *, uncontested: bool = False) -> QueueEntry | None:
+        """The acquisition that the caller may use, if any. Raises OwnerUnknown.
+
+        uncontested: omit another caller's acquisition if an attempt has failed during it. That attempt may have been
+          made for this caller, which now asks for the result.
+        """
+        principal = _principals.get(WeakKeyDictionary()).get(self, ref(caller))
         if (entry := self.own(caller) or self._latest_of(principal)) is not None:
             return entry
-        user = principal()  # None has made an attempt, and has ended
-        is_new = user is not None and user not in self._callers
-        for entry, owner in self._attempts.copy().items():
-            is_left = _has_ended(owner) and user is not None and user not in self._losers
-            if entry.granted and (is_new or is_left or self._follows_job()):
-                if self._is_shared:
-                    raise OwnerUnknown
-                return entry
-        return None
+        unreleased = self._unreleased()
+        if all(self._is_excluded(principal, attempt) for attempt in unreleased.values()):
+            return None
+        if len(unreleased) > 1:
+            raise OwnerUnknown
+        ((entry, attempt),) = unreleased.items()
+        return None if uncontested and attempt.is_contested else entry
 
-    def _follows_job(self) -> bool:
-        """Whether the latest attempt was a job that has ended, and this is a later job of the same pool."""
-        job, current = self._job, _current_job()
-        return job is not None and current is not None and current.pool is job.pool and job.future.done()
+    def _is_excluded(self, principal: ref[Caller], attempt: _Attempt) -> bool:
+        if (caller := principal()) is None:  # a task has outlived the holder that started it
+            return attempt.deputy_of != principal
+        exclusion = self._excluded.get(caller)
+        return exclusion is not None and exclusion.covers(attempt, principal)
 
-    def released(self, entry: QueueEntry, caller: Caller) -> None:
-        """An owner whose acquisition was passed on may in turn be passed another's."""
-        owner = self._attempts.pop(entry, ref(caller))()
-        if owner is not None and entry.ending.lost:
-            self._losers.add(owner)
-        elif owner is not None and owner is not caller:
-            self._callers.discard(owner)
+    def _unreleased(self) -> dict[QueueEntry, _Attempt]:
+        return {entry: attempt for entry, attempt in self._attempts.copy().items() if entry.granted}
+
+    def _latest_of(self, owner: ref[Caller]) -> QueueEntry | None:
+        return next((entry for entry, attempt in reversed(self._unreleased().items()) if attempt.caller == owner), None)
+
+    # ---- `with` blocks
 
     def enter_block(self, caller: Caller) -> None:
         self._blocks.append(ref(caller))
@@ -154,11 +178,3 @@ class Owners:
     def _block_of(self, caller: Caller) -> ref[Caller] | None:
         blocks = self._blocks.copy()
         return next((block for block in blocks if block() is caller), blocks[0] if blocks else None)
-
-    def _latest_of(self, owner: ref[Caller]) -> QueueEntry | None:
-        attempts = reversed(self._attempts.copy().items())
-        return next((entry for entry, its_owner in attempts if entry.granted and its_owner == owner), None)
-
-
-def _has_ended(owner: ref[Caller]) -> bool:
-    return (caller := owner()) is None or caller.done()

@@ -1,45 +1,67 @@
 """The lock of kvorum.recipes.lock, for the asyncio client.
 
-The methods of Lock are no `async def`, so that they see the task that calls them. asyncio.wait_for() and shield() run
-the coroutine in another.
-
 Private (docs/python.md).
 """
 
 from __future__ import annotations
 
 import asyncio
+import inspect
+import sys
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, TypeVar
 
 from kvorum import _waiting
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.recipes.aio.steps import run
+from kvorum.recipes.callers import Caller
 from kvorum.recipes.lock import BaseLock, Holder, checking
-from kvorum.recipes.owners import Caller
 from kvorum.recipes.queue import QueueEntry, abandoning
 from kvorum.txn import Key
 
 __all__: list[str] = []
 
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
+_Find = Callable[[], QueueEntry | None]
+
+
+def _coroutine_function(function: F) -> F:
+    """Let `inspect` take a function that returns a coroutine for an `async def`. Frameworks await only those.
+
+    A real `async def` could not see the task that calls it, because asyncio.wait_for() and shield() run it in another.
+    """
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    # In CPython 3.11 an instruction creates a coroutine, so the flag does not change how the function runs.
+    function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
+    return function
+
 
 class AsyncHolder(Holder):
     _client: AsyncClient
 
+    def _finder(self) -> _Find:
+        """A function that returns the present caller's acquisition, in whichever task it runs."""
+        return self._entry
+
+    @_coroutine_function
     def wait_lost(self) -> Coroutine[Any, Any, bool]:
         """Wait until the lock is lost. Returns False if it is released."""
-        return _wait_lost(self._entry())
+        return self._wait_lost(self._finder())
 
+    async def _wait_lost(self, find: _Find) -> bool:
+        if (entry := find()) is None:
+            return False
+        await _waiting.wait_in_loop(entry.ending)
+        return entry.ending.lost
+
+    @_coroutine_function
     def check(self) -> Coroutine[Any, Any, None]:
         """Ask the cluster whether the lock is still held. Raises LockLost if not."""
-        return run(self._client, checking(self._entry()))
+        return self._check(self._finder())
 
-
-async def _wait_lost(entry: QueueEntry | None) -> bool:
-    if entry is None:
-        return False
-    await _waiting.wait_in_loop(entry.ending)
-    return entry.ending.lost
+    async def _check(self, find: _Find) -> None:
+        await run(self._client, checking(find()))
 
 
 class Hold(AsyncHolder):
@@ -84,6 +106,10 @@ class Lock(BaseLock, AsyncHolder):
         except RuntimeError:  # a thread without an event loop
             return super()._caller()
 
+    def _finder(self) -> _Find:
+        own = self._owners.own(caller := self._caller())
+        return lambda: own or self._owners.find(caller)
+
     async def take(self, timeout: float | None = None) -> Hold:
         """Wait for the lock, and return this acquisition of it: `async with await lock.take() as hold`.
 
@@ -95,6 +121,7 @@ class Lock(BaseLock, AsyncHolder):
         await run(self._client, self._take(entry, timeout, hold), entry.abandon)
         return hold
 
+    @_coroutine_function
     def acquire(self, timeout: float | None = None) -> Coroutine[Any, Any, bool]:
         """Wait for the lock. False after `timeout` seconds; 0 takes the lock only if it is free.
 
@@ -103,10 +130,14 @@ class Lock(BaseLock, AsyncHolder):
         entry = self._new_entry()
         return run(self._client, self._acquiring(entry, timeout), entry.abandon)
 
+    @_coroutine_function
     def release(self) -> Coroutine[Any, Any, bool]:
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        entry = self._entry()
-        return run(self._client, self._release(entry, self._caller()), abandoning(entry), shielded=True)
+        return self._run_release(self._finder(), self._caller())
+
+    async def _run_release(self, find: _Find, caller: Caller) -> bool:
+        entry = find()
+        return await run(self._client, self._release(entry, caller), abandoning(entry), shielded=True)
 
     async def __aenter__(self) -> Lock:
         await self.acquire()

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import inspect
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
@@ -85,19 +87,98 @@ def test_a_thread_whose_own_attempt_has_ended_cannot_use_the_next_holders(client
     assert other(lock.release)
 
 
-def test_a_third_thread_cannot_use_a_shared_lock(client, other):
+def in_thread(function, *args):
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(function, *args).result(WAIT)
+
+
+def test_anyone_else_uses_the_only_acquisition(client, other):
+    lock = Lock(client, "lock", TTL)
+    for _ in range(2):
+        assert lock.acquire()
+        assert other(lock.is_acquired)
+        assert not in_thread(lock.acquire, 0)
+        assert (lock.is_acquired(), other(lock.is_acquired)) == (True, False), "the failed attempt may be the other's"
+        assert other(lambda: client.transaction([lock.held])[0])
+        assert other(lock.release)
+
+
+def test_a_lost_acquisition_counts_until_it_is_released(client, other):
     lock = Lock(client, "lock", TTL)
     with lock:
-        assert other(lock.is_acquired), "it has one user so far"
-        thread = threading.Thread(target=lock.acquire, args=(0,))
-        thread.start()
-        thread.join()
+        client.delete(lock.key)
+        assert other(lock.acquire)
         with pytest.warns(RuntimeWarning, match="take"):
-            assert not other(lock.is_acquired)
-        with pytest.raises(RuntimeError, match="take"):
-            other(lock.release)
-        lock.check()
-    assert not is_taken(client)
+            assert not in_thread(lock.is_acquired)
+        for use in (lock.release, lock.check, lambda: lock.held):
+            with pytest.raises(RuntimeError, match="several unreleased"):
+                in_thread(use)
+    assert in_thread(lock.release)
+
+
+def test_a_holder_uses_what_its_on_lost_has_acquired_again(client):
+    again = threading.Semaphore(0)
+    lock = Lock(client, "lock", TTL, on_lost=lambda lock: (lock.release(), lock.acquire(), again.release()))
+    lock.acquire()
+    for _ in range(3):
+        client.delete(lock.key)
+        assert again.acquire(timeout=WAIT)
+        assert lock.is_acquired()
+    assert lock.release()
+
+
+def test_a_holder_whose_on_lost_has_released_cannot_use_the_next_holders(client):
+    released = threading.Event()
+    lock = Lock(client, "lock", TTL, on_lost=lambda lock: (lock.release(), released.set()))
+    lock.acquire()
+    client.delete(lock.key)
+    assert released.wait(WAIT)
+    assert in_thread(lock.acquire)
+    with pytest.raises(RuntimeError, match="not held"):
+        lock.release()
+
+
+def test_pool_workers_that_have_once_held_the_lock_can_use_anothers(client):
+    lock, both = Lock(client, "lock", TTL), threading.Barrier(2)
+
+    def hold(_):
+        both.wait(WAIT)
+        with lock:
+            pass
+
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(hold, range(2)))
+        with lock:
+            assert list(pool.map(lambda _: lock.token, range(4))) == [lock.token] * 4
+
+
+def test_helpers_acquire_for_tasks_that_contend(cluster):
+    async def program(client, lock):
+        async def enter():
+            await lock.acquire()
+
+        async def work():
+            for _ in range(2):
+                await asyncio.create_task(enter())
+                assert await lock.release()
+
+        async with lock:
+            pass
+        await asyncio.gather(work(), work(), work())
+
+    in_loop(cluster, "helpers", program)
+
+
+def test_frameworks_and_mocks_see_coroutine_functions(cluster):
+    async def program(client, lock):
+        for name in ("acquire", "release", "check", "wait_lost"):
+            assert inspect.iscoroutinefunction(getattr(lock, name))
+            await getattr(mock.create_autospec(type(lock), instance=True), name)()
+        release = lock.release()
+        await lock.acquire()
+        assert await release, "as with `async def`, it acts when it is awaited"
+
+    in_loop(cluster, "frameworks", program)
 
 
 def test_a_lock_with_one_user_can_move_between_threads(client, other):
