@@ -43,7 +43,7 @@ Names and defaults are etcd's wherever etcd has the setting. In order of precede
 | Source | Example | Notes |
 | --- | --- | --- |
 | Flag | `--heartbeat-interval 50` | A boolean flag without a value means true. |
-| `KVORUM_*` variable | `KVORUM_HEARTBEAT_INTERVAL=50` | |
+| `KVORUM_*` variable | `KVORUM_HEARTBEAT_INTERVAL=50` | Tools' variables, such as `KVORUM_RESTART`, are ignored. |
 | Configuration file | `heartbeat-interval = 50` | TOML, or etcd's YAML file. |
 | `ETCD_*` variable | `ETCD_HEARTBEAT_INTERVAL=50` | Ignored if there is a file, as in etcd. Empty means unset. |
 

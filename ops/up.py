@@ -158,7 +158,6 @@ def start(base_port: int | None) -> None:
     """Start `kvorum local` in a session of its own, which outlives this terminal."""
     command = [sys.executable, "-m", "cluster.cli.main", "local", f"--nodes={NODES}"]
     command.append(f"--data-dir={data_dir(base_port)}")
-    os.environ.pop("KVORUM_PYTHON", None)  # it is for ops/develop.sh, and a node refuses unknown settings
     os.environ.setdefault("KVORUM_AUTO_RECLAIM", "true")
     if base_port is not None:
         command.append(f"--base-port={base_port}")

@@ -22,6 +22,7 @@ from typing import NamedTuple
 from cluster.cli import local_ports
 from cluster.cli.local_control import Control
 from cluster.config.settings import GATEWAY_PORT, ConfigError
+from cluster.config.sources import TOOL_VARIABLES
 from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
 from cluster.runtime.spawning import spawn
@@ -82,7 +83,9 @@ def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapp
     """Raises ConfigError."""
     layout(count, "", local_ports.FIRST if base_port == 0 else base_port)  # before anything is created
     # ETCD_* variables describe a single member, so they cannot apply to all nodes.
-    environment = {name: text for name, text in os.environ.items() if not name.startswith("ETCD_")}
+    environment = {
+        name: text for name, text in os.environ.items() if not name.startswith("ETCD_") and name not in TOOL_VARIABLES
+    }
     with ExitStack() as held:
         try:
             if data_dir is None:

@@ -24,7 +24,15 @@ from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.values import Warn
 
 OTHER_VARIABLES = frozenset({"KVORUM_CONFIG_FILE", "KVORUM_PARENT", "KVORUM_FAILPOINT"})
-"""KVORUM_* variables that are not settings."""
+"""The node's own KVORUM_* variables that are not settings."""
+TOOL_VARIABLES = frozenset(
+    {"KVORUM_RESTART"}  # the installer
+    | {"KVORUM_PYTHON", "KVORUM_PACKAGE", "KVORUM_BROWSER"}  # make and pip
+    | {"KVORUM_TEST_PACKAGES", "KVORUM_SEQUENCES"}  # the tests
+    | {"ETCD_LOCK_KEY", "ETCD_LOCK_REV"}  # set by `kvorumctl lock`
+    | {"ETCD_WATCH_EVENT_TYPE", "ETCD_WATCH_KEY", "ETCD_WATCH_REVISION", "ETCD_WATCH_VALUE"}  # set by `kvorumctl watch`
+)
+"""The variables of kvorum's other programs that look like settings. A node can inherit them, and ignores them."""
 
 _KUBERNETES = re.compile(r"(?:KVORUM|ETCD)_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT|PORT_\d+_\w+)")
 
@@ -58,7 +66,7 @@ def _variables(prefix: str, environment: Mapping[str, str]) -> dict[str, str]:
         variable: text
         for variable, text in environment.items()
         if variable.startswith(prefix)
-        and variable not in (*OTHER_VARIABLES, "ETCD_CONFIG_FILE")
+        and variable not in (*OTHER_VARIABLES, *TOOL_VARIABLES, "ETCD_CONFIG_FILE")
         and (etcd_settings.is_known(_as_flag(variable)) or not _KUBERNETES.fullmatch(variable))
     }
 
