@@ -53,19 +53,45 @@ class _State(Mapping[bytes, bytes]):
         return len(self.kvs)
 
 
-def _calling_instruction() -> tuple[int, int]:
+def _calling_instruction() -> tuple[int, ...]:
     """Identifies the bytecode instruction that has called the caller."""
     frame = sys._getframe(1).f_back
-    return (0, 0) if frame is None else (id(frame), frame.f_lasti)
+    return () if frame is None else (id(frame), id(frame.f_code), frame.f_lasti)
 
 
 class _Copy(threading.local):
-    """dict(view) and {**view} call keys() and then look each key up, all within one bytecode instruction. So the
+    """dict(view) and {**view} iterate over keys() and then look each key up, in one bytecode instruction. So the
     lookups of that instruction read the state whose keys it has got."""
 
-    instruction = (0, 0)
+    instruction: tuple[int, ...] = ()
     state = _State({}, 0)
     lookups_left = 0
+
+
+class _Keys(KeysView[bytes]):
+    _mapping: BaseView
+
+    def __iter__(self) -> Iterator[bytes]:
+        state, copy = self._mapping._current(), self._mapping._copy
+        copy.instruction, copy.state, copy.lookups_left = _calling_instruction(), state, len(state)
+        return iter(state)
+
+
+class _Values(ValuesView[bytes]):
+    _mapping: BaseView
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._mapping._current().values())
+
+    def __contains__(self, value: object) -> bool:
+        return value in self._mapping._current().values()
+
+
+class _Items(ItemsView[bytes, bytes]):
+    _mapping: BaseView
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        return iter(self._mapping._current().items())
 
 
 class BaseView(Mapping[bytes, bytes]):
@@ -138,18 +164,16 @@ class BaseView(Mapping[bytes, bytes]):
         return self._current().kvs.get(to_bytes(key))
 
     def keys(self) -> KeysView[bytes]:
-        """The keys at the current revision."""
-        state, copy = self._current(), self._copy
-        copy.instruction, copy.state, copy.lookups_left = _calling_instruction(), state, len(state)
-        return state.keys()
+        """The keys. The result follows the view, as that of a dict does, and each iteration shows one revision."""
+        return _Keys(self)
 
     def values(self) -> ValuesView[bytes]:
-        """The values at the current revision."""
-        return self._current().values()
+        """Like keys(), for the values."""
+        return _Values(self)
 
     def items(self) -> ItemsView[bytes, bytes]:
-        """The keys and values at the current revision."""
-        return self._current().items()
+        """Like keys(), for the pairs of key and value."""
+        return _Items(self)
 
     def __getitem__(self, key: Key) -> bytes:
         copy = self._copy

@@ -54,8 +54,8 @@ class View(BaseView):
             responses = await self._reload()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        self._closed |= self._client._closed
-        self._failure = RuntimeError("this view's task was cancelled") if task.cancelled() else task.exception()
+        self._closed |= self._client._closed or task.cancelled()  # a program that shuts down may cancel all tasks
+        self._failure = None if task.cancelled() else task.exception()
         self._wake()
 
     async def _reload(self) -> AsyncWatch:
