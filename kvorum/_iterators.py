@@ -2,19 +2,59 @@
 
 Any exception finishes a generator, so a program that catches a timeout and reads on would take a part for the whole.
 The decorators here make the next read raise instead or, for a generator that can repeat its work, start it again.
+
+Frameworks choose how to call a function, and how to encode its result, with `inspect` and isinstance(). So the wrappers
+are transparent proxies, which pass for generators and generator functions.
 """
 
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from typing import Any, Generic, ParamSpec, TypeVar
+from types import MethodType
+from typing import Any, Generic, ParamSpec, TypeVar, cast
 
 from kvorum.errors import KvorumError
 
 P = ParamSpec("P")
 T = TypeVar("T")
 G = TypeVar("G")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class _FlaggedFunction:
+    """A proxy of a function, whose `__code__` shows one more flag."""
+
+    def __init__(self, function: Callable[..., Any], flag: int) -> None:
+        self._function = function
+        self.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | flag)
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in ("_function", "__code__", "__get__"):
+            return object.__getattribute__(self, name)
+        return getattr(self._function, name)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return self if instance is None else MethodType(self, instance)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self._function(*args, **kwargs)
+
+
+def generator_function(function: F) -> F:
+    """Mark a function that returns a GuardedGenerator, for inspect.isgeneratorfunction()."""
+    return cast(F, _FlaggedFunction(function, inspect.CO_GENERATOR))
+
+
+def async_generator_function(function: F) -> F:
+    """Mark a function that returns a GuardedAsyncGenerator, for inspect.isasyncgenfunction()."""
+    return cast(F, _FlaggedFunction(function, inspect.CO_ASYNC_GENERATOR))
+
+
+def coroutine_function(function: F) -> F:
+    """Mark a function that returns a coroutine, for inspect.iscoroutinefunction()."""
+    return cast(F, _FlaggedFunction(function, inspect.CO_COROUTINE))
 
 
 class _Guard(Generic[G]):
@@ -22,6 +62,13 @@ class _Guard(Generic[G]):
         self._start = start if restarts else None  # its arguments may hold a stream, which must end with the generator
         self._generator = start()
         self._failure: BaseException | None = None
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type[Any]:
+        return type(self._generator)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_generator"), name)
 
     def _usable(self) -> G:
         if self._failure is None:
@@ -81,7 +128,7 @@ def guarded(generate: Callable[P, Iterator[T]]) -> Callable[P, Iterator[T]]:
     def start(*args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         return GuardedGenerator(functools.partial(generate, *args, **kwargs), restarts=False)
 
-    return start
+    return generator_function(start)
 
 
 def guarded_async(generate: Callable[P, AsyncGenerator[T, None]]) -> Callable[P, AsyncGenerator[T, None]]:
@@ -89,4 +136,4 @@ def guarded_async(generate: Callable[P, AsyncGenerator[T, None]]) -> Callable[P,
     def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
         return GuardedAsyncGenerator(functools.partial(generate, *args, **kwargs), restarts=False)
 
-    return start
+    return async_generator_function(start)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, T
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
 from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
-from kvorum._iterators import guarded_async
+from kvorum._iterators import async_generator_function, coroutine_function, guarded_async
 from kvorum._lookup import CallTransport
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
@@ -144,6 +144,7 @@ class Client(BrowseMethods):
         """Send a request of kvorum.core.api and wait for its response."""
         return api.read(request, await self._answer(request, request.idempotent))
 
+    @coroutine_function
     def ask(self, ask: Request[T]) -> Coroutine[Any, Any, T]:
         """Deprecated: use call()."""
         _deprecation.warn("Client.ask()", "Client.call()")  # here, because a task would not know the caller's line
@@ -174,6 +175,7 @@ class Client(BrowseMethods):
             raise call.error
         return call.reply
 
+    @async_generator_function
     @_deprecation.renamed_argument("ask", "request")
     @guarded_async
     async def read_stream(self, request: Request[T]) -> AsyncGenerator[T, None]:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, Self, TypeVa
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
-from kvorum._iterators import guarded
+from kvorum._iterators import generator_function, guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
@@ -317,6 +317,7 @@ class Client(WatchMethods, BrowseMethods):
         """
         return self._keeper.grant(ttl, lease_id, on_lost, timeout)
 
+    @generator_function
     @_deprecation.renamed_argument("ask", "request")
     @guarded
     def read_stream(self, request: Request[T]) -> Iterator[T]:

@@ -24,7 +24,7 @@ from typing import Any
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
-from kvorum._iterators import GuardedAsyncGenerator
+from kvorum._iterators import GuardedAsyncGenerator, async_generator_function
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
@@ -104,6 +104,7 @@ class Election(BaseElection):
         """Like leader(), but returns the RangeResponse, with one key or none."""
         return self._client.call(self._look())
 
+    @async_generator_function
     def observe(self) -> AsyncGenerator[Leader, None]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
@@ -111,6 +112,7 @@ class Election(BaseElection):
         """
         return GuardedAsyncGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
+    @async_generator_function
     def observe_response(self) -> AsyncGenerator[pb.RangeResponse, None]:
         """Like observe(), but yields a RangeResponse with one key each."""
         return GuardedAsyncGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
