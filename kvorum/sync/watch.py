@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from time import monotonic
 from typing import Unpack
 
 from kvorum import _deprecation
-from kvorum.core.call import with_grace
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
-from kvorum.errors import Ambiguous, Code, KvorumError, Refused, Unavailable, WatchTimedOut
+from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
 from kvorum.results import Event, WatchResponse
 from kvorum.sync.wakeup import Mailbox
 from kvorum.sync.watch_thread import WatchThread
@@ -74,17 +72,12 @@ class WatchMethods:
         """Start a watch, wait for its first response, and end it.
 
         Raises:
-          WatchTimedOut: no response came within `timeout` seconds. None waits forever.
+          WatchTimedOut: no response came within `timeout` seconds after the watch was created. None waits forever.
+          Unavailable, Ambiguous: no node created the watch within the client's timeout.
         """
-        began, limit = monotonic(), float("inf") if timeout is None else with_grace(timeout)
+        responses = self._start_watch(key, options, self.timeout)
         try:
-            responses = self._start_watch(key, options, min(self.timeout, limit))
-        except (Unavailable, Ambiguous) as error:
-            if timeout is None or monotonic() < began + timeout:
-                raise
-            raise WatchTimedOut(f"no event within {timeout:g} s: {error}") from error
-        try:
-            return responses.get(None if timeout is None else min(timeout, began + limit - monotonic()))
+            return responses.get(timeout)
         finally:
             responses.cancel()
 
