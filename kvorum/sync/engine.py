@@ -20,7 +20,8 @@ A signal handler, a finalizer or an exception such as KeyboardInterrupt can inte
 - `_sound` is false while the holder changes the channel or the sockets. If the next holder finds it so, it starts
   afresh with the calls in `_calls` and `_submitted` (kvorum.core.recovery).
 
-Nothing is opened before the first call, so an unused engine works in a forked child.
+Nothing is opened before the first call, so an unused engine works in a forked child, and after the monkey patch of
+gevent or eventlet. That patch replaces `threading.get_ident`, which is therefore looked up at each use.
 
 Private (docs/python.md).
 """
@@ -28,9 +29,9 @@ Private (docs/python.md).
 from __future__ import annotations
 
 import os
+import threading
 from collections import deque
 from collections.abc import Callable
-from threading import get_ident
 from time import monotonic
 
 from kvorum import errors
@@ -135,7 +136,7 @@ class Engine:
         if self._lock and self._holds_lock():
             return 0
         ticket = Call(0, b"", monotonic() + timeout)  # only holds the bell of this thread
-        claim, done = (get_ident(), ticket), 0
+        claim, done = (threading.get_ident(), ticket), 0
         try:
             if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, ticket.deadline):
                 done = self._turn()
@@ -165,11 +166,11 @@ class Engine:
 
     def _holds_lock(self) -> bool:
         claim = self._lock.get(0)
-        return claim is not None and claim[0] == get_ident()
+        return claim is not None and claim[0] == threading.get_ident()
 
     def _wait(self, call: Call, inbox: deque[Call] | None) -> None:
         """Add `call` to the inbox, if that is given, and wait until it is finished. Does the I/O if necessary."""
-        claim = (get_ident(), call)
+        claim = (threading.get_ident(), call)
         try:
             self._calls[call] = None
             if inbox is not None:

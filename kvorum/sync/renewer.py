@@ -138,6 +138,7 @@ class Renewer:
     def _run(self) -> None:
         # Several threads may be started at once. A command that is posted while this one ends starts none.
         while self._commands and not self._closed and self._running.acquire(False):
+            self._bell = Bell()  # one from before a monkey patch would block all green threads
             self._thread = threading.current_thread()
             try:
                 self._serve()
