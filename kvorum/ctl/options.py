@@ -240,7 +240,7 @@ class Group(GoFlags, click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if (self.name, args[0]) in _OF_THE_SERVER and not ctx.resilient_parsing:
-            raise Failure(Exit.BAD_FEATURE, "a restore runs on each member's machine: use `kvorum snapshot restore`")
+            raise Failure(Exit.ERROR, "a restore runs on each member's machine: use `kvorum snapshot restore`")
         return super().resolve_command(ctx, args)
 
 

@@ -168,7 +168,7 @@ def test_the_version_is_a_command_and_a_flag() -> None:
 @pytest.mark.parametrize("group", ["snapshot", "backup"])
 def test_restore_names_the_command_of_the_server(group: str) -> None:
     code, _, err = ctl(group, "restore", "snapshot.db", "--data-dir", "new")
-    assert code != 0
+    assert code == 1
     assert b"`kvorum snapshot restore`" in err
 
 
