@@ -29,6 +29,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kvorum import errors as errors
+    from kvorum import events as events
+    from kvorum import exceptions as exceptions
+    from kvorum import utils as utils
     from kvorum.errors import Ambiguous, KvorumError, Refused, Unavailable
     from kvorum.sync.client import Client, client
 
@@ -52,6 +55,19 @@ _WHERE = {
     "Unavailable": "kvorum.errors",
     "Ambiguous": "kvorum.errors",
 }
+_PYTHON_ETCD3 = {
+    "Etcd3Client": "kvorum.sync.client:Client",
+    "Etcd3Exception": "kvorum.errors:KvorumError",
+    "Lease": "kvorum.sync.lease:Lease",
+    "Lock": "kvorum.recipes:Lock",
+    "Member": "kvorum.results:Member",
+    "Transactions": "kvorum.txn:Transactions",
+    "etcdrpc": "kvorum.etcd_pb2",
+    "events": "kvorum.events",
+    "exceptions": "kvorum.exceptions",
+    "utils": "kvorum.utils",
+}
+"""For `import kvorum as etcd3`. They are not in `__all__`, where they would replace a program's own `Lock`."""
 _MODULES = ("aio", "errors", "aiolease", "lease", "pipeline", "verbs", "watcher", "watches")
 """Submodules that are imported on first attribute access. All but the first two are deprecated."""
 
@@ -61,4 +77,8 @@ def __getattr__(name: str) -> object:
         return __import__(f"kvorum.{name}", fromlist=["*"])  # with import_module(), a warning would point at importlib
     if name in _WHERE:
         return getattr(importlib.import_module(_WHERE[name]), name)
+    if name in _PYTHON_ETCD3:
+        module, _, attribute = _PYTHON_ETCD3[name].partition(":")
+        found = importlib.import_module(module)
+        return getattr(found, attribute) if attribute else found
     raise AttributeError(f"module 'kvorum' has no attribute {name!r}")

@@ -207,6 +207,11 @@ class Compacted(Refused):
     code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
     compact_revision = 0
 
+    @property
+    def compacted_revision(self) -> int:
+        """python-etcd3's name for `compact_revision`."""
+        return self.compact_revision
+
 
 class FutureRevision(Refused):
     code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"

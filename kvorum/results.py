@@ -120,6 +120,31 @@ class Event(NamedTuple):
     def lease_id(self) -> int:
         return self.kv.lease
 
+    @property
+    def lease(self) -> int:
+        """python-etcd3's name for `lease_id`."""
+        return self.kv.lease
+
+    @property
+    def prev_key(self) -> bytes:
+        return (self.prev_kv or pb.KeyValue()).key
+
+    @property
+    def prev_create_revision(self) -> int:
+        return (self.prev_kv or pb.KeyValue()).create_revision
+
+    @property
+    def prev_mod_revision(self) -> int:
+        return (self.prev_kv or pb.KeyValue()).mod_revision
+
+    @property
+    def prev_version(self) -> int:
+        return (self.prev_kv or pb.KeyValue()).version
+
+    @property
+    def prev_lease(self) -> int:
+        return (self.prev_kv or pb.KeyValue()).lease
+
 
 class PutEvent(Event):
     """The key was put."""

@@ -25,7 +25,9 @@ CLIENT_LAYERS = {
     "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
     "shared libraries": "_files _time_marks _durations _printable _manual _program _bbolt _http _cli backup overview",
     "client core": "_deprecation _callbacks _iterators results txn core _etcd3 _waiting _resolver transport _lookup",
-    "clients and recipes": "recipes undo sync aio aiolease lease pipeline verbs watcher watches __init__",
+    "clients and recipes": (
+        "recipes undo sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
+    ),
     "tools": "backup_agent migration ctl testing examples",
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""

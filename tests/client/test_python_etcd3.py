@@ -12,8 +12,8 @@ import pytest
 import kvorum
 import kvorum.aio
 import kvorum.recipes.aio
-from kvorum import errors, recipes, results, txn
 from kvorum import etcd_pb2 as pb
+from kvorum import exceptions, recipes, results, txn
 from kvorum.core import api, auth
 from kvorum.sync import Lease
 from kvorum.sync.pipeline import Pipeline
@@ -26,7 +26,7 @@ LISTED = {word for cell in ROWS for code in re.findall(r"`([^`]*)`", cell) for w
 PYTHON_ETCD3: dict[object, str] = {
     kvorum: """client(host,port,ca_cert,cert_key,cert_cert,timeout,user,password,grpc_options) Etcd3Client Transactions
         Lease Lock Member etcdrpc""",
-    errors: """Etcd3Exception WatchTimedOut InternalServerError ConnectionFailedError ConnectionTimeoutError
+    exceptions: """Etcd3Exception WatchTimedOut InternalServerError ConnectionFailedError ConnectionTimeoutError
         PreconditionFailedError RevisionCompactedError""",
     kvorum.Client: """close() get_response(key,serializable) get(key) get_prefix_response(key_prefix)
         get_prefix(key_prefix) get_range_response(range_start,range_end,sort_order,sort_target)
