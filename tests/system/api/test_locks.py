@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from random import Random
 from typing import Any
 
@@ -141,6 +142,12 @@ def clients(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[tuple[
 
 @pytest.fixture
 def three(cluster: Cluster) -> Iterator[list[Client]]:
+    with connected(cluster) as clients:
+        yield clients
+
+
+@contextmanager
+def connected(cluster: Cluster) -> Iterator[list[Client]]:
     """A connection to each node of kvorum."""
     clients = [Client(address(cluster, node)) for node in range(3)]
     for client in clients:
@@ -369,12 +376,14 @@ def test_the_death_of_a_watch_process_ends_the_wait_and_its_place_in_the_queue(
     assert again.result().key == b"watch dies/11"
 
 
-def test_waiting_calls_survive_the_death_of_an_apply_process(cluster: Cluster, three: list[Client]) -> None:
-    held, waiting = contended(three, b"apply dies", 0x20)
-    eventually(lambda: cluster.metric(1, "etcd_debugging_mvcc_watcher_total") >= 1, what="a watch")
-    cluster.kill(1, "apply")
-    three[0].unlock(held).result()
-    assert waiting.result().key == b"apply dies/21"
+def test_waiting_calls_survive_the_death_of_an_apply_process(tmp_path) -> None:
+    """If it is back within an election timeout. After that, the member sends its clients to the others."""
+    with Cluster(tmp_path, settings={"election-timeout": "3000"}) as cluster, connected(cluster) as three:
+        held, waiting = contended(three, b"apply dies", 0x20)
+        eventually(lambda: cluster.metric(1, "etcd_debugging_mvcc_watcher_total") >= 1, what="a watch")
+        cluster.kill(1, "apply")
+        three[0].unlock(held).result()
+        assert waiting.result().key == b"apply dies/21"
 
 
 def test_a_gateway_that_dies_breaks_connections_and_its_keys_end_with_their_leases(

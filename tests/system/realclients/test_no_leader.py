@@ -95,9 +95,9 @@ def test_without_a_quorum(
             streams.open(name, path, first, REQUIRE)
             streams.open(f"{name} of no care", path, first, ())
         assert all(begun.wait(30) for begun in streams.begun.values())
+        stopped = time.monotonic()
         stop_the_others()
         eventually(lambda: told(channel, "/etcdserverpb.KV/Range", RANGE) == NO_LEADER, what="a refusal")
-        refused = time.monotonic()
         for path, request in (
             ("/etcdserverpb.Maintenance/Status", b""),
             ("/etcdserverpb.Cluster/MemberList", b""),
@@ -113,8 +113,8 @@ def test_without_a_quorum(
             name: NO_LEADER for kind, _, _ in kinds for name in (kind, f"new {kind}")
         }
         for kind, _, _ in kinds:
-            elections = (streams.ended[kind][2] - refused) * 1000 / ELECTION_MS
-            assert 1.5 < elections < 12, "about three; later on a machine that is busy"
+            elections = (streams.ended[kind][2] - stopped) * 1000 / ELECTION_MS
+            assert 2 < elections < 14, "three to five; later on a machine that is busy"
         assert json_told(endpoint, "kv/range", {"key": "aw==", "serializable": True})["message"] == NO_LEADER[1]
         error = json_told(endpoint, "watch", {"create_request": {"key": "aw=="}})["error"]
         assert (error["message"], error["http_code"]) == (NO_LEADER[1], 503)
