@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from kvorum import _waiting, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._iterators import GuardedGenerator
+from kvorum._iterators import GuardedGenerator, generator_function
 from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
@@ -191,6 +191,7 @@ class Election(BaseElection):
         """Like leader(), but returns the RangeResponse, with one key or none."""
         return self._client.call(self._look())
 
+    @generator_function
     def observe(self) -> Iterator[Leader]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
@@ -198,6 +199,7 @@ class Election(BaseElection):
         """
         return GuardedGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
+    @generator_function
     def observe_response(self) -> Iterator[pb.RangeResponse]:
         """Like observe(), but yields a RangeResponse with one key each."""
         return GuardedGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)

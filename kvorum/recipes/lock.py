@@ -21,6 +21,7 @@ from weakref import ref
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
+from kvorum.core import api
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.recipes.callers import Caller, thread_caller
 from kvorum.recipes.owners import Owners, OwnerUnknown
@@ -236,11 +237,16 @@ class Lock(BaseLock, SyncHolder):
         """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
         entry = None
         try:
-            entry = self._entry()
+            entry = self._entry() or self._owners.orphan_for(self._caller())
             return run(self._client, self._release(entry, self._caller()))
         except BaseException:
             self._abandon(entry)
             raise
+
+    def refresh(self) -> None:
+        """Renew the lock's lease now, as in python-etcd3. It is also renewed in the background. Raises LockLost."""
+        self._client.call(api.refresh_lease(_required(self._entry()).lease.id))
+        self.check()
 
     def __enter__(self) -> Lock:
         self.acquire()

@@ -49,6 +49,12 @@ class _Attempt:
     is_contested: bool = False
     """Another attempt has failed while this one had the lock."""
 
+    @property
+    def is_orphan(self) -> bool:
+        """A caller that has acquired and then ended has left the lock to another."""
+        caller = self.caller()
+        return caller is None or caller.done()
+
 
 class _Exclusion(NamedTuple):
     since: int
@@ -60,8 +66,7 @@ class _Exclusion(NamedTuple):
             return False  # the thread now works for someone else
         if self.has_lost:  # the caller may still believe that it has the lock
             return attempt.deputy_of != excluded
-        helper = attempt.caller()  # one that has acquired and then ended has left the lock to another caller
-        return attempt.began < self.since or not (helper is None or helper.done())
+        return attempt.began < self.since or not attempt.is_orphan
 
 
 _principals: ContextVar[WeakKeyDictionary[Owners, ref[Caller]]] = ContextVar("kvorum lock principals")
@@ -147,6 +152,14 @@ class Owners:
             raise OwnerUnknown
         ((entry, attempt),) = unreleased.items()
         return None if uncontested and attempt.is_contested else entry
+
+    def orphan_for(self, caller: Caller) -> QueueEntry | None:
+        """A thread that has released its own lost acquisition may also release that of a successor that has ended."""
+        unreleased = self._unreleased()
+        if self._deputies.get(caller) != ref(caller) or len(unreleased) != 1:
+            return None
+        ((entry, attempt),) = unreleased.items()
+        return entry if attempt.is_orphan and not attempt.is_contested else None
 
     def _is_excluded(self, principal: ref[Caller], attempt: _Attempt) -> bool:
         if (caller := principal()) is None:  # a task has outlived the holder that started it

@@ -207,6 +207,15 @@ def test_a_former_holder_cannot_use_what_an_ended_thread_has_acquired(client):
     thread.start()
     thread.join()
     assert not lock.is_acquired()
+    assert lock.release(), "but it may clean up after that thread"
+
+
+def test_a_refresh_reports_a_loss(client):
+    with Lock(client, "lock", TTL) as lock:
+        lock.refresh()
+        client.delete(lock.key)
+        with pytest.raises(kvorum.recipes.LockLost):
+            lock.refresh()
 
 
 def test_jobs_of_one_pool_pass_a_lock_on_whichever_threads_run_them(client):

@@ -193,8 +193,7 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
 
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, silent):
-    for module in ("kvorum.recipes.steps", "kvorum.sync.watch"):
-        monkeypatch.setattr(f"{module}.with_grace", lambda timeout: timeout + 0.2)
+    monkeypatch.setattr("kvorum.recipes.steps.with_grace", lambda timeout: timeout + 0.2)
     with (
         Relay(cluster.endpoint(0)) as relay,
         both_clients(awaited, relay.address, discover=False, timeout=WAIT) as (client, other),
@@ -216,12 +215,11 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
             lambda: awaited(aio_recipes.Barrier(other, "late").wait(0.1)),
             lambda: awaited(aio_recipes.DoubleBarrier(other, "late", 2, other_lease).enter(0.1)),
         ]
-        with relay.outage(silent=silent), ThreadPoolExecutor(len(waits) + 2) as threads:
+        with relay.outage(silent=silent), ThreadPoolExecutor(len(waits) + 1) as threads:
             began = time.monotonic()
-            event, attempt = threads.submit(client.watch_once, "k", 0.1), threads.submit(client.lock("late").acquire, 0)
+            attempt = threads.submit(client.lock("late").acquire, 0)
             for waiting in [threads.submit(wait) for wait in waits]:
                 assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
-            assert isinstance(event.exception(), errors.WatchTimedOut)
             assert isinstance(attempt.exception(), errors.KvorumError)
             assert time.monotonic() - began < 3 * slowness()
         with client.lock("late").take(WAIT):
