@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from tests.releases import listing
@@ -13,6 +13,8 @@ from tests.releases import listing
 HERE = Path(__file__).parent
 PRESENT = "present"
 """The folder with the lists of the working tree."""
+RELEASES = ("03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8")
+"""Their folders, oldest first."""
 LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
 LIFTED = {
@@ -22,7 +24,11 @@ LIFTED = {
 """Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces
 it."""
 
-_CALLABLE = re.compile(r"([\w.:]+)\((.*)\)( async)?")
+_CALLABLE = re.compile(r"([\w.:]+)\((.*)\)")
+_KIND = re.compile(r"( async generator| async| coroutine| generator| property)?$")
+_REFINEMENTS = {("", " property"), (" async", " coroutine")}
+"""The changes of kind that break no program: an attribute becomes a property, or a function that returns a coroutine
+becomes a coroutine function."""
 
 
 def path(folder: str, name: str) -> Path:
@@ -36,6 +42,28 @@ def folders() -> list[str]:
 
 def recorded(folder: str, name: str) -> set[str]:
     return {LIFTED.get(line, line) for line in path(folder, name).read_text().splitlines()}
+
+
+def promised_python(folder: str) -> set[str]:
+    """The lines of its python.txt that must hold, in the light of the releases before it."""
+    order = (*RELEASES, PRESENT)
+    return earlier_kinds_win([recorded(one, "python") for one in order[: order.index(folder) + 1]])
+
+
+def earlier_kinds_win(lists: Sequence[Collection[str]]) -> set[str]:
+    """The last of the lists. Where it disagrees with an earlier one about a name's kind, it gets the earlier kind."""
+    kinds: dict[str, str] = {}
+    for lines in lists:
+        for rest, kind in map(_split_kind, lines):
+            subject = rest.partition("(")[0]
+            if subject not in kinds or (kinds[subject], kind) in _REFINEMENTS:
+                kinds[subject] = kind
+    return {rest + kinds[rest.partition("(")[0]] for rest, _ in map(_split_kind, lists[-1])}
+
+
+def _split_kind(line: str) -> tuple[str, str]:
+    kind = _KIND.search(line)[0]
+    return line.removesuffix(kind), kind
 
 
 def made_private() -> list[str]:
@@ -61,10 +89,13 @@ def broken_python(lines: Collection[str]) -> list[str]:
 
 
 def satisfies(new: str, old: str) -> bool:
-    """Whether every call that the signature `old` allows means the same with the signature `new`."""
-    before, after = _CALLABLE.fullmatch(old), _CALLABLE.fullmatch(new)
-    if not before or not after or before[3] != after[3]:
+    """Whether every use that the line `old` allows means the same with the line `new`."""
+    (old, old_kind), (new, new_kind) = _split_kind(old), _split_kind(new)
+    if old_kind != new_kind and (old_kind, new_kind) not in _REFINEMENTS:
         return False
+    before, after = _CALLABLE.fullmatch(old), _CALLABLE.fullmatch(new)
+    if not before or not after:
+        return old == new
     old_parameters, new_parameters = _parameters(before[2]), _parameters(after[2])
     for name, (position, default) in old_parameters.items():
         if name not in new_parameters:

@@ -4,7 +4,9 @@
 nothing from tests/, so the Python of a release can run it. Lines about Python names have these forms:
 
     kvorum:Client.close()                   a function, a method or a constructor
-    kvorum.aio:Client.close() async
+    kvorum.aio:Client.close() coroutine     also `generator` and `async generator`, as `inspect` tells them apart
+    kvorum.aio:Client.get(key) async        a plain function that returns a coroutine
+    kvorum.recipes:Lock.held property
     kvorum:Client.timeout                   an attribute, a constant, or a class that only kvorum instantiates
     kvorum.wire:Method.PUT = 2
     kvorum.errors:NoSpace is a Refused
@@ -15,6 +17,7 @@ from __future__ import annotations
 import argparse
 import dis
 import enum
+import functools
 import importlib
 import inspect
 import json
@@ -138,14 +141,25 @@ def _facts(name: str, thing: object) -> Iterator[str]:
         or typing.get_origin(thing)
         or (inspect.isclass(thing) and not _has_public_constructor(thing))
     ):
-        yield name
+        yield f"{name}{_kind(thing)}"
     else:
-        awaited = inspect.iscoroutinefunction(thing) or "Coroutine" in _annotations(thing).get("return", "")[:9]
-        line = f"{name}{_signature(thing)}{' async' * awaited}"
+        line = f"{name}{_signature(thing)}{_kind(thing)}"
         yield line
         function = thing.__init__ if inspect.isclass(thing) else thing if inspect.isroutine(thing) else thing.__call__
         for old, new in getattr(function, "renamed_arguments", {}).items():
             yield re.sub(rf"(?<=[( ]){new}(?=[=,)])", old, line)
+
+
+def _kind(thing: object) -> str:
+    """The end of its line. Frameworks inspect a function to decide whether to await it, iterate it or only call it."""
+    kinds = {
+        " property": isinstance(thing, property | functools.cached_property),
+        " coroutine": inspect.iscoroutinefunction(thing),
+        " generator": inspect.isgeneratorfunction(thing),
+        " async generator": inspect.isasyncgenfunction(thing),
+        " async": _annotations(thing).get("return", "").startswith("Coroutine"),
+    }
+    return next(filter(kinds.get, kinds), "")
 
 
 def _has_public_constructor(cls: type) -> bool:
@@ -188,7 +202,7 @@ def _class_facts(name: str, cls: type, public: dict[type, set[str]], repeat: boo
             continue
         for member in {*vars(owner), *_instance_attributes(owner)}:
             if _SPECIAL.fullmatch(member):
-                yield f"{name}.{member}"
+                yield f"{name}.{member}{_kind(getattr(cls, member))}"
             elif not member.startswith("_"):
                 yield from _facts(f"{name}.{member}", getattr(cls, member, None))
 

@@ -46,7 +46,7 @@ def observe(release: str, programs: Path) -> dict[str, set[str]]:
 
 def lost(lists: dict[str, set[str]]) -> list[str]:
     """The recorded lines of the working tree that `lists` would drop."""
-    lines = compatibility.broken_python(compatibility.recorded(PRESENT, "python")) + compatibility.made_private()
+    lines = compatibility.broken_python(compatibility.promised_python(PRESENT)) + compatibility.made_private()
     for name in LISTS[1:]:
         lines += sorted(compatibility.recorded(PRESENT, name) - lists[name])
     return lines

@@ -13,12 +13,23 @@ import pytest
 import kvorum
 from cluster.config.node import resolve
 from cluster.config.sources import gather
-from kvorum import errors, results
+from kvorum import aio, errors, recipes, results
 from kvorum.sync.pipeline import Pending
 from tests.conftest import slowness
 from tests.releases import listing, probing
 from tests.releases.archives import WITH_PLAYBOOK
-from tests.releases.compatibility import LISTS, PRESENT, broken_python, folders, made_private, recorded, satisfies
+from tests.releases.compatibility import (
+    LISTS,
+    PRESENT,
+    RELEASES,
+    broken_python,
+    earlier_kinds_win,
+    folders,
+    made_private,
+    promised_python,
+    recorded,
+    satisfies,
+)
 from tests.system.harness.cluster import Cluster
 
 each_list = pytest.mark.parametrize("folder", folders())
@@ -49,12 +60,12 @@ def present(cluster):
 
 
 def test_every_release_has_its_lists() -> None:
-    assert {"03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8", PRESENT} <= set(folders())
+    assert {*RELEASES, PRESENT} == set(folders())
 
 
 @each_list
 def test_python_names_and_signatures_still_work(folder) -> None:
-    assert broken_python(recorded(folder, "python")) == []
+    assert broken_python(promised_python(folder)) == []
 
 
 def test_public_name_stays_in_all(monkeypatch) -> None:
@@ -114,6 +125,18 @@ def test_signature_is_compatible_only_if_all_old_calls_mean_the_same(parameters,
     assert satisfies(f"m:f{parameters}", "m:f(a, b=1, *, k=None)") is compatible
 
 
+def test_a_kind_may_only_be_refined() -> None:
+    kinds = ("", " property", "()", "() async", "() coroutine", "() generator", "() async generator")
+    allowed = {(old, new) for old in kinds for new in kinds if old != new and satisfies(f"m:f{new}", f"m:f{old}")}
+    assert allowed == {("", " property"), ("() async", "() coroutine")}
+
+
+def test_the_earlier_kind_wins_and_the_later_signature_stays() -> None:
+    first = {"m:f() coroutine", "m:g() generator", "m:h() async"}
+    second = {"m:f(a=1) async", "m:g()", "m:h() coroutine", "m:new()"}
+    assert earlier_kinds_win([first, second]) == {"m:f(a=1) coroutine", "m:g() generator", "m:h() coroutine", "m:new()"}
+
+
 @pytest.mark.parametrize(
     ("mutate", "line"),
     [
@@ -123,8 +146,21 @@ def test_signature_is_compatible_only_if_all_old_calls_mean_the_same(parameters,
         (lambda patch: patch.setattr(kvorum.Client, "close", lambda self, now: None), "kvorum:Client.close()"),
         (lambda patch: patch.setattr(errors, "NoLeader", errors.TimedOut), "kvorum.errors:NoLeader is a Unavailable"),
         (lambda patch: patch.setitem(sys.modules, "kvorum.lease", None), "kvorum.lease:Lease.ttl"),
+        (lambda patch: patch.setattr(aio.Client, "close", lambda self: None), "kvorum.aio:Client.close() coroutine"),
+        (lambda patch: patch.setattr(kvorum.Client, "close", lambda self: (yield)), "kvorum:Client.close()"),
+        (lambda patch: patch.setattr(recipes.Lock, "held", None), "kvorum.recipes:Lock.held property"),
     ],
-    ids=["method", "attribute", "default", "required parameter", "base class", "module"],
+    ids=[
+        "method",
+        "attribute",
+        "default",
+        "required parameter",
+        "base class",
+        "module",
+        "coroutine",
+        "generator",
+        "property",
+    ],
 )
 def test_mutant_is_found(monkeypatch, mutate, line) -> None:
     assert line in recorded("03e358d", "python")
