@@ -36,11 +36,23 @@ def _is_in_history(commit: str) -> bool:
     return bool(shutil.which("git")) and not subprocess.run(command, cwd=ROOT, capture_output=True).returncode
 
 
+def _require(commit: str) -> None:
+    if not _is_in_history(commit):
+        skips.lacking(f"commit {commit[:7]} in its copy of the repository: `git fetch --unshallow`")
+
+
+def extract(commit: str, tree: Path, *paths: str) -> None:
+    """Write the commit's files into `tree`: all, or those of git's pathspecs. Skips the test if it is missing."""
+    _require(commit)
+    tree.mkdir(exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", commit, *paths], cwd=ROOT)
+    subprocess.run(["tar", "-x"], cwd=tree, check=True, input=archive)
+
+
 def built(commit: str) -> Path:
     """The sources of the commit with their C modules, without mypyc. They are built once, and kept in build/releases/.
     Skips the test if the commit is missing."""
-    if not _is_in_history(commit):
-        skips.lacking(f"commit {commit[:7]} in its copy of the repository: `git fetch --unshallow`")
+    _require(commit)
     tree = ROOT / "build" / "releases" / f"{commit[:7]}-{sys.implementation.cache_tag}"
     tree.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{tree}.lock", "w") as lock:
@@ -48,9 +60,7 @@ def built(commit: str) -> Path:
         if not tree.exists():
             draft = Path(f"{tree}.draft")
             shutil.rmtree(draft, ignore_errors=True)
-            draft.mkdir()
-            archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-            subprocess.run(["tar", "-x", "--exclude=tests"], cwd=draft, check=True, input=archive)
+            extract(commit, draft, ":!tests")
             done = subprocess.run([sys.executable, "-c", BUILD], cwd=draft, capture_output=True, text=True)
             assert not done.returncode, f"cannot build {commit}:\n{done.stderr[-3000:]}"
             draft.rename(tree)

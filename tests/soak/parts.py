@@ -23,6 +23,7 @@ PARTS = (
     Part("units", ("",), ("tests.backup.seaweed:program",)),
     Part("simulation", ("simulation/",)),
     Part("clients", ("bindings/", "client/", "system/client/")),
+    Part("releases", ("releases/old_tests/",), (ETCD, "tests.releases.old_tests.staging:all_clients")),
     Part("api", ("system/api/", "system/security/"), (ETCD,)),
     Part("faults", ("system/faults/",)),
     Part("member-states", ("system/member_states/",), (ETCD, "tests.system.member_states.libraries:commands")),

@@ -1,0 +1,66 @@
+"""The plugin of the pytest that runs a release's tests. There, the package `tests` is that of the release.
+
+It reads plan.json, which running.py has put beside it, and writes outcomes.json.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+TREE = Path(__file__).parent
+PLAN = json.loads((TREE / "plan.json").read_text())
+_outcomes: dict[str, tuple[str, str]] = {}
+
+
+def pytest_sessionstart() -> None:
+    from tests.bindings import programs
+
+    assert programs.ROOT == TREE, f"these are not the release's tests: {programs.ROOT}"
+    for old, new in PLAN["moved"].items():
+        sys.modules[old] = importlib.import_module(new)
+    if clients := PLAN["clients"]:
+        for language in ("python", "sync"):
+            programs.DRIVERS[language][:0] = ["env", f"--chdir={clients}", f"PYTHONPATH={clients}"]
+
+
+@pytest.hookimpl(trylast=True)  # after the release has marked the cases outside a `sample`
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items[:] = [item for item in items if not _is_search(item)]
+    soak = {item for item in items if item.get_closest_marker("soak")}
+    regular = {_function(item) for item in items if item not in soak}
+    sampled = {function for function in regular if function.startswith(tuple(PLAN["sampled"]))}
+    items[:] = [item for item in items if not (item in soak and _function(item) in sampled)]
+
+
+def _is_search(item: pytest.Function) -> bool:
+    """`make soak` has fixed seeds. 0.3.0 has no mark for the tests that draw new ones."""
+    return bool(item.get_closest_marker("fuzz")) or "new_seeds" in item.function.__code__.co_names
+
+
+def _function(item: pytest.Item) -> str:
+    return item.nodeid.removeprefix("tests/").partition("[")[0]
+
+
+def pytest_collectreport(report: pytest.CollectReport) -> None:
+    if not report.passed:
+        _record(report)
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    if report.when == "call" or not report.passed:
+        _record(report)
+
+
+def _record(report: pytest.CollectReport | pytest.TestReport) -> None:
+    """A phase other than the call gets its own name, so the exception for a test does not excuse its fixtures."""
+    phase = "" if report.when == "call" else f"{report.when} of "
+    _outcomes[phase + report.nodeid.removeprefix("tests/")] = report.outcome, report.longreprtext
+
+
+def pytest_sessionfinish() -> None:
+    (TREE / "outcomes.json").write_text(json.dumps(_outcomes))

@@ -1,0 +1,87 @@
+"""Runs the tests in a tree of staging.py, and returns the outcome of each by its name."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from xml.etree import ElementTree
+
+from tests.conftest import environment
+from tests.releases.old_tests.staging import MAVEN
+from tests.releases.old_tests.suites import SAMPLED
+from tests.releases.old_tests.verdict import Outcome
+
+CLEAN_UP_SECONDS = 20
+
+
+def python(tree: Path, files: list[str], moved: dict[str, str], clients: Path | None = None) -> dict[str, Outcome]:
+    """Names are pytest's, without tests/. With `clients`, the Python drivers import kvorum from that tree."""
+    assert files, "no file is selected"
+    shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
+    plan = {"moved": moved, "sampled": SAMPLED, "clients": clients}
+    (tree / "plan.json").write_text(json.dumps(plan, default=str))
+    options = ["-p", "release_plugin", "-m", "", "--tb=short", "--continue-on-collection-errors"]
+    command = ["env", f"PYTHONPATH={tree}", sys.executable, "-m", "pytest", *options]
+    code, _ = _run([*command, *(f"tests/{file}" for file in files)], tree)
+    recorded = json.loads((tree / "outcomes.json").read_text())
+    return _complete(code, {name: Outcome(*outcome) for name, outcome in recorded.items()})
+
+
+def node(tree: Path) -> dict[str, Outcome]:
+    """Names are node::TITLE."""
+    code, output = _run(["node", "--test-reporter=tap", "build/test/all.js"], tree / "bindings/node")
+    assert re.search(r"^1\.\.\d+$", output, re.M), "the run has ended early"
+    outcomes = {}
+    for failed, title, skipped, text in re.findall(r"^(not )?ok \d+ - (.*?)( # SKIP.*)?\n((?:  .*\n)*)", output, re.M):
+        assert f"node::{title}" not in outcomes, f"two tests have the title {title!r}"
+        outcomes[f"node::{title}"] = Outcome("failed" if failed else "skipped" if skipped else "passed", text)
+    return _complete(code, outcomes)
+
+
+def java(tree: Path) -> dict[str, Outcome]:
+    """Names are java::CLASS.METHOD."""
+    code, output = _run(["mvn", "-B", "-q", "surefire:test"], tree / "bindings/java")
+    assert "SurefireBooterForkException" not in output, "the run has ended early"
+    outcomes = {}
+    for report in tree.glob("bindings/java/target/surefire-reports/TEST-*.xml"):
+        for case in ElementTree.parse(report).iter("testcase"):
+            tags = {child.tag for child in case}
+            state = "failed" if tags & {"failure", "error"} else "skipped" if "skipped" in tags else "passed"
+            name = f"java::{case.attrib['classname'].rpartition('.')[2]}.{case.attrib['name']}"
+            outcomes[name] = Outcome(state, "".join(case.itertext()))
+    return _complete(code, outcomes)
+
+
+def _complete(code: int, outcomes: dict[str, Outcome]) -> dict[str, Outcome]:
+    failed = any(outcome.state == "failed" for outcome in outcomes.values())
+    assert code == int(failed), f"the outcomes do not explain exit code {code}"
+    return outcomes
+
+
+def _run(command: list[str], folder: Path) -> tuple[int, str]:
+    """Prints the command and its output. An interrupted run gets time to stop its nodes."""
+    print(f"cd {folder} && {shlex.join(command)}")
+    variables = {name: text for name, text in environment(**MAVEN).items() if not name.startswith("PYTEST_")}
+    variables.pop("TEST_KVORUM_SEGMENT_BYTES", None)  # small WAL segments, as in `make test`
+    log = folder / "run.log"
+    with log.open("w") as file:
+        process = subprocess.Popen(
+            command, cwd=folder, env=variables, stdin=subprocess.DEVNULL, stdout=file, stderr=file
+        )
+    try:
+        process.wait()
+    except BaseException as error:
+        if not isinstance(error, KeyboardInterrupt):  # which the whole process group receives
+            process.send_signal(signal.SIGINT)
+        process.wait(CLEAN_UP_SECONDS)
+        raise
+    finally:
+        process.kill()
+        print(output := log.read_text(errors="replace"))
+    return process.returncode, output

@@ -1,0 +1,99 @@
+"""The tests of each release pass on today's code, and its clients work with today's server."""
+
+from __future__ import annotations
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.bindings.programs import ROOT
+from tests.releases import compatibility
+from tests.releases.old_tests import running, staging
+from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS
+from tests.releases.old_tests.suites import ALONE, RELEASES, SAMPLED, SUITES, files_of
+from tests.releases.old_tests.verdict import Excepted, Outcome, problems
+
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
+
+
+@pytest.fixture(params=RELEASES)
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def tree(release: str, tmp_path: Path) -> Path:
+    staging.stage(release, tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def judge(release: str, record_property):
+    def check(outcomes: dict[str, Outcome], exceptions: tuple[Excepted, ...], files: list[str]) -> None:
+        relevant = [one for one in exceptions if release in one.releases and file_of(one) in files]
+        if found := list(problems(outcomes, relevant)):
+            pytest.fail("\n".join(found), pytrace=False)
+        if skipped := {outcome.text for outcome in outcomes.values() if outcome.state == "skipped"}:
+            pytest.skip("; ".join(sorted(skipped)))
+        record_property("tests passed", sum(outcome.state == "passed" for outcome in outcomes.values()))
+
+    return check
+
+
+def file_of(exception: Excepted) -> str:
+    return exception.test.partition("::")[0]
+
+
+def selected(suite: str, tree: Path) -> list[str]:
+    return [file for file in files_of(suite, tree) if file not in OF_INTERNALS]
+
+
+def test_old_clients_with_todays_server(release: str, tree: Path, judge) -> None:
+    clients, files = staging.clients(release), selected("conformance", tree)
+    (tree / "bindings").symlink_to(clients / "bindings")
+    judge(running.python(tree, files, MOVED.get(release, {}), clients), FAILING_WITH_OLD_CLIENTS, files)
+
+
+@pytest.mark.parametrize("suite", [pytest.param(one, marks=[pytest.mark.alone] * (one in ALONE)) for one in SUITES])
+def test_suite(release: str, tree: Path, judge, suite: str) -> None:
+    files = selected(suite, tree)
+    if any(file.startswith("bindings/") for file in files):
+        staging.add_todays_bindings(release, tree)
+    judge(running.python(tree, files, MOVED.get(release, {})), FAILING, files)
+
+
+@pytest.mark.parametrize("run", [running.node, running.java], ids=["node-units", "java-units"])
+def test_binding(release: str, tree: Path, judge, run) -> None:
+    staging.add_todays_bindings(release, tree)
+    judge(run(tree), FAILING, [run.__name__])
+
+
+def imported(file: Path, module: str) -> set[str]:
+    """What the file imports from the module, as module:name."""
+    statements = (node for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, ast.ImportFrom))
+    return {f"{module}:{alias.name}" for node in statements if node.module == module for alias in node.names}
+
+
+def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
+    """The runs above see only the exceptions of their own files."""
+    seen = set()
+    for release, commit in RELEASES.items():
+        staging.stage(release, tree := tmp_path / release)
+        files = {file for suite in SUITES for file in files_of(suite, tree)}
+        seen |= files
+        public = {re.match(r"[\w.]+:\w+", line)[0] for line in compatibility.recorded(commit[:7], "python")}
+        for file in files & OF_INTERNALS.keys():
+            assert imported(tree / "tests" / file, OF_INTERNALS[file]) - public, (release, file)
+        for old in MOVED.get(release, ()):
+            assert not any(name.startswith(f"{old}:") for name in public)
+            assert not (ROOT / f"{old.replace('.', '/')}.py").exists()
+            assert any(f"from {old} import" in path.read_text() for path in tree.glob("tests/**/*.py")), old
+        for exceptions, running_files in (
+            (FAILING, {"node", "java", *files - OF_INTERNALS.keys()}),
+            (FAILING_WITH_OLD_CLIENTS, set(selected("conformance", tree))),
+        ):
+            assert {file_of(one) for one in exceptions if release in one.releases} <= running_files
+    for prefix in (*OF_INTERNALS, *SAMPLED, *(prefix for prefixes in SUITES.values() for prefix in prefixes)):
+        assert any(file.startswith(prefix) for file in seen), prefix
