@@ -8,25 +8,90 @@ from __future__ import annotations
 
 from tests.releases.old_tests.verdict import Excepted, Reason
 
-BOTH = ("0.3.0", "0.4.0")
-
 FAILING = (
-    *(
-        Excepted(
-            ("0.3.0",),
-            f"java::ClientTest.{name}",
-            Reason.INTERNALS,
-            "It calls the package-private class Members.",
-            "io.kvorum.Members.next()",
-        )
-        for name in ("endpointsKeepTheirOrderUnlessSpread", "everyAddressOfANameHasItsTurnHoweverManyConnectionsFail")
-    ),
     Excepted(
         ("0.3.0",),
         "java::ClientTest.namespacesNestAndClosingOneLeavesTheClientOpen",
-        Reason.INTERNALS,
-        "Its last assertion calls the package-private class Namespace.",
+        Reason.CORRECTED,
+        "The range of all keys of a namespace omitted the key that equals its prefix.",
         "ClientTest.java:113",
+    ),
+    Excepted(
+        ("0.4.0",),
+        "system/client/test_lock_owners.py::test_a_third_thread_cannot_use_a_shared_lock",
+        Reason.CORRECTED,
+        "Another thread was refused the only acquisition, which it could use in 0.3.0.",
+        "DID NOT",
+    ),
+    Excepted(
+        ("0.4.0",),
+        "system/client/test_recipe_faults.py::test_a_timeout_bounds_each_wait_in_an_outage",
+        Reason.CORRECTED,
+        "An outage was reported as a lock that someone else holds.",
+        "kvorum.errors.",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "java::ClientTest.endpointsKeepTheirOrderUnlessSpread",
+        Reason.INTERNALS,
+        "It uses the package-private class Members.",
+        "io.kvorum.Members.next()",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "java::ClientTest.everyAddressOfANameHasItsTurnHoweverManyConnectionsFail",
+        Reason.INTERNALS,
+        "It uses the package-private class Members.",
+        "io.kvorum.Members.next()",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_range_stream.py::test_a_stream_that_a_node_cannot_serve_is_opened_elsewhere",
+        Reason.INTERNALS,
+        "It uses the dial timers of kvorum.core.channel.",
+        "it dials nobody",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_range_stream.py::test_a_stream_ends_when_its_connection_is_drained",
+        Reason.INTERNALS,
+        "It uses the dial timers of kvorum.core.channel.",
+        "it dials nobody",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_routes.py::test_clients_of_a_failed_member_spread_over_all_others",
+        Reason.INTERNALS,
+        "It uses the order of dials in kvorum.core.endpoints.",
+        "set(tried[:4])",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_routes.py::test_an_idle_watch_advances_without_telling_its_reader",
+        Reason.INTERNALS,
+        "It uses the progress requests of kvorum.core.watch_channel.",
+        "assert [] == [1]",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_watch_failover.py::test_a_waiter_reads_again_if_its_history_is_compacted_while_it_moves",
+        Reason.INTERNALS,
+        "It uses QueueEntry._wait().",
+        "'float' and 'NoneType'",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_watch_failover.py::test_a_waiter_outlasts_an_outage_while_its_lease_lives",
+        Reason.INTERNALS,
+        "It uses QueueEntry._wait().",
+        "'float' and 'NoneType'",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_watch_failover.py::test_a_double_barrier_reads_the_ready_key_after_a_compaction",
+        Reason.INTERNALS,
+        "It uses BaseDoubleBarrier._wait_ready().",
+        "_wait_ready() missing",
     ),
 )
 """On today's clients and commands."""
