@@ -26,9 +26,9 @@ FAILING = (
     Excepted(
         ("0.4.0",),
         "system/client/test_recipe_faults.py::test_a_timeout_bounds_each_wait_in_an_outage",
-        Reason.CORRECTED,
-        "An outage was reported as a lock that someone else holds.",
-        "kvorum.errors.",
+        Reason.INTERNALS,
+        "It patches a name in kvorum.sync.watch. It also expects an outage to read as a taken lock, which was wrong.",
+        "no attribute 'with_grace'",
     ),
     Excepted(
         ("0.3.0",),
@@ -93,6 +93,13 @@ FAILING = (
         "It uses BaseDoubleBarrier._wait_ready().",
         "_wait_ready() missing",
     ),
+    Excepted(
+        ("0.3.0",),
+        "client/test_ctl_flags.py::test_every_global_flag_is_read_or_refused",
+        Reason.INTERNALS,
+        "It compares the flags with the fields of kvorum.ctl.options.Settings.",
+        "'version'",
+    ),
 )
 """On today's clients and commands."""
 
@@ -117,6 +124,7 @@ OF_INTERNALS = {
     "client/test_time_marks.py": "kvorum._time_marks",
     "client/test_watch.py": "kvorum.core.watch_channel",
     "system/operations/test_etcdutl_restore.py": "cluster.startup.data_dir",
+    "system/operations/test_restore_refusals.py": "cluster.startup.data_dir",
 }
 """Files that do not run, each with a module on whose private names its tests are built."""
 
@@ -127,3 +135,7 @@ MOVED = {
     },
 }
 """Private modules that shared test code imports, with their present names. An alias keeps its users running."""
+
+STUBBED = {"0.3.0": {"tests.system.faults.test_failpoints": "FailpointCluster"}}
+"""Test modules whose import reads the server's sources, each with a class that the selected tests import indirectly
+and never use."""

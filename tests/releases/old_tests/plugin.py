@@ -9,6 +9,7 @@ import importlib
 import json
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -23,6 +24,8 @@ def pytest_sessionstart() -> None:
     assert programs.ROOT == TREE, f"these are not the release's tests: {programs.ROOT}"
     for old, new in PLAN["moved"].items():
         sys.modules[old] = importlib.import_module(new)
+    for module, name in PLAN["stubbed"].items():
+        sys.modules[module] = SimpleNamespace(**{name: object})
     if clients := PLAN["clients"]:
         for language in ("python", "sync"):
             programs.DRIVERS[language][:0] = ["env", f"--chdir={clients}", f"PYTHONPATH={clients}"]

@@ -13,6 +13,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from tests.conftest import environment
+from tests.releases.old_tests.exceptions import MOVED, STUBBED
 from tests.releases.old_tests.staging import MAVEN
 from tests.releases.old_tests.suites import SAMPLED
 from tests.releases.old_tests.verdict import Outcome
@@ -20,11 +21,16 @@ from tests.releases.old_tests.verdict import Outcome
 CLEAN_UP_SECONDS = 20
 
 
-def python(tree: Path, files: list[str], moved: dict[str, str], clients: Path | None = None) -> dict[str, Outcome]:
+def python(tree: Path, files: list[str], release: str, clients: Path | None = None) -> dict[str, Outcome]:
     """Names are pytest's, without tests/. With `clients`, the Python drivers import kvorum from that tree."""
     assert files, "no file is selected"
     shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
-    plan = {"moved": moved, "sampled": SAMPLED, "clients": clients}
+    plan = {
+        "moved": MOVED.get(release, {}),
+        "stubbed": STUBBED.get(release, {}),
+        "sampled": SAMPLED,
+        "clients": clients,
+    }
     (tree / "plan.json").write_text(json.dumps(plan, default=str))
     options = ["-p", "release_plugin", "-m", "", "--tb=short", "--continue-on-collection-errors"]
     command = ["env", f"PYTHONPATH={tree}", sys.executable, "-m", "pytest", *options]

@@ -11,7 +11,7 @@ import pytest
 from tests.bindings.programs import ROOT
 from tests.releases import compatibility
 from tests.releases.old_tests import running, staging
-from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS
+from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS, STUBBED
 from tests.releases.old_tests.suites import ALONE, RELEASES, SAMPLED, SUITES, files_of
 from tests.releases.old_tests.verdict import Excepted, Outcome, problems
 
@@ -53,7 +53,7 @@ def selected(suite: str, tree: Path) -> list[str]:
 def test_old_clients_with_todays_server(release: str, tree: Path, judge) -> None:
     clients, files = staging.clients(release), selected("conformance", tree)
     (tree / "bindings").symlink_to(clients / "bindings")
-    judge(running.python(tree, files, MOVED.get(release, {}), clients), FAILING_WITH_OLD_CLIENTS, files)
+    judge(running.python(tree, files, release, clients), FAILING_WITH_OLD_CLIENTS, files)
 
 
 @pytest.mark.parametrize("suite", [pytest.param(one, marks=[pytest.mark.alone] * (one in ALONE)) for one in SUITES])
@@ -61,7 +61,7 @@ def test_suite(release: str, tree: Path, judge, suite: str) -> None:
     files = selected(suite, tree)
     if any(file.startswith("bindings/") for file in files):
         staging.add_todays_bindings(release, tree)
-    judge(running.python(tree, files, MOVED.get(release, {})), FAILING, files)
+    judge(running.python(tree, files, release), FAILING, files)
 
 
 @pytest.mark.parametrize("run", [running.node, running.java], ids=["node-units", "java-units"])
@@ -89,6 +89,7 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
         for old in MOVED.get(release, ()):
             assert not any(name.startswith(f"{old}:") for name in public)
             assert not (ROOT / f"{old.replace('.', '/')}.py").exists()
+        for old in (*MOVED.get(release, ()), *STUBBED.get(release, ())):
             assert any(f"from {old} import" in path.read_text() for path in tree.glob("tests/**/*.py")), old
         for exceptions, running_files in (
             (FAILING, {"node", "java", *files - OF_INTERNALS.keys()}),

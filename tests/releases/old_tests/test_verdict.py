@@ -32,7 +32,7 @@ def test_outcomes_must_match_the_exceptions(outcomes, found) -> None:
 def test_an_empty_run_fails(tmp_path) -> None:
     assert list(problems({}, [])) == ["no test has run"]
     with pytest.raises(AssertionError, match="no file is selected"):
-        running.python(tmp_path, [], {})
+        running.python(tmp_path, [], "0.3.0")
 
 
 def test_each_exception_has_its_releases_and_its_reason() -> None:
