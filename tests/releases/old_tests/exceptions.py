@@ -6,7 +6,7 @@ broken program, and the code must change. An entry that no longer applies fails 
 
 from __future__ import annotations
 
-from tests.releases.old_tests.verdict import Excepted, Reason
+from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
@@ -99,6 +99,42 @@ FAILING = (
         Reason.INTERNALS,
         "It compares the flags with the fields of kvorum.ctl.options.Settings.",
         "'version'",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "system/client/test_kvorumctl.py::test_the_same_commands_print_the_same_and_exit_alike[users]",
+        Reason.CORRECTED,
+        "It expects a password to be cut silently. Since 0.3.0 itself there is a warning.",
+        "Left contains one more item: ('user add y --interactive=false'",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "system/client/test_kvorumctl.py::test_watches_that_are_typed_print_what_etcdctl_prints[-w fields]",
+        Reason.CORRECTED,
+        "It expects the Revision of 0 that etcdctl 3.5 prints. Since 0.3.0 itself it is omitted, as in 3.7.",
+        "code: -9 != 3",
+    ),
+    Excepted(
+        ("0.3.0",),
+        "system/client/test_kvorumctl.py::test_watches_end_as_those_of_etcdctl[watch gone --rev 1 -w fields-]",
+        Reason.CORRECTED,
+        "It expects the Revision of 0 that etcdctl 3.5 prints. Since 0.3.0 itself it is omitted, as in 3.7.",
+        '"Revision" : 0',
+    ),
+    Excepted(
+        ("0.3.0",),
+        "system/client/test_kvorumctl.py::test_watches_end_as_those_of_etcdctl[watch b a -w fields-]",
+        Reason.CORRECTED,
+        "It expects the Revision of 0 that etcdctl 3.5 prints. Since 0.3.0 itself it is omitted, as in 3.7.",
+        '"Revision" : 0',
+    ),
+    Excepted(
+        ("0.3.0",),
+        "system/operations/test_cli.py::test_invalid_settings_are_refused_with_the_reason_and_code_64"
+        "[arguments9-required: --data-dir]",
+        Reason.CORRECTED,
+        "`kvorum local` was refused without --data-dir. Now it runs on the default ports until it is stopped.",
+        ENDLESS,
     ),
 )
 """On today's clients and commands."""

@@ -49,6 +49,12 @@ def _function(item: pytest.Item) -> str:
     return item.nodeid.removeprefix("tests/").partition("[")[0]
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
+    if text := PLAN["endless"].get(pyfuncitem.nodeid.removeprefix("tests/")):
+        pytest.fail(text)
+
+
 def pytest_collectreport(report: pytest.CollectReport) -> None:
     if not report.passed:
         _record(report)

@@ -13,10 +13,10 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from tests.conftest import environment
-from tests.releases.old_tests.exceptions import MOVED, STUBBED
+from tests.releases.old_tests.exceptions import FAILING, MOVED, STUBBED
 from tests.releases.old_tests.staging import MAVEN
 from tests.releases.old_tests.suites import SAMPLED
-from tests.releases.old_tests.verdict import Outcome
+from tests.releases.old_tests.verdict import ENDLESS, Outcome
 
 CLEAN_UP_SECONDS = 20
 
@@ -25,7 +25,9 @@ def python(tree: Path, files: list[str], release: str, clients: Path | None = No
     """Names are pytest's, without tests/. With `clients`, the Python drivers import kvorum from that tree."""
     assert files, "no file is selected"
     shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
+    endless = {one.test: ENDLESS for one in FAILING if release in one.releases and one.symptom == ENDLESS}
     plan = {
+        "endless": endless,
         "moved": MOVED.get(release, {}),
         "stubbed": STUBBED.get(release, {}),
         "sampled": SAMPLED,

@@ -6,6 +6,9 @@ import enum
 from collections.abc import Iterator
 from typing import NamedTuple
 
+ENDLESS = "not started, because it would never end"
+"""The symptom of a test that is only collected, and counts as failed."""
+
 
 class Outcome(NamedTuple):
     """`state` is "passed", "failed" or "skipped", and `text` the runner's report."""
