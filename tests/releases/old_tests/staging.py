@@ -1,7 +1,8 @@
 """Builds the Node and Java clients of a release, and combines its tests with the code of the working tree.
 
 The release supplies what a user would have written: the tests with their fixtures, the drivers, the Node and Java
-examples, and the programs of its manual. Its Node and Java tests stay as they were compiled for its own clients.
+examples, the programs of its manual, and the dashboards in ops/. Its Node and Java tests stay as they were compiled for
+its own clients.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from tests.bindings.programs import QUICK_JVM, ROOT, require, run
 from tests.releases import trees
 from tests.releases.old_tests.suites import RELEASES
 
-_OF_RELEASE = ("tests", "docs", "README.md", "pyproject.toml")
-_OF_TODAY = ("kvorum", "cluster", "storage", "native", "ops", "build", "LICENSE", ".git")
+_OF_RELEASE = ("tests", "docs", "ops", "README.md", "pyproject.toml")
+_OF_TODAY = ("kvorum", "cluster", "storage", "native", "build", "LICENSE", ".git")
 _BINDINGS_OF_RELEASE = (
     "node/build/test",
     "node/build/driver",
