@@ -95,11 +95,17 @@ final class QueueEntry {
 
     /** The end of {@code maxWait} says that the lock is taken, so an outage must look different. */
     private UnavailableException timeIsUp() {
-        if (sawHolder) {
+        QueueEntry user = key == null ? null : core.entries.get(key);
+        if (sawHolder || user != null && user.knowsHolder()) {
             return new UnavailableException(Errors.DEADLINE_EXCEEDED, "deadline exceeded while waiting in the queue");
         }
         return new UnavailableException(waits ? Errors.UNAVAILABLE : Errors.DEADLINE_EXCEEDED,
                 "the cluster did not answer in time");
+    }
+
+    /** Whether this entry has the lock or waits for a holder. Its successors do not ask the cluster themselves. */
+    private boolean knowsHolder() {
+        return !ended.isDone() && (sawHolder || first.isDone());
     }
 
     private boolean ownsLease() {
@@ -125,7 +131,7 @@ final class QueueEntry {
         if (other == null) {
             putKey();
         } else if (waits || other.ended.isDone()) {
-            sawHolder |= !other.ended.isDone() && (other.sawHolder || other.first.isDone());
+            sawHolder |= other.knowsHolder();
             other.successors.add(this);
         } else {
             giveUp(null);

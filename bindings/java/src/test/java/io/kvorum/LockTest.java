@@ -171,6 +171,20 @@ class LockTest extends WithFakeNode {
     }
 
     @Test
+    void holderOnTheSameLeaseDoesNotReadAsAnOutage() {
+        Lease lease = lease();
+        CompletableFuture<Lock> holder = client.lock("name", lease);
+        FakeNode.Request put = node.expect(Method.TXN);
+        CompletableFuture<Lock> unanswered = client.lock("name", lease, Duration.ofMillis(1));
+        assertEquals(Errors.UNAVAILABLE, failure(UnavailableException.class, unanswered).code());
+        CompletableFuture<Lock> waiter = client.lock("name", lease, Duration.ofSeconds(3));
+        node.reply(put, FIRST);
+        node.reply(node.expect(Method.TXN), FIRST);
+        assertTrue(holder.join().isHeld());
+        assertEquals(Errors.DEADLINE_EXCEEDED, failure(UnavailableException.class, waiter).code());
+    }
+
+    @Test
     void pollingForALossKeepsFewFutures() {
         Lease lease = lease();
         CompletableFuture<Lock> wait = client.lock("name", lease);
