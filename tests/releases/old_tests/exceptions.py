@@ -11,6 +11,13 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 FAILING = (
     Excepted(
         ("0.3.0",),
+        "system/client/test_aiorecipes.py::test_an_exception_in_a_views_callback_ends_it_and_is_raised",
+        Reason.CORRECTED,
+        "A view that a callback had ended returned old values without an error. It now reports that and goes on.",
+        "DID NOT RAISE",
+    ),
+    Excepted(
+        ("0.3.0",),
         "java::ClientTest.namespacesNestAndClosingOneLeavesTheClientOpen",
         Reason.CORRECTED,
         "The range of all keys of a namespace omitted the key that equals its prefix.",
