@@ -68,7 +68,7 @@ def _with_bare_switches(words: Sequence[str]) -> list[str]:
     found: list[str] = []
     for word in words:
         flag, equals, text = word.partition("=")
-        if not equals or flag not in ("--skip-hash-check", "--mark-compacted") or "--" in found:
+        if not equals or flag not in ("--skip-hash-check", "--mark-compacted", "--new-lease-ids") or "--" in found:
             found.append(word)
         elif boolean(flag[2:], {flag[2:]: text}.__getitem__):
             found.append(flag)
@@ -222,6 +222,11 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         help="mark all earlier revisions as compacted, so that watchers have to list again; must be used together "
         "with --bump-revision",
+    )
+    restore.add_argument(
+        "--new-lease-ids",
+        action="store_true",
+        help="give every lease a new ID, so that its former holder cannot renew it and its keys expire after one TTL",
     )
     restore.add_argument(
         "--cluster-id",

@@ -108,6 +108,16 @@ def test_the_flags_select_the_point(site: Site) -> None:
     assert bumped[:3] == (1007, 1007, states[6].kvs)
 
 
+def test_new_lease_ids_are_the_same_from_every_chain(site: Site) -> None:
+    site.original.write(pb.LeaseGrantRequest(ID=5, TTL=60))
+    site.original.write(pb.PutRequest(key=b"lock", lease=5))
+    site.original.segments()
+    replayed, snapshot_id = site.restored("--new-lease-ids"), site.snapshot_id("--new-lease-ids")
+    site.original.snapshot()
+    assert site.restored("--new-lease-ids") == replayed != site.restored()
+    assert site.snapshot_id("--new-lease-ids") == snapshot_id != site.snapshot_id()
+
+
 def test_members_differ_unless_they_have_the_same_point(site: Site) -> None:
     first = site.snapshot_id()
     exact = site.printed.split()[-2:]

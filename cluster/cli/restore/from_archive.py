@@ -115,7 +115,10 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
     with target_dirs.restoring(config, 0):
         found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
         bump = found.revision - reading.point.revision
+        fingerprint += restore.lease_salt(config, options)
         checksum = hashlib.sha256(f"{history.id} {bump} ".encode() + fingerprint).digest()
+        if options.new_lease_ids:
+            restore.replace_lease_ids(config, checksum)
         data_dir.begin_restored(config, layout.restored_id(history, int.from_bytes(checksum[:8], "big")))
         restore.create_log(config)
     exact = reading.point._replace(bump_base=base)

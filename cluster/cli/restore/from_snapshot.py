@@ -21,6 +21,7 @@ import hashlib
 import os
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -38,7 +39,7 @@ from kvorum.backup import snapshot_file
 from storage.engine.rocks import RocksEngine
 from storage.log.entry import RESTORED
 from storage.log.wal import WriteAheadLog
-from storage.snapshot import restore
+from storage.snapshot import lease_ids, restore
 from storage.snapshot.export import DELETIONS
 
 _PEER_URL = "http://localhost:2380"
@@ -53,6 +54,7 @@ class Options(NamedTuple):
     inherits_members: bool = False
     """--initial-cluster is not given, so the members come from the node's settings (initial_members.py)."""
     cluster_id: int = 0
+    new_lease_ids: bool = False
 
 
 class Refused(Exception):
@@ -116,11 +118,25 @@ def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         changed = f"{options.bump_revision}" if options.bump_revision else ""
         if DELETIONS in database.buckets and not options.mark_compacted:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
-        snapshot_id = int.from_bytes(hashlib.sha256(digest + changed.encode()).digest()[:8], "big")
-        with target_dirs.restoring(config, snapshot_id):
+        checksum = hashlib.sha256(digest + changed.encode() + lease_salt(config, options)).digest()
+        with target_dirs.restoring(config, int.from_bytes(checksum[:8], "big")):
             found = fill(Path(config.store_dir), database, options)
+            if options.new_lease_ids:
+                replace_lease_ids(config, checksum)
             create_log(config)
     return summary(found)
+
+
+def lease_salt(config: NodeConfig, options: Options) -> bytes:
+    """What --new-lease-ids adds to the checksum from which both the snapshot ID and the lease IDs are derived."""
+    return f" leases {config.cluster_id} {config.initial_cluster_token}".encode() if options.new_lease_ids else b""
+
+
+def replace_lease_ids(config: NodeConfig, checksum: bytes) -> None:
+    """Call it inside `target_dirs.restoring`, so that no node starts on what a crash leaves."""
+    with closing(RocksEngine(Path(config.store_dir))) as engine:
+        lease_ids.replace_all(engine, checksum)
+        engine.flush()
 
 
 def check_members(config: NodeConfig, database: Database, options: Options) -> None:
