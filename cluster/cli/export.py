@@ -27,7 +27,7 @@ from storage.migrations.detection import segments
 from storage.snapshot import damage, export, store_dir
 from storage.store_state import UnknownFormat
 
-_SALVAGE = "`kvorum export --salvage` saves what is readable, and lists what is lost"
+SALVAGE = "`kvorum export --salvage` saves what is readable, and lists what is lost"
 
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
@@ -148,7 +148,7 @@ def _warn_of_damage(wal_dir: Path) -> None:
 
 
 def _damaged(data_dir: Path, reason: str) -> int:
-    print(f"kvorum: the store in {data_dir} is damaged: {reason}. {_SALVAGE}", file=sys.stderr)
+    print(f"kvorum: the store in {data_dir} is damaged: {reason}. {SALVAGE}", file=sys.stderr)
     return Exit.DAMAGED
 
 

@@ -162,7 +162,14 @@ def _parser() -> argparse.ArgumentParser:
     export.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
     export.add_argument("file", metavar="FILE", help="the snapshot file to create; it must not exist")
     export.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
-    export.add_argument(
+    kinds = export.add_mutually_exclusive_group()
+    kinds.add_argument(
+        "--whole-log",
+        action="store_true",
+        help="include every entry of the log, committed or not, as --force-new-cluster would; this also works after "
+        "a kill, and does not change the node's data",
+    )
+    kinds.add_argument(
         "--salvage",
         action="store_true",
         help="save the latest state of the keys that are readable in a damaged store and its WAL, and list the others",
@@ -438,9 +445,9 @@ def _formats(arguments: dict[str, Any]) -> int:
 
 
 def _export(arguments: dict[str, object]) -> int:
-    from cluster.cli import export, salvage
+    from cluster.cli import export, export_whole_log, salvage
 
-    run = salvage.main if arguments["salvage"] else export.main
+    run = salvage.main if arguments["salvage"] else export_whole_log.main if arguments["whole_log"] else export.main
     return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
 
 

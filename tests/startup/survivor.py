@@ -11,11 +11,14 @@ import pytest
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig, resolve
 from cluster.startup import force_new_cluster
+from kvorum import etcd_pb2 as pb
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.log.entry import Entry, EntryKind, HardState
 from storage.log.wal import Recovered, WriteAheadLog
+from storage.snapshot import whole_log
 from storage.state.membership import NOBODY
+from tests.support.stores import entry
 
 
 class Survivor:
@@ -30,7 +33,7 @@ class Survivor:
     def _is_running(self, cluster_id: int, addresses: Sequence[str], tls: object) -> bool:
         return any(f"tcp://m{id}:2380" in addresses for id in self.running)
 
-    def _open(self) -> tuple[WriteAheadLog, Recovered]:
+    def open_log(self) -> tuple[WriteAheadLog, Recovered]:
         directory, cluster_id = Path(self.config.wal_dir), self.config.cluster_id
         return WriteAheadLog.open(directory, cluster_id=cluster_id, member_id=1, segment_bytes=1 << 16)
 
@@ -40,7 +43,7 @@ class Survivor:
             Entry(1, index, EntryKind.CONFIG if data else EntryKind.NORMAL, data)
             for index, data in enumerate([b"", *changes, b""], 1)
         ]
-        with closing(self._open()[0]) as journal:
+        with closing(self.open_log()[0]) as journal:
             journal.append(HardState(1, 1, commit), entries)
         with closing(RocksEngine(Path(self.config.store_dir))) as engine:
             keyspace = Keyspace(engine, NOBODY)
@@ -49,6 +52,17 @@ class Survivor:
                 (turn.configure if data else turn.apply)(index, 1, data)
             keyspace.commit(turn)
 
+    def write_keys(self, applied: int) -> None:
+        """The log gets lease 5 and three puts, of which `applied` entries are committed and in the store."""
+        puts = pb.PutRequest(key=b"lock", value=bytes(2000), lease=5), pb.PutRequest(key=b"a"), pb.PutRequest(key=b"b")
+        requests = enumerate([pb.LeaseGrantRequest(ID=5, TTL=60), *puts], 1)
+        entries = [Entry(1, index, EntryKind.NORMAL, entry(index, request)) for index, request in requests]
+        with closing(self.open_log()[0]) as journal:
+            journal.append(HardState(1, 1, applied), entries)
+        with closing(RocksEngine(Path(self.config.store_dir))) as engine:
+            whole_log.apply(Keyspace(engine), entries[:applied])
+            engine.flush()
+
     def force(self) -> int:
         path = f"{self.config.data_dir}/node.json"
         self.config.save(path)
@@ -56,6 +70,6 @@ class Survivor:
 
     def log(self) -> tuple[list[Entry], int]:
         """The entries and the commit index."""
-        journal, found = self._open()
+        journal, found = self.open_log()
         with closing(journal):
             return journal.read(1, found.last_index, 1 << 20), found.hard_state.commit
