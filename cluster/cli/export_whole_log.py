@@ -23,7 +23,7 @@ from storage.keyspace import Keyspace
 from storage.log.readable import ReadableLog
 from storage.migrations.detection import segments
 from storage.snapshot import damage, whole_log
-from storage.snapshot.store_dir import auxiliary
+from storage.snapshot.store_dir import auxiliary, forced
 from storage.store_state import UnknownFormat
 
 
@@ -62,7 +62,7 @@ def _export(data_dir: Path, log: ReadableLog, scratch: Path, target: Path) -> in
     if not log.last:
         return export.refused(f"the member of {data_dir} has no data: it has never reached a quorum")
     own, stretch = data_dir / "store", log.stretches[-1]
-    for store in (own, auxiliary(own, "ready"), damage.aside(own)):
+    for store in (own, forced(own), auxiliary(own, "ready"), damage.aside(own)):
         whole_log.copy_store(store, scratch / store.name, os.symlink)
         with closing(RocksEngine(scratch / store.name)) as engine:
             keyspace = Keyspace(engine)

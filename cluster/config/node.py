@@ -79,6 +79,7 @@ class NodeConfig(NamedTuple):
     initial_cluster_token: str
     joined: bool  # this member was added to a running cluster; `members` is the list at that time
     force_new_cluster: bool
+    force_new_cluster_bump_revision: int
     leader_priority: int
     strict_reconfig_check: bool
     max_learners: int
@@ -251,6 +252,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         joined=False,
         leader_priority=between("leader-priority", get, 0, 100),
         force_new_cluster=boolean("force-new-cluster", get),
+        force_new_cluster_bump_revision=between("force-new-cluster-bump-revision", get, 0, 1 << 62),
         strict_reconfig_check=boolean("strict-reconfig-check", get),
         max_learners=max(0, number("max-learners", get)),
         listen_peers=found.listen_peers if has_peer_port else (),

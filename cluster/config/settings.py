@@ -197,6 +197,13 @@ SETTINGS: tuple[Setting, ...] = (
         True,
     ),
     Setting(
+        "force-new-cluster-bump-revision",
+        "0",
+        "N",
+        "when force-new-cluster removes members, add N to the revision, mark the history as compacted, and give the "
+        "leases new IDs",
+    ),
+    Setting(
         "strict-reconfig-check", "true", "BOOL", "reject membership changes that could cause a loss of quorum", True
     ),
     Setting("max-learners", "1", "N", "maximum number of learners (non-voting members) in the cluster"),

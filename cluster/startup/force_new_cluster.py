@@ -16,12 +16,13 @@ If a crash interrupted the installation of a snapshot, the installation is compl
 that opens is used as it is, and the node keeps reporting the damage.
 
 The supervisor runs this module before the node's processes start, in a separate process because it opens the store.
+It also does so without the flag if a revision bump was interrupted (cluster/startup/revision_bump.py).
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -31,6 +32,7 @@ from cluster.config.urls import peer_address
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
+from cluster.startup import revision_bump
 from cluster.startup.data_dir import UnusableDataDir
 from cluster.startup.join import is_running
 from cluster.startup.own_log import OwnLog
@@ -49,18 +51,22 @@ from storage.store_state import UnknownFormat
 SLICE_BYTES = 1 << 20
 
 
+def _entries_after(wal: WriteAheadLog, index: int) -> Iterator[Entry]:
+    while index < wal.last_index:
+        entries = wal.read(index + 1, wal.last_index, SLICE_BYTES)
+        yield from entries
+        index = entries[-1].index
+
+
 def open_memberships(wal: WriteAheadLog, found: Recovered, keyspace: Keyspace) -> list[Membership]:
     """The newest membership that is known to be committed, and the one after it in the log, if there is one.
 
     A leader appends a change only when the previous one is committed, so only the last change can be in doubt.
     """
-    memberships, at = [keyspace.membership], keyspace.applied[0] + 1
-    while at <= found.last_index:
-        entries = wal.read(at, found.last_index, SLICE_BYTES)
-        for entry in entries:
-            if entry.kind == EntryKind.CONFIG:
-                memberships = [memberships[-1], after(memberships[-1], entry.index, entry.data)]
-        at = entries[-1].index + 1
+    memberships = [keyspace.membership]
+    for entry in _entries_after(wal, keyspace.applied[0]):
+        if entry.kind == EntryKind.CONFIG:
+            memberships = [memberships[-1], after(memberships[-1], entry.index, entry.data)]
     return memberships[-1:] if memberships[-1].index <= found.hard_state.commit else memberships
 
 
@@ -101,8 +107,9 @@ def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
         return True
 
 
-def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, keyspace: Keyspace) -> int:
-    """Make this member the only one, or log why it can't be. Returns the exit code."""
+def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: RocksEngine) -> int:
+    """Make this member the only one, or log why it can't be. Returns the exit code. It may close the engine."""
+    keyspace = Keyspace(engine, first_members(config))
     own, applied = config.member_id, keyspace.applied[0]
     if not found.prev[0] <= applied <= found.last_index:
         kept = damage.aside(Path(config.store_dir))
@@ -130,7 +137,15 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, keyspace: Ke
         return Exit.USAGE
     log.warn("--force-new-cluster: all other members are removed. Never start them again with their old data")
     hard_state, entry = forced_entry(first_members(config).members[own], memberships, found)
-    wal.append(hard_state, [entry])
+    if peers and config.force_new_cluster_bump_revision:
+        engine.close()
+        store, bump = Path(config.store_dir), config.force_new_cluster_bump_revision
+        revision = revision_bump.prepare(store, _entries_after(wal, applied), entry, bump)
+        revision_bump.commit(wal, found.hard_state, hard_state)
+        revision_bump.finish(store, (entry.index, entry.term))
+        log.warn(f"--force-new-cluster: continuing at revision {revision}, without history and with new lease IDs")
+    else:
+        wal.append(hard_state, [entry])
     return 0
 
 
@@ -139,9 +154,16 @@ def main(argv: list[str]) -> int:
     config = NodeConfig.load(argv[0])
     try:
         wal, found = WriteAheadLog.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
-        with closing(wal), closing(open_store(Path(config.store_dir), found)) as engine:
-            OwnLog(config.data_dir, wal.log_id, is_new=not found.last_index)  # raises if the log was refused
-            return force(config, wal, found, Keyspace(engine, first_members(config)))
+        with closing(wal):
+            revision_bump.finish(Path(config.store_dir), found.prev)
+            if not config.force_new_cluster:
+                return 0
+            with closing(open_store(Path(config.store_dir), found)) as engine:
+                OwnLog(config.data_dir, wal.log_id, is_new=not found.last_index)  # raises if the log was refused
+                return force(config, wal, found, engine)
+    except revision_bump.TooLarge as too_large:
+        log.error(f"--force-new-cluster-bump-revision: {too_large}")
+        return Exit.USAGE
     except (Damaged, UnknownFormat, UnusableDataDir) as unusable:
         log.error(str(unusable))
         return Exit.DAMAGED

@@ -32,6 +32,7 @@ import secrets
 import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
 from cluster.config import exposure, listeners
 from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
@@ -48,6 +49,7 @@ from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from cluster.supervisor.monitoring.server import MonitoringServer
 from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, RESTART, STEADY_SECONDS, CannotStart, ProcessManager
 from storage.failpoint import hit
+from storage.snapshot import store_dir
 
 CHILDREN = {
     "raft": "cluster.replica.main",
@@ -164,7 +166,7 @@ class Supervisor:
         ended = migration.run(self.data, self._node_json, self._environment)
         if ended is not None:
             return ended
-        if self.config.force_new_cluster:
+        if self.config.force_new_cluster or store_dir.forced(Path(self.config.store_dir)).exists():
             forced = self._run_first("cluster.startup.force_new_cluster")
             if forced:
                 return forced

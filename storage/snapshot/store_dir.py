@@ -35,6 +35,11 @@ def auxiliary(store: Path, suffix: str) -> Path:
     return (store if is_anchored(store) else store.parent) / f"{store.name}.{suffix}"
 
 
+def forced(store: Path) -> Path:
+    """Where the survivor of a cluster builds its next store (cluster/startup/revision_bump.py)."""
+    return auxiliary(store, "forced")
+
+
 def files(directory: Path) -> list[Path]:
     """The regular files in `directory`, without subdirectories such as lost+found."""
     return [path for path in directory.iterdir() if path.is_file()]

@@ -63,9 +63,9 @@ class Survivor:
             whole_log.apply(Keyspace(engine), entries[:applied])
             engine.flush()
 
-    def force(self) -> int:
+    def force(self, *, has_flag: bool = True) -> int:
         path = f"{self.config.data_dir}/node.json"
-        self.config.save(path)
+        self.config._replace(force_new_cluster=has_flag).save(path)
         return force_new_cluster.main([path])
 
     def log(self) -> tuple[list[Entry], int]:
