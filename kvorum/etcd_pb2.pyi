@@ -1378,18 +1378,32 @@ class MemberPublish(_message.Message):
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., endpoint: _Optional[_Union[Endpoint, _Mapping]] = ..., leader_priority: _Optional[int] = ..., etcd_version: _Optional[str] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class Membership(_message.Message):
-    __slots__ = ("members", "removed", "proposer", "incarnation", "number")
+    __slots__ = ("members", "removed", "proposer", "incarnation", "number", "forced", "now_ms", "led_ms")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     PROPOSER_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
+    FORCED_FIELD_NUMBER: _ClassVar[int]
+    NOW_MS_FIELD_NUMBER: _ClassVar[int]
+    LED_MS_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[Member]
     removed: _containers.RepeatedCompositeFieldContainer[Member]
     proposer: int
     incarnation: int
     number: int
-    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+    forced: _containers.RepeatedCompositeFieldContainer[ForcedRemoval]
+    now_ms: int
+    led_ms: int
+    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ..., forced: _Optional[_Iterable[_Union[ForcedRemoval, _Mapping]]] = ..., now_ms: _Optional[int] = ..., led_ms: _Optional[int] = ...) -> None: ...
+
+class ForcedRemoval(_message.Message):
+    __slots__ = ("ID", "time_ms")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ID: int
+    time_ms: int
+    def __init__(self, ID: _Optional[int] = ..., time_ms: _Optional[int] = ...) -> None: ...
 
 class LeaseLead(_message.Message):
     __slots__ = ("term",)

@@ -21,7 +21,7 @@ from cluster import version
 from cluster.apply.setup_facts import SetupFacts
 from cluster.apply.strain import LIMITS, Counts, Strain
 from cluster.config.node import NodeConfig
-from cluster.runtime import crash_loops, daily_snapshots, log, native_calls
+from cluster.runtime import crash_loops, daily_snapshots, last_quorum, log, native_calls
 from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
@@ -70,6 +70,8 @@ class Measurements:
             yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(free_bytes(path))
         for process in crash_loops.read(self._config.run_dir):
             yield f'kvorum_process_crash_looping{{process="{process}"}}', 1.0
+        for member in last_quorum.second_cluster(self._config.run_dir):
+            yield f"kvorum_second_cluster{{member={json.dumps(member)}}}", 1.0
         yield from self._setup.read()
         yield from daily_snapshots.read().items()
         yield from ((f'kvorum_strain{{cause="{cause}"}}', value) for cause, value in self._strain.findings())

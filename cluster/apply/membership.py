@@ -106,6 +106,7 @@ class MembershipChanges:
         plan = self._plan(before, started, parse(caller.method, payload))
         self._number += 1
         plan.roster.proposer, plan.roster.incarnation, plan.roster.number = raft.member_id, raft.epoch, self._number
+        plan.roster.forced.extend(before.roster.forced)
         request = ChangeRequest(before.index, plan.kind, plan.member.ID, plan.roster.SerializeToString())
         self._in_flight = _InFlight(caller, payload, arrived, self._number, plan.member, request.pack())
         self._open_attempts = 0

@@ -145,6 +145,13 @@ class Removed(NamedTuple):
     base: int
 
 
+class ForcedOut(NamedTuple):
+    """Between raft processes: --force-new-cluster removed the receiver from the sender's cluster `age_ms` ago."""
+
+    sender: int
+    age_ms: int
+
+
 class FromRemoved(NamedTuple):
     """Stands in for any message from a member that was removed from the cluster."""
 

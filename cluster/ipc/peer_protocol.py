@@ -39,6 +39,8 @@ QUORUM_SILENCE: Final = 17
 RAFT_WITH_SESSIONS: Final = 18
 """Replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice, drops this
 type, so it gets neither entries nor votes."""
+FORCED_OUT: Final = 19
+"""Precedes REMOVED if the cause was --force-new-cluster (cluster/replica/second_cluster.py)."""
 
 WANTS_CLOCKS: Final = 1 << 63
 """Releases before 0.3.0 never set this bit, and return it without a body."""

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from cluster.ipc.message_types import (
     DurableIndex,
+    ForcedOut,
     FromOutsider,
     FromRemoved,
     Introduced,
@@ -39,6 +40,7 @@ FromPeer = (
     | PeerChange
     | PeerRefusal
     | Removed
+    | ForcedOut
     | FromRemoved
     | FromOutsider
     | SnapshotNeeded
@@ -95,6 +97,8 @@ class Link(Protocol):
         ...
 
     def send_refusal(self, to: int, number: int, refusal: int) -> None: ...
+
+    def send_forced_out(self, to: int, age_ms: int) -> None: ...
 
     def send_removed(self, to: int, base: int) -> None: ...
 

@@ -20,6 +20,8 @@ from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, c
 from cluster.replica.peer_logs import PeerLogs
 from cluster.replica.raft_link import RaftLink
 from cluster.replica.raftd import MembersFound, Raftd
+from cluster.replica.second_cluster import SecondCluster
+from cluster.runtime import last_quorum
 from cluster.runtime import log as logger
 from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
@@ -78,6 +80,7 @@ def build(
     listen_ticks = math.ceil((LISTEN_SECONDS - listened_seconds) * 1000 / node.heartbeat_ms)
     config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=WAL_RESERVE_BYTES)
     core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
+    led_ms, recorder = last_quorum.read(node.data_dir).time_ms, last_quorum.Recorder(node.data_dir, node.run_dir)
     raftd = Raftd(
         core,
         wal,
@@ -93,6 +96,7 @@ def build(
         has_damaged_store=bool(reported(Path(node.store_dir))) or aside(Path(node.store_dir)).exists(),
         tick_seconds=node.heartbeat_ms / 1000,
         listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
+        second_cluster=SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record),
     )
     raftd.handle(attach)
     return raftd

@@ -11,7 +11,7 @@ still need this member's vote, or its confirmation that the removal is committed
 
 The member trusts a peer's report only after it has had no leader for longer than an election takes. The peer can be
 wrong: an operator may have restarted it with --force-new-cluster while it was partitioned from the others, which still
-work. Pure.
+work. A peer that says so is not trusted at all here: cluster/replica/second_cluster.py decides. Pure.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ class MemberChanges:
         self._ticks = 0
         self._removed_at = 0  # the tick in which this member learned that it was removed; 0: it was not
         self._removal_known = False  # a remaining member knows of the removal
+        self._survivors: set[int] = set()  # peers that have left with --force-new-cluster
 
     def attached(self, applied: int) -> None:
         """Record the applied index of the store that has attached."""
@@ -72,8 +73,16 @@ class MemberChanges:
         elif not self._removal_known:  # an added or force-restarted member replays memberships that omit it
             self._removed_at = 0
 
+    def on_forced_out(self, sender: int) -> None:
+        """Disregard this peer's reports, including one that has just arrived."""
+        if sender not in self._survivors and not self._peers.was_removed:
+            self._removed_at, self._removal_known = 0, False
+        self._survivors.add(sender)
+
     def on_removed(self, sender: int, base: int) -> None:
         """Handle a peer's report that this member was removed. It counts only if the peer has a newer membership."""
+        if sender in self._survivors and not self._peers.was_removed:
+            return
         is_leaderless = self._ticks - self._led_at > LEADERLESS_ELECTIONS * self._election_ticks
         if base > self._peers.newest.base and is_leaderless and not self._removed_at:
             self._logger.info(f"member {sender:x} reports that this member was removed from the cluster")

@@ -18,6 +18,7 @@ from cluster.ipc import peer_protocol as protocol
 from cluster.ipc.change_request import is_request
 from cluster.ipc.message_types import (
     DurableIndex,
+    ForcedOut,
     Introduced,
     Introduction,
     Members,
@@ -128,6 +129,8 @@ def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPee
         return PeerRefusal(sender, number, body[0])
     if kind == protocol.REMOVED and not body:
         return Removed(sender, number)
+    if kind == protocol.FORCED_OUT and not body:
+        return ForcedOut(sender, number)
     if kind == protocol.SNAPSHOT_NEEDED:
         return SnapshotNeeded(sender, number, body)
     if kind == protocol.MEMBERS and _is_membership(body):

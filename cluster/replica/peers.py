@@ -34,6 +34,8 @@ class KnownMembership(NamedTuple):
     learners: frozenset[int]
     urls: dict[int, str]
     removed: dict[int, str]
+    forced_ms: dict[int, int]
+    """The members that --force-new-cluster has removed, with the Unix time of that."""
 
     @property
     def ids(self) -> set[int]:
@@ -48,7 +50,8 @@ def read_membership(base: int, data: bytes) -> KnownMembership:
         {one.ID: ",".join(one.peerURLs) for one in members} for members in (membership.members, membership.removed)
     )
     voters, learners = frozenset(configuration.voters), frozenset(configuration.learners)
-    return KnownMembership(base, data, voters, learners, urls, removed)
+    forced_ms = {one.ID: one.time_ms for one in membership.forced if one.ID in removed}
+    return KnownMembership(base, data, voters, learners, urls, removed, forced_ms)
 
 
 class Peers:

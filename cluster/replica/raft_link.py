@@ -425,14 +425,20 @@ class RaftLink:
     def send_refusal(self, to: int, number: int, refusal: int) -> None:
         self._send_control(to, codec.encode_refusal(number, refusal))
 
+    def send_forced_out(self, to: int, age_ms: int) -> None:
+        self._notify_removed(to, protocol.FORCED_OUT, age_ms)
+
     def send_removed(self, to: int, base: int) -> None:
+        self._notify_removed(to, protocol.REMOVED, base)
+
+    def _notify_removed(self, to: int, kind: int, number: int) -> None:
         socket = self._removed_sockets.pop(to, None)
         if socket is None:  # this first notice is lost, but the member's next message causes another
             if len(self._removed_sockets) == REMOVED_LINKS_MAX:
                 self._sockets.remove(self._removed_sockets.pop(next(iter(self._removed_sockets))))
             socket = self._sockets.add(sockets.peer_dealer(self._removed[to], self._node.peer_tls))
         self._removed_sockets[to] = socket
-        kind, head, _ = encode_control(protocol.REMOVED, base)
+        _, head, _ = encode_control(kind, number)
         self._sockets.send(socket, self._head(kind, to) + head)
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:

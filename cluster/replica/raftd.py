@@ -46,6 +46,7 @@ from cluster.ipc.message_types import (
     Damaged,
     DurableIndex,
     Fenced,
+    ForcedOut,
     ForwardedRequest,
     ForwardedResponse,
     ForwardRequest,
@@ -96,6 +97,7 @@ from cluster.replica.participation import Participation, PeerLogIds, already_boo
 from cluster.replica.peers import Peers, read_membership
 from cluster.replica.reporter import RaftReporter
 from cluster.replica.request_ids import RequestIds
+from cluster.replica.second_cluster import SecondCluster
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
@@ -165,6 +167,7 @@ class Raftd:
         has_damaged_store: bool = False,
         tick_seconds: float = 0.1,
         listening: Listening | None = None,
+        second_cluster: SecondCluster | None = None,
     ) -> None:
         self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
@@ -192,6 +195,7 @@ class Raftd:
         self._changes = MemberChanges(
             core, link, self._peers, logger, strict=strict_reconfig, election_ticks=election_ticks
         )
+        self._second_cluster = second_cluster or SecondCluster(logger)
         self._epoch = 0
         self._ids = RequestIds(0)
         self._feed = ApplyFeed(core, link)
@@ -351,12 +355,14 @@ class Raftd:
                     self.link.to_apply(ChangeRefused(self._session, number, refused))
             case Removed(sender, base):
                 self._changes.on_removed(sender, base)
+            case ForcedOut(sender, age_ms):
+                self._changes.on_forced_out(sender)
+                self._second_cluster.on_forced_out(self._peers, sender, age_ms)
             case FromRemoved(sender):
-                if self._peers.up_to_date and not self._peers.was_removed:
-                    self.link.send_removed(sender, self._peers.newest.base)
+                self._notify_removed(sender)
             case JoinRequest(identity):
                 if self._participation.participates:
-                    self.link.send_join_response(identity, self._peers.newest.data)
+                    self.link.send_join_response(identity, self._peers.newest.data + self._second_cluster.times())
             case ForwardRequest(session, number, body):
                 if self._check_session(session) and self.core.leader not in (0, self.core.config.id):
                     self.link.send_request(self.core.leader, number, body)
@@ -464,6 +470,13 @@ class Raftd:
         else:
             self._implausible.warn(f"ignored member {sender:x}: its membership of entry {base} is of another history")
 
+    def _notify_removed(self, member: int) -> None:
+        peers = self._peers
+        if peers.up_to_date and not peers.was_removed:
+            if member in peers.newest.forced_ms:
+                self.link.send_forced_out(member, self._second_cluster.on_lost_member(peers, member))
+            self.link.send_removed(member, peers.newest.base)
+
     def _use_members(self) -> None:
         """Connect to the currently known members."""
         peers = self._peers
@@ -516,6 +529,7 @@ class Raftd:
         if self._members_unknown and self._attached and self._peers.up_to_date:
             self._check_log()
         self._changes.tick(self._ticks)
+        self._second_cluster.tick(self._peers, has_leader=self.core.leader != 0)
         self._update_eligibility()
         self.core.tick()
         self._crashes.campaign_after_restart()

@@ -7,6 +7,7 @@
                          snapshot that it was restored from
       epoch              how many processes have been started since the directory was created
       peers.json         the id of each peer's log (cluster/replica/peer_logs.py)
+      quorum.json        when this member last had a leader (cluster/runtime/last_quorum.py)
       log.json           the id of this member's log (cluster/startup/own_log.py)
       refused.json       a log that the peers have refused, if there is one
       etcdutl.json       the restore by etcdutl that the member knows of (cluster/startup/etcd_data.py)

@@ -29,7 +29,7 @@ from pathlib import Path
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
-from cluster.runtime import log
+from cluster.runtime import last_quorum, log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from cluster.startup import revision_bump
@@ -70,11 +70,15 @@ def open_memberships(wal: WriteAheadLog, found: Recovered, keyspace: Keyspace) -
     return memberships[-1:] if memberships[-1].index <= found.hard_state.commit else memberships
 
 
-def forced_entry(own: pb.Member, memberships: Sequence[Membership], found: Recovered) -> tuple[HardState, Entry]:
+def forced_entry(
+    own: pb.Member, memberships: Sequence[Membership], found: Recovered, time_ms: int
+) -> tuple[HardState, Entry]:
     """What to append to the log so that `own` is the only member, and all others are removed. Pure."""
     known = {member.ID: member for each in memberships for member in [*each.roster.removed, *each.roster.members]}
     members = [pb.Member(ID=own.ID, peerURLs=known.pop(own.ID, own).peerURLs)]
     roster = pb.Membership(members=members, removed=[known[id] for id in sorted(known)])
+    lost = sorted(known.keys() - memberships[0].removed.keys())
+    roster.forced.extend([*memberships[0].roster.forced, *(pb.ForcedRemoval(ID=id, time_ms=time_ms) for id in lost)])
     last_term = found.terms[-1][1] if found.terms else found.prev[1]
     term, index = max(found.hard_state.term, last_term) + 1, found.last_index + 1
     data = encode(Configuration((own.ID,)), roster.SerializeToString())
@@ -130,13 +134,14 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
         return 0
     peers = [one for each in memberships for one in each.roster.members if own != one.ID]
     others = {peer_address(url) for one in peers for url in one.peerURLs}
+    time_ms = last_quorum.now_ms()  # the others were not lost if they have a leader after this moment
     if others and is_running(config.cluster_id, sorted(others), config.peer_tls):
         log.error(
             "--force-new-cluster: another member of this cluster is running. Remove this flag, or stop the others"
         )
         return Exit.USAGE
     log.warn("--force-new-cluster: all other members are removed. Never start them again with their old data")
-    hard_state, entry = forced_entry(first_members(config).members[own], memberships, found)
+    hard_state, entry = forced_entry(first_members(config).members[own], memberships, found, time_ms)
     if peers and config.force_new_cluster_bump_revision:
         engine.close()
         store, bump = Path(config.store_dir), config.force_new_cluster_bump_revision

@@ -32,6 +32,7 @@ MISMATCH_SECONDS = 3.0
 long."""
 RETRY_SECONDS = 0.2
 PRESENCE_SECONDS = 2.0
+POLL_MS = 20
 ADDRESSES_MAX = 60
 """Maximum number of addresses that are queried at once. Their sockets must fit into a Poller."""
 
@@ -83,6 +84,30 @@ def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
         if time.monotonic() > deadline:
             break
     return False
+
+
+def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
+    """The ID and the response of each member with this cluster's ID and snapshot ID at these addresses. It ends when
+    each address has responded or refused the connection, or after PRESENCE_SECONDS."""
+    poller, deadline = Poller(), time.monotonic() + PRESENCE_SECONDS
+    dealers = [sockets.peer_request_socket(address, config.peer_tls) for address in addresses[:ADDRESSES_MAX]]
+    pending = {poller.add(dealer._replace(notify_closed_port=True)) for dealer in dealers}
+    try:
+        while pending and time.monotonic() < deadline:
+            poller.wait(sum(1 << socket for socket in pending), POLL_MS)
+            for socket in list(pending):
+                messages, _ = poller.take(socket)
+                if not messages and not poller.closed_ports(socket):
+                    poller.send(socket, HEAD.pack(VERSION, JOIN, 0, 0, 0))  # fails while it is not connected
+                    continue
+                pending.remove(socket)
+                poller.remove(socket)
+                response = _parsed(messages[0][0]) if messages else None
+                if response and (response.cluster_id, response.snapshot_id) == (config.cluster_id, config.snapshot_id):
+                    yield HEAD.unpack_from(messages[0][0])[3], response.roster
+    finally:
+        for socket in pending:
+            poller.remove(socket)
 
 
 def bootstrap_conflict(config: NodeConfig) -> str:

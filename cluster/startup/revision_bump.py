@@ -25,6 +25,7 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
+from cluster.startup import whole_log
 from kvorum._files import sync_dir
 from storage import row_keys, store_state
 from storage.engine.base import Batch
@@ -33,7 +34,7 @@ from storage.failpoint import hit
 from storage.keyspace import Keyspace
 from storage.log.entry import Entry, HardState
 from storage.log.wal import WriteAheadLog
-from storage.snapshot import damage, lease_ids, replacement, store_dir, whole_log
+from storage.snapshot import damage, lease_ids, replacement, store_dir
 from storage.state import membership
 
 REVISION_MAX = (1 << 63) - 1

@@ -41,7 +41,7 @@ from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
-from cluster.startup import migration, node_key, node_log
+from cluster.startup import lost_member, migration, node_key, node_log
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
@@ -170,6 +170,8 @@ class Supervisor:
             forced = self._run_first("cluster.startup.force_new_cluster")
             if forced:
                 return forced
+        if not self.config.force_new_cluster and not lost_member.may_start(self.config):
+            return Exit.REMOVED
         self._open_monitoring()
         self._manager.repeat(self._watch)
         report = self._report()

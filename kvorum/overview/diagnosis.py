@@ -26,6 +26,7 @@ class Problem(NamedTuple):
 def problems(survey: Survey) -> list[Problem]:
     """All problems in the survey, the most urgent first."""
     return [
+        *_second_cluster(survey),
         *_other_clusters(survey),
         *_quorum(survey),
         *_silent(survey),
@@ -49,6 +50,13 @@ def problems(survey: Survey) -> list[Problem]:
 
 def _names(members: list[Seen]) -> str:
     return ", ".join(one.name for one in members)
+
+
+def _second_cluster(survey: Survey) -> Iterator[Problem]:
+    remedy = f'Both may accept writes. Stop one of them: see "If lost members return" in {RUNBOOK}.'
+    found = [labels for one in survey.members for _, labels, _ in setup.labelled(one, "kvorum_second_cluster")]
+    for member in sorted({labels["member"] for labels in found}):
+        yield Problem("", f"A second cluster has this cluster's ID: {member}.", remedy)
 
 
 def _other_clusters(survey: Survey) -> Iterator[Problem]:

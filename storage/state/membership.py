@@ -74,7 +74,7 @@ def after(before: Membership, index: int, data: bytes) -> Membership:
     configuration, context = decode(data)
     if context:
         return Membership(index, configuration, pb.Membership.FromString(context))
-    roster = pb.Membership(members=before.roster.members, removed=before.roster.removed)
+    roster = pb.Membership(members=before.roster.members, removed=before.roster.removed, forced=before.roster.forced)
     for member in roster.members:
         member.isLearner = member.ID in configuration.learners
     return Membership(index, configuration, roster)

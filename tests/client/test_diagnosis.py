@@ -202,6 +202,11 @@ def test_the_failure_tolerance_counts_healthy_voters(voters: int, down: int, spa
     assert spare_voters(Survey(1, [*members, seen(9, learner=True)])) == spare
 
 
+def test_a_second_cluster_is_named() -> None:
+    heard = {'kvorum_second_cluster{member="member 2 at http://m2:2380 still runs"}': 1.0}
+    assert "http://m2:2380" in only(seen(1, metrics=heard)).what
+
+
 def test_a_process_that_hangs_or_keeps_crashing() -> None:
     turn = 'kvorum_process_last_turn_timestamp_seconds{process="gateway"}'
     assert found(seen(1, metrics={turn: 1e9 - 2})) == found(seen(1, metrics={turn: 0})) == []

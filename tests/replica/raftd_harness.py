@@ -184,6 +184,9 @@ class RaftdHarness:
     def send_refusal(self, to: int, number: int, refusal: int) -> None:
         self.aside.append(("refusal", to, number, bytes([refusal])))
 
+    def send_forced_out(self, to: int, age_ms: int) -> None:
+        self.aside.append(("forced out", to, age_ms, b""))
+
     def send_removed(self, to: int, base: int) -> None:
         self.aside.append(("removed", to, base, b""))
 

@@ -111,6 +111,9 @@ class RaftLink:
     def send_refusal(self, to: int, number: int, refusal: int) -> None:
         self._send(to, codec.encode_refusal(number, refusal))
 
+    def send_forced_out(self, to: int, age_ms: int) -> None:
+        self._send(to, encode_control(protocol.FORCED_OUT, age_ms))
+
     def send_removed(self, to: int, base: int) -> None:
         self._send(to, encode_control(protocol.REMOVED, base))
 

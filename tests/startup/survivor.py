@@ -10,15 +10,17 @@ import pytest
 
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig, resolve
-from cluster.startup import force_new_cluster
+from cluster.runtime import last_quorum
+from cluster.startup import force_new_cluster, whole_log
 from kvorum import etcd_pb2 as pb
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.log.entry import Entry, EntryKind, HardState
 from storage.log.wal import Recovered, WriteAheadLog
-from storage.snapshot import whole_log
 from storage.state.membership import NOBODY
 from tests.support.stores import entry
+
+NOW_MS = 1_800_000_000_000
 
 
 class Survivor:
@@ -28,6 +30,7 @@ class Survivor:
         members = tuple(Member(id, f"m{id}", f"tcp://m{id}:2380") for id in (1, 2))
         self.config: NodeConfig = resolve({"data-dir": str(directory)})._replace(member_id=1, members=members)
         self.running: set[int] = set()
+        monkeypatch.setattr(last_quorum, "now_ms", lambda: NOW_MS)
         monkeypatch.setattr(force_new_cluster, "is_running", self._is_running)
 
     def _is_running(self, cluster_id: int, addresses: Sequence[str], tls: object) -> bool:

@@ -11,7 +11,7 @@ from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, decode, encode
 from storage.log.entry import EntryKind
-from tests.startup.survivor import Survivor
+from tests.startup.survivor import NOW_MS, Survivor
 
 
 def member(id: int, *, learner: bool = False) -> pb.Member:
@@ -71,7 +71,8 @@ def test_uncommitted_removal_of_the_survivor_is_reverted(survivor: Survivor) -> 
     survivor.write([REMOVES_SURVIVOR], commit=1)
     assert survivor.force() == 0
     entries, commit = survivor.log()
-    assert (entries[-1].data, entries[-1].index) == (REMOVES_OTHER, commit)
+    forced = pb.Membership(forced=[pb.ForcedRemoval(ID=2, time_ms=NOW_MS)]).SerializeToString()
+    assert (entries[-1].data, entries[-1].index) == (REMOVES_OTHER + forced, commit)
 
 
 @pytest.mark.parametrize(

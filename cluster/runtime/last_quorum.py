@@ -1,0 +1,116 @@
+"""What a member records to recognize a second cluster with its ID (cluster/replica/second_cluster.py).
+
+    DATA-DIR/quorum.json       when this member last had a leader, and its peers at that time
+    RUN-DIR/second-cluster     the members of a second cluster that it hears now, for `kvorumctl check health`
+
+New peers are written to a new file, which is synced and renamed. A new time only overwrites its digits in the first
+sector, without a sync. So a crash leaves a valid file, whose time can be half a minute early after a power loss. A
+member without a readable file starts unchecked.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from cluster.runtime import log
+from kvorum._files import sync_dir
+
+_QUORUM, _SECOND_CLUSTER = "quorum.json", "second-cluster"
+WRITE_SECONDS = 0.5
+
+
+class LastQuorum(NamedTuple):
+    time_ms: int
+    """By this machine's clock; 0 if it is unknown."""
+    voters: frozenset[int]
+    urls: dict[int, str]
+    """The peer URLs of each other member, separated by commas."""
+
+
+UNKNOWN = LastQuorum(0, frozenset(), {})
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def read(data_dir: str) -> LastQuorum:
+    path = Path(data_dir, _QUORUM)
+    try:
+        time_ms, voters, urls = json.loads(path.read_bytes())
+        return LastQuorum(int(time_ms), frozenset(voters), {int(id): str(text) for id, text in urls})
+    except FileNotFoundError:
+        return UNKNOWN
+    except (OSError, ValueError, TypeError) as error:
+        log.warn(f"ignored {path}: {error}")
+        return UNKNOWN
+
+
+def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> None:
+    """`before` is what the file holds, if that is known. Raises OSError."""
+    path, head = Path(data_dir, _QUORUM), f"[{quorum.time_ms:20}"
+    if quorum[1:] != before[1:]:
+        with open(f"{path}.new", "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+            file.write(f"{head}, {sorted(quorum.voters)}, {json.dumps([*quorum.urls.items()])}]\n")
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(f"{path}.new", path)
+        sync_dir(data_dir)
+    elif quorum.urls:  # a single member has nobody to compare the time with
+        with open(path, "r+") as file:
+            file.write(head)
+
+
+def second_cluster(run_dir: str) -> list[str]:
+    """A description of each member of a second cluster."""
+    try:
+        return Path(run_dir, _SECOND_CLUSTER).read_text().splitlines()
+    except FileNotFoundError:
+        return []
+
+
+class Recorder:
+    """Writes both files in a thread, because the raft process must not wait for a disk."""
+
+    def __init__(self, data_dir: str, run_dir: str) -> None:
+        self._data_dir, self._run_dir = data_dir, run_dir
+        self._newest: tuple[LastQuorum, list[str]] = UNKNOWN, []
+        self._is_urgent = threading.Event()
+        threading.Thread(target=self._run, daemon=True).start()
+
+    def record(self, quorum: LastQuorum, heard: list[str]) -> None:
+        before, self._newest = self._newest[0], (quorum, heard)
+        if quorum[1:] != before[1:]:
+            self._is_urgent.set()
+
+    def _run(self) -> None:
+        written, shown, failures = UNKNOWN, second_cluster(self._run_dir), log.RateLimited(3600.0, 1)
+        while True:
+            self._is_urgent.wait(WRITE_SECONDS)
+            self._is_urgent.clear()
+            quorum, heard = self._newest
+            try:
+                if heard != shown:
+                    new = Path(self._run_dir, f"{_SECOND_CLUSTER}.new")
+                    new.write_text("\n".join(heard))
+                    new.replace(new.with_suffix(""))
+                    shown = heard
+                if quorum != written:
+                    write(self._data_dir, quorum, written)
+                    written = quorum
+            except OSError as error:
+                failures.warn(f"cannot record when this member last had a leader: {error}")
+                written = UNKNOWN
+                self._forget()
+
+    def _forget(self) -> None:
+        """An outdated time could make a healthy member look lost."""
+        try:
+            Path(self._data_dir, _QUORUM).unlink(missing_ok=True)
+        except OSError as error:
+            log.debug(f"cannot remove {_QUORUM}: {error}")

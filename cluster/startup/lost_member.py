@@ -1,0 +1,102 @@
+"""Keeps a lost member from starting after a survivor has continued without it (--force-new-cluster).
+
+A majority of such members would elect a leader, and even one would serve old data. So before any port serves, a member
+asks the peers of its last quorum (cluster/runtime/last_quorum.py) for their membership:
+
+    none has removed it by force                                        ──▶ it starts
+    it, or a peer of its cluster, has had a leader since the removal    ──▶ it starts: the cluster was not lost
+    the voters that do not respond are a majority, and may have had one ──▶ it keeps asking
+    otherwise                                                           ──▶ it exits
+
+cluster/replica/second_cluster.py explains the rule. Only ages are compared, each measured by one clock. A refusal
+changes no file, so a crash is harmless, and the member starts again once a false survivor is stopped.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from cluster.config.node import NodeConfig
+from cluster.config.urls import peer_address
+from cluster.runtime import last_quorum, log
+from cluster.runtime.last_quorum import LastQuorum
+from cluster.startup import join
+from kvorum import etcd_pb2 as pb
+
+LEADER_AGE_MS = 500
+"""A peer that has had a leader this recently has one now, so the other peers need not be awaited."""
+RETRY_SECONDS = 1.0
+
+
+class Verdict(Enum):
+    START = auto()
+    WAIT = auto()
+    LOST = auto()
+
+
+def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Membership]) -> tuple[Verdict, str]:
+    """The verdict on the responses, by sender, and the peer URLs of the survivor's cluster. Pure."""
+    led_age = now_ms - _led_ms(own, quorum, now_ms, rosters)
+    for roster in rosters.values():
+        # A survivor that was behind may not know this member, but has removed its peers.
+        times = [one.time_ms for one in roster.forced if own == one.ID or one.ID in quorum.urls]
+        if not times or not roster.now_ms or _lists(roster, own):
+            continue
+        urls = ", ".join(url for member in roster.members for url in member.peerURLs)
+        if led_age <= roster.now_ms - min(times):
+            return Verdict.START, urls
+        silent = quorum.voters - {own, *rosters, *(member.ID for member in roster.members)}
+        return Verdict.WAIT if len(silent) > len(quorum.voters) // 2 else Verdict.LOST, urls
+    return Verdict.START, ""
+
+
+def may_start(config: NodeConfig) -> bool:
+    """Blocks while the verdict is WAIT. Logs the reason of a refusal."""
+    quorum, waiting = last_quorum.read(config.data_dir), log.RateLimited(600.0, 1)
+    while quorum.urls:
+        now_ms, rosters = last_quorum.now_ms(), _ask(config, quorum)
+        verdict, urls = judge(config.member_id, quorum, now_ms, rosters)
+        survivor = f"the cluster at {urls} continues without it after --force-new-cluster"
+        if verdict is Verdict.LOST:
+            log.error(
+                f"this member has been permanently removed from the cluster: {survivor}. Disable this member. If that "
+                "cluster is a mistake, stop it, and start this member again"
+            )
+            return False
+        if verdict is Verdict.START:
+            _adopt(config, quorum, _led_ms(config.member_id, quorum, now_ms, rosters))
+            break
+        waiting.warn(f"this member does not start: {survivor}. It waits for a peer that has had a leader since then")
+        time.sleep(RETRY_SECONDS)
+    return True
+
+
+def _led_ms(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Membership]) -> int:
+    """When this member's cluster is last known to have had a leader, by this machine's clock."""
+    ages = [one.now_ms - one.led_ms for one in rosters.values() if one.led_ms and _lists(one, own)]
+    return max([quorum.time_ms, *(now_ms - age for age in ages)])
+
+
+def _adopt(config: NodeConfig, quorum: LastQuorum, led_ms: int) -> None:
+    """Pass a peer's later time on to the raft process, so that it comes to the same verdict."""
+    try:
+        if led_ms > quorum.time_ms:
+            last_quorum.write(config.data_dir, quorum._replace(time_ms=led_ms), quorum)
+    except OSError as error:
+        log.warn(f"cannot record when this member's cluster last had a leader: {error}")
+
+
+def _ask(config: NodeConfig, quorum: LastQuorum) -> dict[int, pb.Membership]:
+    rosters = {}
+    addresses = [peer_address(url) for urls in quorum.urls.values() for url in urls.split(",")]
+    for sender, roster in join.rosters(config, addresses):
+        rosters[sender] = roster
+        if _lists(roster, config.member_id) and roster.led_ms and roster.now_ms - roster.led_ms < LEADER_AGE_MS:
+            break
+    return rosters
+
+
+def _lists(roster: pb.Membership, id: int) -> bool:
+    return any(id == member.ID for member in roster.members)
