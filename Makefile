@@ -123,7 +123,10 @@ bench: binding-tools
 dist deb image wheel:
 	@ops/package.sh $@
 
-# make exports the variables of its command line, such as REMOVE and ROTATE, and ops/deploy.sh reads them.
+# make exports the variables of its command line, such as REMOVE and ROTATE, and ops/deploy.sh reads them. To find
+# mistakes, it also needs to know what was typed.
+deploy: export DEPLOY_TYPED := $(foreach name,$(.VARIABLES),$(if $(filter command,$(origin $(name))),$(name)))
+deploy: export DEPLOY_GOALS := $(MAKECMDGOALS)
 deploy:
 	@ops/develop.sh deploy
 	@ops/deploy.sh "$$INVENTORY" $(ARGS)

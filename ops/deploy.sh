@@ -4,7 +4,7 @@
 #   ops/deploy.sh INVENTORY [OPTION...]   the options are ansible-playbook's
 #   ops/deploy.sh --lint                  run ansible-lint
 #
-# $PACKAGE names an archive or a Debian package. Without it, the archive of this clone is built.
+# $PACKAGE names an archive or a Debian package, or is `previous`. Without it, the archive of this clone is built.
 # $REMOVE, $RESTORE and the other options of docs/deploy.md become the variables kvorum_remove and so on.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -32,27 +32,72 @@ for visible in "$inventory"/*.secrets; do
     [ ! -d "$visible" ] || fail "Ansible would read the passwords in $visible as hosts: put a dot before its name"
 done
 
+# Before the build, which takes minutes: a mistake is reported at once, and AT='10m ago' counts from now.
+variables=$(python - << 'END'
+import difflib, json, os, re, sys, time
+
+recoveries = ["RESTORE", "SURVIVOR", "FROM_ETCD"]
+of_recoveries = ["AT", "HISTORY", "AGAIN", "FROM_UNIT", "UNDO", "PREPARE", "CONFIRM"]
+names = "REMOVE ROTATE RETIRE TAKE_OVER RESTORE AT HISTORY AGAIN SURVIVOR PACKAGE FROM_ETCD FROM_UNIT UNDO PREPARE CONFIRM".split()
+dry_runs = ["CHECK", "DRY_RUN", "DRYRUN"]
+of_other_programs = ("ANSIBLE_", "AWS_", "ETCDCTL_", "PIP_", "SSH_", "KVORUM_PYTHON", "CC", "CFLAGS", "PATH", "TMPDIR", "SOURCE_DATE_")
+environment = os.environ
+
+
+def check_command_line(typed, goals):
+    """make accepts any variable and any further goal, and fills in from the environment what is not typed."""
+    known = [*names, *dry_runs, "INVENTORY", "ARGS"]
+    recovers = any(environment.get(name) for name in recoveries)
+    for name in (name for name in typed if name not in known):
+        if re.search("(?i)(^|_)(dry|noop)|check(_?mode)?$", name) or "--check" in environment.get(name, ""):
+            sys.exit(f"kvorum: make deploy has no option {name}; a dry run is ARGS=--check")
+        if name.startswith(of_other_programs) or name.lower().endswith("_proxy"):
+            continue
+        close = difflib.get_close_matches(name.upper(), known, 1, 0.7)
+        # Another Makefile passes its own variables on.
+        if environment.get("MAKELEVEL") == "1" or name.upper() in known or (close and recovers):
+            sys.exit(f"kvorum: make deploy has no option {name}" + (f"; did you mean {close[0]}?" if close else ""))
+    for name in (*names, *dry_runs):
+        is_inherited = environment.get(name) and name not in typed and name != "PACKAGE"
+        if is_inherited and recovers:
+            sys.exit(f"kvorum: {name} is set in the environment. Unset it, or write it after `make deploy`")
+        if is_inherited and name in of_recoveries:  # it is meant for another program
+            del environment[name]
+        if name in typed and not environment.get(name) and name in ("PREPARE", *dry_runs) and recovers:
+            sys.exit(f"kvorum: {name} is empty: write {name}=yes or {name}=no")
+    if wrong := goals[goals.index("deploy") + 1 :] or [goal for goal in goals if goal in ("check", "help")]:
+        sys.exit(f"kvorum: make deploy does not take `{wrong[0]}`. Quote a value with spaces; a dry run is ARGS=--check")
+
+
+if "deploy" in environment.get("DEPLOY_GOALS", "").split():
+    check_command_line(environment["DEPLOY_TYPED"].split(), environment["DEPLOY_GOALS"].split())
+given = {f"kvorum_{name.lower()}": environment[name] for name in names if environment.get(name)}
+if given.get("kvorum_package", "previous") != "previous":
+    given["kvorum_package"] = os.path.abspath(os.path.expanduser(given["kvorum_package"]))
+if ":/" not in given.get("kvorum_restore", ":/"):
+    given["kvorum_restore"] = os.path.abspath(os.path.expanduser(given["kvorum_restore"]))
+print(json.dumps(given | {"command_began": time.time()}))
+END
+)
+
+# make takes --check for its own --check-symlink-times, and passes that on as L in the first word of MAKEFLAGS.
+flags=${MAKEFLAGS:-}
+case ${flags%%[ -]*} in *L*) set -- "$@" --check ;; esac
+for value in "${CHECK:-}" "${DRY_RUN:-}" "${DRYRUN:-}"; do
+    case $value in "" | 0 | no | false | off) ;; *) set -- "$@" --check ;; esac
+done
+
 # The playbook reports an inventory that cannot be read.
 names_package() { ansible-inventory --inventory "$inventory" --list < /dev/null 2> /dev/null | grep -q '"kvorum_package"'; }
 if [ -z "${PACKAGE:-}" ] && ! names_package; then
     built=$("$root/ops/package.sh" dist)
-    # The last five stay, to go back to. cluster/deploy/upgrades.py knows these names.
+    # The last five stay, to go back to.
     mkdir -p "$root/build/deploy"
     package=$root/build/deploy/kvorum-$(sha256sum < "$built" | cut -c -12).tar.gz
     ln -f "$built" "$package"
     (cd "$root/build/deploy" && ls -t kvorum-*.tar.gz | tail -n +6 | xargs -r rm --)
+    set -- --extra-vars "$(python -c 'import json, sys; print(json.dumps({"built_package": sys.argv[1]}))' "$package")" "$@"
 fi
-
-variables=$(python - "${package:-}" << 'END'
-import json, os, sys
-names = "REMOVE ROTATE RETIRE TAKE_OVER RESTORE AT HISTORY AGAIN SURVIVOR PACKAGE".split()
-given = {f"kvorum_{name.lower()}": os.environ.get(name, "") for name in names}
-for name in ("kvorum_package", "kvorum_restore"):
-    if given[name] and (name == "kvorum_package" or ":/" not in given[name]):
-        given[name] = os.path.abspath(os.path.expanduser(given[name]))
-print(json.dumps({name: value for name, value in {**given, "built_package": sys.argv[1]}.items() if value}))
-END
-)
 
 : "${ANSIBLE_FORKS:=20}" "${ANSIBLE_PYTHON_INTERPRETER:=/usr/bin/python3}" "${ANSIBLE_CALLBACK_RESULT_FORMAT:=yaml}"
 : "${ANSIBLE_DISPLAY_OK_HOSTS:=false}" "${ANSIBLE_DISPLAY_SKIPPED_HOSTS:=false}"
@@ -60,6 +105,9 @@ export ANSIBLE_FORKS ANSIBLE_PYTHON_INTERPRETER ANSIBLE_CALLBACK_RESULT_FORMAT
 export ANSIBLE_DISPLAY_OK_HOSTS ANSIBLE_DISPLAY_SKIPPED_HOSTS
 # Otherwise an inventory with an error would look like one without hosts, or with fewer.
 export ANSIBLE_INVENTORY_UNPARSED_FAILED=true ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true
+
+# A script that captures the output would wait at a question that nobody sees.
+if [ -t 0 ] && [ ! -t 1 ]; then exec < /dev/null; fi
 
 # ssh's connections outlive the run, so they must not inherit the lock.
 status=0

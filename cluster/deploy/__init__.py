@@ -4,7 +4,7 @@
     facts of the hosts ┼──▶ planner.plan ──▶ the next steps ──▶ the hosts ──▶ new facts ──▶ ... until no step is left
     secrets directory ─┘
 
-Nothing records how far a run has come, except that a recovery has taken effect. Each round derives its steps from what
+Nothing records how far a run has come, except the phase of a recovery. Each round derives its steps from what
 the hosts have, and every subset of a round's steps leaves the cluster safe, so the next run finishes an interrupted
 one. The modules that touch files are those that do not call themselves pure.
 """

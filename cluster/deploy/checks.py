@@ -138,6 +138,8 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         for url in settings.listed(machine.settings, name)
     )
     ports = {int(port) for url in urls if (port := url.rpartition(":")[2]).isdigit()}
+    if machine.facts.etcd:  # a move stops it before the member starts
+        ports -= set(machine.facts.etcd.ports)
     if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:
         yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"
 

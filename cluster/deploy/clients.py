@@ -8,6 +8,7 @@ clients/NAME/env                             the variables of kvorumctl and etcd
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator
 
@@ -15,6 +16,7 @@ from cluster.config import curve
 from cluster.deploy import settings
 from cluster.deploy.curve_keys import CurveKeys, public_key
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, PROMETHEUS
+from cluster.deploy.keyring import Keyring
 from cluster.deploy.origins import random_text
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Keep, SetUser, Step
@@ -35,7 +37,8 @@ def credentials(site: Site) -> Iterator[Keep]:
                 files["cluster.key"] = keys.for_clients
                 if not public_key(keyring.get(f"{directory}/client.key_secret")):
                     files["client.key_secret"] = curve.generate(name)[1]
-            is_new = name not in site.view.users if site.view else not site.holders and not site.is_recovered
+            is_empty = not (site.holders or site.is_recovered or site.is_restoring)  # a backup brings its own users
+            is_new = name not in site.view.users if site.view else is_empty
             is_managed = name in inventory.users or (name == "root" and not keyring.record.cluster)
             if is_new and is_managed and not keyring.password(name):
                 files["password"] = random_text() + "\n"
@@ -82,6 +85,12 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
 
 def voters(site: Site) -> list[Machine]:
     return [one for one in site.holders if one.member and not one.member.is_learner]
+
+
+def endpoints(keyring: Keyring) -> list[str]:
+    """The native endpoints that the last run has given to the clients."""
+    found = re.search(r"(?m)^export KVORUMCTL_ENDPOINTS='?([^'\s]+)", keyring.get("clients/root/env"))
+    return found[1].split(",") if found else []
 
 
 def _environment(site: Site, name: str) -> str:

@@ -10,8 +10,8 @@ MARK = f"{ETC}/deployment"
 """Holds the ID of the secrets directory that manages this host."""
 RECOVERED = f"{ETC}/recovery"
 """Holds the ID of the recovery to whose cluster this host belongs (recovery.py)."""
-STAGED = f"{HOME}/.restore/id"
-"""Holds the ID of the recovery whose backup this host has, or can read."""
+PREPARED = f"{HOME}/.restore/prepared"
+"""Names the recovery and the backup whose data is ready beside this host's data directory."""
 BACKUPS = f"{HOME}/backups"
 MOUNTS = "/etc/systemd/system/kvorum.service.d/mounts.conf"
 MEMBER_UNIT, BACKUP_TIMER, AGENT_UNIT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
@@ -22,7 +22,8 @@ class System:
     """`addresses` are the host's own, without loopback, and that of the default route first. `resolved` has the
     addresses of the names that the inventory gives it. Its clock is between `clock[0]` and `clock[1]` seconds ahead of
     the controller's. `fsync_seconds` is the 99th percentile, measured only before the installation. `program_bytes` are
-    free in /opt. `programs` has those that the host has, of the ones that the controller has asked for."""
+    free in /opt. `programs` has those that the host has, of the ones that the controller has asked for.
+    `reachable` has the addresses that accept a connection from it, of the ones that the controller has asked for."""
 
     lacks: tuple[str, ...] = ()
     architecture: str = ""
@@ -35,6 +36,7 @@ class System:
     glibc: str = ""
     program_bytes: int | None = None
     programs: tuple[str, ...] = ()
+    reachable: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -66,7 +68,7 @@ class Data:
 
 @dataclass(frozen=True)
 class Member:
-    """A member that has never started has no name. `listening` is only observed when a removal is asked for, or
+    """A member that has never started has no name. `listening` is only observed for a removal or a restore, or
     without a leader."""
 
     id: str
@@ -81,7 +83,7 @@ class View:
     """The cluster, as a member that serves reports it. A learner reports only the leader.
 
     `users` has the roles of root and of the inventory's users, and `roles` the permissions of their own roles as
-    "KIND PREFIX".
+    "KIND PREFIX". `keys` are counted only before a recovery.
     """
 
     leader: str
@@ -91,6 +93,7 @@ class View:
     roles: dict[str, tuple[str, ...]] = field(default_factory=dict)
     revision: int = 0
     size: int = 0
+    keys: int | None = None
 
 
 @dataclass(frozen=True)
@@ -99,6 +102,24 @@ class Alone:
 
     members: tuple[Member, ...]
     revision: int = 0
+    keys: int | None = None
+
+
+@dataclass(frozen=True)
+class Etcd:
+    """A member of etcd that runs in the unit that FROM_UNIT names, or that the playbook has stopped.
+
+    Attributes:
+      is_retired: the playbook has begun to stop it, and keeps it from starting.
+      is_final: it has stopped in good order, so its database has all that it has applied.
+    """
+
+    cluster: str
+    member: str
+    ports: tuple[int, ...] = ()
+    running: bool = True
+    is_retired: bool = False
+    is_final: bool = False
 
 
 @dataclass(frozen=True)
@@ -107,7 +128,8 @@ class Facts:
     those of /etc/kvorum, those that the settings name, and those of the monitoring. `denied`: the member serves, but
     refuses the playbook's credentials. `foreign_start`: how the unit's settings bypass the configuration file.
     `formats` are the newest that the installed release reads. `snapshots` has the age in seconds of those that were
-    taken before an upgrade."""
+    taken before an upgrade. `set_aside` is the data that the recorded recovery has replaced. `idle_etcd_units` would
+    start etcd at the next boot."""
 
     unreachable: str = ""
     system: System = System()
@@ -122,6 +144,9 @@ class Facts:
     alone: Alone | None = None
     formats: dict[str, int] = field(default_factory=dict)
     snapshots: dict[str, float] = field(default_factory=dict)
+    set_aside: Data | None = None
+    etcd: Etcd | None = None
+    idle_etcd_units: tuple[str, ...] = ()
 
     def unit(self, name: str = MEMBER_UNIT) -> Unit:
         return self.units.get(name, Unit())

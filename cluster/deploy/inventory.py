@@ -7,7 +7,7 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from cluster.certificates import reading
@@ -15,13 +15,20 @@ from cluster.config import etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import settings
 from cluster.deploy.codec import as_bytes
+from cluster.deploy.facts import HOME
 from cluster.deploy.keyring import Source
 from cluster.deploy.settings import Value
 from cluster.deploy.steps import Refusal
 from kvorum.backup.store import is_bucket
 
-MEMBERS, MONITORING = "kvorum", "kvorum_monitoring"
+MEMBERS, MONITORING, ETCD = "kvorum", "kvorum_monitoring", "kvorum_etcd"
 """The groups."""
+PREVIOUS = "previous"
+"""The value of PACKAGE that means the package before the last change (previous_package.py)."""
+CONFIRMED, UNATTENDED = "confirmed", "unattended"
+"""The operator has given the cluster's name; or the run has no terminal at which to ask for it."""
+SKIPPED = "skipped"
+"""In place of a recovery's ID: the one that the run asks for was complete before."""
 PEER_CA, CLIENTS_CA = "peer-ca", "clients-ca"
 PROMETHEUS = "prometheus"
 """The name of the monitoring host's client certificate."""
@@ -35,13 +42,15 @@ OF_CLUSTER = (
     *("kvorum_package", "kvorum_secrets", "kvorum_users", "kvorum_wait_seconds", "kvorum_certificate_days"),
     *("kvorum_remove", "kvorum_rotate", "kvorum_retire", "kvorum_take_over"),
     *("kvorum_restore", "kvorum_at", "kvorum_history", "kvorum_again", "kvorum_survivor"),
+    *("kvorum_from_etcd", "kvorum_from_unit", "kvorum_undo", "kvorum_prepare", "kvorum_confirm"),
 )
 OF_HOST = (
     *("kvorum_name", "kvorum_address", "kvorum_certificate_names", "kvorum_settings", "kvorum_host_settings"),
     *("kvorum_daily_backups", "kvorum_backup_agent", *_CERTIFICATES[PEER_CA], *_CERTIFICATES[CLIENTS_CA]),
 )
 _MANAGED = (
-    *("name", *settings.FIRST_START, "force-new-cluster", "cert-file", "key-file", "trusted-ca-file"),
+    *("name", *settings.FIRST_START, "force-new-cluster", "force-new-cluster-bump-revision"),
+    *("cert-file", "key-file", "trusted-ca-file"),
     *("peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file"),
     *("native-curve-secret-key", "native-curve-allowed-keys"),
 )
@@ -107,6 +116,13 @@ class Host:
     backup_agent: dict[str, str] | None = field(default=None, repr=False)
 
     @property
+    def archive(self) -> str:
+        """Where its backup agent writes, or "" if it has none."""
+        if self.backup_agent is None:
+            return ""
+        return self.backup_agent.get("BACKUP_ARCHIVE", f"{HOME}/archive").rstrip("/")
+
+    @property
     def names(self) -> tuple[str, ...]:
         """What may lead to its address, best first."""
         return (self.address,) if self.address else tuple(dict.fromkeys(filter(None, (self.target, self.alias))))
@@ -114,8 +130,22 @@ class Host:
 
 @dataclass(frozen=True)
 class Inventory:
-    """`hosts` are the members, sorted. `users` has the permissions of each, as "KIND PREFIX". `source` is what
-    `restore` contains, once it has been read. `command` runs the playbook as now, without the options of a recovery."""
+    """What a run is to achieve.
+
+    Attributes:
+      hosts: the members, sorted.
+      users: the permissions of each, as "KIND PREFIX".
+      source: what `restore` or etcd contains, once it has been read. With `survivor`, the configured bucket.
+      from_etcd, from_unit, etcd_hosts: etcd's endpoints, its unit, and its hosts that are not among `hosts`.
+      prepare: stop before the switch.
+      confirm: what the operator has given as the cluster's name.
+      command: runs the playbook as now, without the options of a recovery.
+      has_previous: PACKAGE=previous would find a file.
+      consent: CONFIRMED, UNATTENDED, or "" before the question.
+      is_checked: a recovery has passed the checks of the whole run.
+      is_rehearsal: the steps are only predicted.
+      chosen: the ID of the recovery that this run carries out, or SKIPPED. It is "" until the first round has chosen.
+    """
 
     hosts: tuple[Host, ...]
     package: Package
@@ -133,6 +163,21 @@ class Inventory:
     again: bool = False
     survivor: str = ""
     command: str = "make deploy INVENTORY=hosts.yml"
+    from_etcd: tuple[str, ...] = ()
+    from_unit: str = "etcd.service"
+    etcd_hosts: tuple[str, ...] = ()
+    undo: bool = False
+    prepare: bool = False
+    confirm: str = ""
+    has_previous: bool = False
+    consent: str = ""
+    is_checked: bool = False
+    is_rehearsal: bool = False
+    chosen: str = ""
+
+    @property
+    def buckets(self) -> list[str]:
+        return sorted({host.archive for host in self.hosts if is_bucket(host.archive)})
 
     @property
     def recovery(self) -> str:
@@ -140,19 +185,22 @@ class Inventory:
         options = {"SURVIVOR": self.survivor}
         if self.restore:
             options = {"RESTORE": str(self.restore), "AT": self.restore.moment, "HISTORY": self.restore.history}
+        elif self.from_etcd:
+            options = {"FROM_ETCD": ",".join(self.from_etcd), "FROM_UNIT": self.from_unit}
         return " ".join(f"{name}={shlex.quote(value)}" for name, value in options.items() if value)
 
 
 @dataclass(frozen=True)
 class Given:
     """An inventory as Ansible has read it: its absolute path, the hosts of each group and of the play, and the
-    variables of the hosts. `package` is the default of kvorum_package."""
+    variables of the hosts. `package` is the default of kvorum_package. `began` is when the command was given."""
 
     source: str
     groups: dict[str, tuple[str, ...]]
     playing: tuple[str, ...]
     variables: dict[str, dict[str, Any]] = field(repr=False)
     package: str = ""
+    began: float = 0.0
 
 
 def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
@@ -168,8 +216,13 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
     rotate = tuple(word.lower() for word in cluster.words("kvorum_rotate"))
     if wrong := set(rotate) - {"ca", "curve"}:
         raise Refusal(f"kvorum_rotate (ROTATE) is {min(wrong)!r}: expected ca, curve or both")
-    if not (package := cluster.path("kvorum_package") or given.package):
+    package = (
+        PREVIOUS if cluster.text("kvorum_package") == PREVIOUS else cluster.path("kvorum_package") or given.package
+    )
+    if not package:
         raise Refusal("there is no package: run `make deploy`, or set kvorum_package to the file that `make dist` made")
+    _check_recovery(cluster)
+    command = f"make deploy INVENTORY={shlex.quote(given.source)}"
     return Inventory(
         hosts=hosts,
         package=inspect(package),
@@ -185,9 +238,28 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
         restore=_backup(cluster, hosts),
         again=cluster.truth("kvorum_again", False),
         survivor=cluster.text("kvorum_survivor"),
-        command=f"make deploy INVENTORY={shlex.quote(given.source)}"
-        + f" PACKAGE={shlex.quote(package)}" * (package != given.package),
+        command=command if package == given.package else f"{command} PACKAGE={shlex.quote(package)}",
+        from_etcd=cluster.words("kvorum_from_etcd"),
+        from_unit=(cluster.text("kvorum_from_unit") or "etcd").removesuffix(".service") + ".service",
+        etcd_hosts=tuple(sorted(set(given.groups.get(ETCD, ())) - set(members))),
+        undo=cluster.truth("kvorum_undo", False),
+        prepare=cluster.truth("kvorum_prepare", False),
+        confirm=cluster.text("kvorum_confirm"),
     )
+
+
+def _check_recovery(cluster: _Variables) -> None:
+    """An option that would be ignored is a mistake."""
+    ways = [name for name in ("RESTORE", "SURVIVOR", "FROM_ETCD") if cluster.words(f"kvorum_{name.lower()}")]
+    unit, undo = cluster.text("kvorum_from_unit"), cluster.truth("kvorum_undo", False)
+    if len(ways) > 1:
+        raise Refusal(f"{' and '.join(ways)} are different ways to recover: give one of them")
+    if (unit or undo) and ways != ["FROM_ETCD"]:
+        raise Refusal("FROM_UNIT and UNDO belong to FROM_ETCD. Other recoveries print a RESTORE that undoes them")
+    if unit and not _NAME.fullmatch(unit):
+        raise Refusal(f"FROM_UNIT is {unit!r}: expected the name of a systemd service")
+    if cluster.truth("kvorum_prepare", False) and (undo or ways not in (["RESTORE"], ["FROM_ETCD"])):
+        raise Refusal("PREPARE is for a RESTORE or a move with FROM_ETCD. ARGS=--check shows the plan of any run")
 
 
 def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
@@ -196,14 +268,8 @@ def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
         if moment or history:
             raise Refusal("AT and HISTORY choose a point of the archive that RESTORE names, but that is missing")
         return None
-    if cluster.text("kvorum_survivor"):
-        raise Refusal("RESTORE and SURVIVOR are two ways to recover: give one of them")
     if is_bucket(text):
-        agents = (host.backup_agent or {} for host in hosts)
-        agent = next((one for one in agents if one.get("BACKUP_ARCHIVE", "").rstrip("/") == text.rstrip("/")), {})
-        return Backup(
-            text.rstrip("/"), "", moment, history, {key: agent[key] for key in agent if key.startswith("AWS_")}
-        )
+        return replace(bucket(text, hosts), moment=moment, history=history)
     if "://" in text:
         raise Refusal(f"RESTORE is {text}: expected a file, a directory, HOST:/PATH or s3://BUCKET/PREFIX")
     host, colon, path = text.partition(":/")
@@ -212,6 +278,13 @@ def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
     if host not in [one.alias for one in hosts]:
         raise Refusal(f"RESTORE names the host {host}, which is not among the inventory's members")
     return Backup(f"/{path}".rstrip("/"), host, moment, history)
+
+
+def bucket(location: str, hosts: Iterable[Host]) -> Backup:
+    """With the settings of the backup agent that writes to it, if there is one."""
+    location = location.rstrip("/")
+    agent = next((host.backup_agent for host in hosts if host.archive == location), None) or {}
+    return Backup(location, environment={key: agent[key] for key in agent if key.startswith("AWS_")})
 
 
 def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -227,7 +300,7 @@ def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
     monitoring = tuple(sorted(groups.get(MONITORING, ())))
     if not 1 <= len(members) <= MEMBERS_MAX:
         raise Refusal(f"{given.source} names {len(members)} members: expected 1 to {MEMBERS_MAX}")
-    if omitted := {*members, *monitoring} - set(given.playing):
+    if omitted := {*members, *monitoring, *groups.get(ETCD, ())} - set(given.playing):
         raise Refusal(
             f"--limit leaves out {', '.join(sorted(omitted))}. Every decision depends on all hosts, so run without it; "
             "hosts that need no change are not touched"

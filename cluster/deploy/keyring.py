@@ -4,7 +4,9 @@
     peer-ca.pem, .key; peer-ca.2.pem ...  the generations of a CA. One that was taken over may lack its key
     clients-ca.pem, .key ...
     cluster.key_secret; cluster.2.key_secret ...   the generations of the cluster's CURVE key
-    recovery.json                         the last RESTORE or SURVIVOR (recovery.py)
+    recovery.json                         the last recovery that has begun to switch (recovery.py)
+    prepared.json                         the last recovery that was asked for
+    packages.json                         where the packages of the last runs are (previous_package.py)
     versions                              tells an outdated copy from a current one (copies.py)
     backup.key                            the operator's private key for an encrypted archive
     clients/NAME/                         the credentials of a client (clients.py)
@@ -24,6 +26,7 @@ from cluster.deploy import codec
 from cluster.deploy.steps import Refusal
 
 RECORD, RECOVERY, BACKUP_KEY = "cluster.json", "recovery.json", "backup.key"
+PREPARATION = "prepared.json"
 CURVE = "cluster"
 
 
@@ -39,7 +42,8 @@ class Record:
 @dataclass(frozen=True)
 class Source:
     """A backup that has been read: a snapshot with its `checksum`, or the exact `point` of an archive. `revision` is
-    that of the state to restore, and `highest` the highest one in the backup."""
+    that of the state to restore, and `highest` the highest one in the backup. Only an archive records its `cluster`.
+    A snapshot of etcd has `etcd_members`, the names by ID, and `is_final` if all of them had stopped."""
 
     path: str
     size: int
@@ -49,13 +53,22 @@ class Source:
     time: str = ""
     checksum: str = ""
     has_checksum: bool = True
+    cluster: str = ""
+    keys: int | None = None
+    etcd_members: dict[str, str] = field(default_factory=dict)
+    is_final: bool = False
+
+    @property
+    def identity(self) -> str:
+        return self.point or self.checksum
 
 
 @dataclass(frozen=True)
 class Recovery:
     """`request` has the options as the operator gives them. `previous` is the ID of the recovery before it. `revision`
     is the highest that is known to be used, after a restore its first one. Only a restore has a `source`, and the
-    `founders`, `token` and `cluster` ID of the new cluster."""
+    `founders`, `token` and `cluster` ID of the new cluster. `time` is when it was asked for, and then when it began to
+    switch. No backup agent may write to the `guarded_archives`, because the data is another cluster's."""
 
     id: str = ""
     request: str = ""
@@ -66,6 +79,8 @@ class Recovery:
     cluster: str = ""
     revision: int = 0
     done: bool = False
+    time: float = 0.0
+    guarded_archives: tuple[str, ...] = ()
 
 
 class Keyring:
@@ -73,6 +88,15 @@ class Keyring:
         """Raises Refusal."""
         self.directory, self.files = directory, files
         self.record, self.recovery = self._decoded(Record, RECORD), self._decoded(Recovery, RECOVERY)
+        asked_for = self._decoded(Recovery, PREPARATION)
+        self.prepared = asked_for if asked_for.id != self.recovery.id else Recovery()
+        """The recovery that is being prepared, or is ready to switch. It has no ID if there is none."""
+
+    @property
+    def name(self) -> str:
+        """The cluster's name, which is that of its inventory unless kvorum_secrets is set."""
+        stem = self.directory.rpartition("/")[2].removesuffix(".secrets")
+        return re.sub(r"[^A-Za-z0-9._-]", "", stem).lstrip("._-")[:64] or "cluster"
 
     def _decoded(self, kind: type[codec.T], name: str) -> codec.T:
         try:
@@ -89,8 +113,8 @@ class Keyring:
     def recorded(self, record: Record) -> dict[str, str]:
         return {RECORD: json.dumps(dataclasses.asdict(record), indent=2) + "\n"}
 
-    def with_recovery(self, recovery: Recovery) -> dict[str, str]:
-        return {RECOVERY: json.dumps(dataclasses.asdict(recovery), indent=2) + "\n"}
+    def with_recovery(self, recovery: Recovery, name: str = RECOVERY) -> dict[str, str]:
+        return {name: json.dumps(dataclasses.asdict(recovery), indent=2) + "\n"}
 
     @property
     def is_restoring(self) -> bool:

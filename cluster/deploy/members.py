@@ -105,8 +105,7 @@ def install(site: Site) -> Iterator[Step]:
     for one in site.machines:
         is_member = one in site.holders and one.facts.data and one.facts.version
         if not is_member and not site.is_current(one):
-            others = tuple(url for other in site.machines if other is not one for url in other.peer_urls)
-            yield Install(one.alias, f"install kvorum {site.inventory.package.version}", others)
+            yield Install(one.alias, f"install kvorum {site.inventory.package.version}", site.urls_of_others(one))
 
 
 def founders(site: Site) -> str:

@@ -10,9 +10,12 @@ from cluster.deploy import (
     checks,
     clients,
     copies,
+    etcd_move,
     members,
     origins,
     recovery,
+    recovery_checks,
+    restoring,
     results,
     settings,
     situations,
@@ -23,16 +26,20 @@ from cluster.deploy.curve_keys import CurveKeys
 from cluster.deploy.facts import MOUNTS, RECOVERED, Facts
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, Inventory
 from cluster.deploy.keyring import CURVE, Keyring
+from cluster.deploy.prediction import Prediction
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import File, Keep, Refusal, Step, Write, private
 from cluster.deploy.trust import Domain
+
+ROUNDS_MAX = 1000
+"""Of a prediction. Replacing the most members that a cluster can have takes about 300."""
 
 
 @dataclass(frozen=True)
 class Plan:
     """The steps are all `Keep`, or all on hosts. Without steps the run is over, and `problems` says what it has not
     achieved; without problems, `checks` test the result. `following` is the inventory for the next round: a request for
-    a rotation or a restore is granted only once."""
+    a rotation is granted only once."""
 
     steps: tuple[Step, ...]
     following: Inventory
@@ -45,24 +52,65 @@ def plan(
     inventory: Inventory, facts: Mapping[str, Facts], secrets: Mapping[str, str], now: float, shipped: watching.Shipped
 ) -> Plan:
     """Raises Refusal."""
+    keyring = Keyring(inventory.secrets, secrets)
+    if inventory.undo:
+        if not inventory.is_checked:
+            etcd_move.check_undo(inventory, facts, keyring)
+        return Plan(tuple(etcd_move.way_back(inventory, facts, keyring)), granted(inventory))
     checks.check_systems(inventory, facts)
-    site = Site(inventory, facts, Keyring(inventory.secrets, secrets), now)
+    site = Site(recovery.without_guarded_agents(inventory, keyring), facts, keyring, now)
+    _check(site)
+    if recovery.is_new(site) and not inventory.is_checked:
+        recovery_checks.check_request(site)
+        inventory = replace(inventory, is_checked=True)
+        if not inventory.is_rehearsal:
+            for _ in rehearse(replace(inventory, prepare=False), facts, secrets, now, shipped):
+                pass  # a refusal in any later round comes now
+        recovery_checks.confirm(site)
+    if steps := tuple[Step, ...](origins.establish(site)):
+        return Plan(steps, inventory, tuple(site.notes))
+    if inventory.recovery and not inventory.chosen:
+        chosen, steps = recovery.choose(site)
+        inventory = replace(inventory, chosen=chosen)
+        return Plan(steps, inventory, tuple(site.notes)) if steps else plan(inventory, facts, secrets, now, shipped)
+    return _next_stage(site, granted(inventory), shipped)
+
+
+def rehearse(
+    inventory: Inventory, facts: Mapping[str, Facts], secrets: Mapping[str, str], now: float, shipped: watching.Shipped
+) -> Iterator[Plan]:
+    """The plans of a whole run in which every step succeeds. Raises Refusal."""
+    state, inventory = Prediction(dict(facts), dict(secrets), inventory.package), replace(inventory, is_rehearsal=True)
+    for _ in range(ROUNDS_MAX):
+        yield (planned := plan(inventory, facts, state.secrets, now, shipped))
+        if not planned.steps:
+            return
+        for step in planned.steps:
+            state.apply(step)
+        inventory, facts = planned.following, facts if is_local(planned.steps) else state.facts
+    raise Refusal(f"the plan does not end; its last step is: {planned.steps[-1].says}")
+
+
+def _check(site: Site) -> None:
     copies.check(site)
+    if site.inventory.from_etcd and recovery.is_pending(site) and not site.unreachable:
+        etcd_move.check(site)  # first, because a wrong unit also makes etcd's ports look like another program's
     checks.check_site(site)
-    recovery.check(site)
+    recovery_checks.check_round(site)
     if not recovery.is_pending(site):
         members.check(site)
         upgrades.check(site)
-    if steps := tuple[Step, ...](origins.establish(site)):
-        return Plan(steps, inventory, tuple(site.notes))
-    if steps := tuple(recovery.begin(site)):
-        return Plan(steps, replace(inventory, again=False), tuple(site.notes))
-    following = granted(inventory)
+
+
+def _next_stage(site: Site, following: Inventory, shipped: watching.Shipped) -> Plan:
+    inventory, facts = site.inventory, site.facts
+    if inventory.prepare and recovery.is_prepared(site):
+        return Plan((), following, tuple(site.notes))
     stages: tuple[Callable[[Site], Iterable[Step]], ...] = (
         origins.requested,
         clients.credentials,  # before the members' files, so that clients trust a certificate before it is served
         copies.record,
-        members.install,
+        _install,
         _files,
         recovery.steps,
         members.found,
@@ -72,7 +120,7 @@ def plan(
         recovery.finish,
         members.change_membership,
         members.roll,
-        lambda site: (*members.settle(site), *clients.users(site), *backups.backups(site)),
+        lambda site: (*members.settle(site), *clients.users(site), *backups.backups(site), *restoring.discard(site)),
         lambda site: watching.steps(site, shipped),
     )
     for stage in stages:
@@ -85,17 +133,22 @@ def plan(
 
 
 def granted(inventory: Inventory) -> Inventory:
-    return replace(inventory, rotate=(), retire=False, again=False)
+    return replace(inventory, rotate=(), retire=False, is_checked=True)
 
 
 def is_local(steps: Iterable[Step]) -> bool:
     return any(isinstance(step, Keep) for step in steps)
 
 
+def _install(site: Site) -> Iterable[Step]:
+    """A survivor serves before any other host is installed."""
+    return () if site.inventory.survivor and recovery.is_pending(site) else members.install(site)
+
+
 def _files(site: Site) -> Iterator[Step]:
     """Keys and certificates. Members read them again while they run."""
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
-    for one in site.machines:
+    for one in (one for one in site.machines if one.facts.version):
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(one))}
         if site.mark and not one.is_former:
             wanted[RECOVERED] = File(RECOVERED, site.mark + "\n")

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from cluster.deploy import monitoring, settings, steps, watching
-from cluster.deploy.facts import CONFIG, MEMBER_UNIT, STAGED, Data, Facts, Member, Unit, View
+from cluster.deploy.facts import CONFIG, MEMBER_UNIT, PREPARED, Data, Facts, Member, Unit, View
 from cluster.deploy.inventory import Package
 from cluster.deploy.steps import File, Step
 
@@ -47,10 +47,14 @@ class Prediction:
                 self._set_unit(alias, MEMBER_UNIT, Unit())
             case steps.Snapshot():
                 self.facts[alias] = replace(self.facts[alias], snapshots=self.facts[alias].snapshots | {step.path: 0})
-            case steps.Stage():
-                self._write(alias, [File(STAGED, step.id)])
-            case steps.Restore():
-                self._restore(step)
+            case steps.Prepare():
+                self._write(alias, [File(PREPARED, step.marker)])
+            case steps.Discard():
+                self._write(alias, [File(PREPARED, None)])
+            case steps.Switch():
+                self._switch(step)
+            case steps.StopEtcd() | steps.StartEtcd():
+                self._set_etcd(alias, running=isinstance(step, steps.StartEtcd))
             case steps.Force():
                 self._force(step)
             case steps.InstallFromDebian():
@@ -61,6 +65,8 @@ class Prediction:
                 self._set_unit(alias, step.unit, _RUNNING)
             case steps.Disable():
                 self._set_unit(alias, step.unit, Unit())
+                left = tuple(unit for unit in self.facts[alias].idle_etcd_units if unit != step.unit)
+                self.facts[alias] = replace(self.facts[alias], idle_etcd_units=left)
             case _:
                 assert self.view is not None, step
                 self.view = self._called(self.view, step)
@@ -122,16 +128,23 @@ class Prediction:
                 self.facts[alias], data=Data(settings.data_dir(config), self._cluster, id, name)
             )
 
-    def _restore(self, step: steps.Restore) -> None:
+    def _set_etcd(self, alias: str, *, running: bool) -> None:
+        etcd = self.facts[alias].etcd
+        assert etcd is not None
+        etcd = replace(etcd, running=running, is_retired=not running, is_final=not running)
+        self.facts[alias] = replace(self.facts[alias], etcd=etcd)
+
+    def _switch(self, step: steps.Switch) -> None:
         """The first one replaces the cluster."""
-        config, flags = settings.parse(step.config), dict(flag.partition("=")[::2] for flag in step.flags)
-        recovery, name = self.facts[step.host].files[STAGED].strip()[:6], settings.text_of(config["name"])
-        founders = [entry.partition("=")[::2] for entry in flags["--initial-cluster"].split(",")]
+        config = settings.parse(step.config)
+        recovery, name = self.facts[step.host].files[PREPARED][:6], settings.text_of(config["name"])
+        founders = [entry.partition("=")[::2] for entry in settings.listed(config, "initial-cluster")]
         members = tuple(Member(f"{recovery}-{its}", its, (url,)) for its, url in founders)
         if self.view is None or self.view.members != members:
             self.view = self._with(members)
-        self._cluster = flags.get("--cluster-id", self._cluster)
-        self._write(step.host, [File(CONFIG, step.config), File(STAGED, None)])
+        self._cluster = step.cluster or self._cluster
+        self._write(step.host, [File(CONFIG, step.config), step.mark, File(PREPARED, None)])
+        self._set_unit(step.host, MEMBER_UNIT, Unit())
         data = Data(settings.data_dir(config), self._cluster, f"{recovery}-{name}", name)
         self.facts[step.host] = replace(self.facts[step.host], data=data)
 
@@ -141,6 +154,8 @@ class Prediction:
         urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
         self._cluster, self.view = data.cluster, self._with((Member(data.member, data.name, urls),))
         self._write(step.host, [File(CONFIG, step.config), step.mark])
+        if step.install:
+            self._install(step.host)
         self._set_unit(step.host, MEMBER_UNIT, _RUNNING)
 
     def _with(self, members: tuple[Member, ...]) -> View:

@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from cluster.deploy import backups, watching
 from cluster.deploy.clients import voters
 from cluster.deploy.site import Site
-from cluster.deploy.steps import CheckAgent, CheckSnapshots, CheckTargets, CheckWrite, Step
+from cluster.deploy.steps import CheckAgent, CheckPorts, CheckSnapshots, CheckTargets, CheckWrite, Step
 
 
 def checks(site: Site) -> Iterator[Step]:
     for one in voters(site):
+        if urls := site.urls_of_others(one):
+            yield CheckPorts(one.alias, "check the ports of the other members", urls)
         yield CheckWrite(one.alias, "check a write and a read")
         if backups.has_daily_snapshots(one):
             yield CheckSnapshots(one.alias, "check the daily snapshots")

@@ -8,44 +8,85 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import shlex
 import time
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from cluster.deploy import (
+    clients,
+    etcd_move,
+    etcd_source,
     monitoring,
     monitoring_files,
     packages,
     planner,
+    previous_package,
     secrets_directory,
     settings,
     sources,
+    summary,
     upgrades,
     watching,
 )
-from cluster.deploy.facts import Facts
-from cluster.deploy.inventory import Given, Inventory, Package, validate
+from cluster.deploy.facts import PREPARED, Facts
+from cluster.deploy.inventory import (
+    CONFIRMED,
+    PREVIOUS,
+    UNATTENDED,
+    Backup,
+    Given,
+    Inventory,
+    Package,
+    bucket,
+    validate,
+)
 from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
-from cluster.deploy.prediction import Prediction
-from cluster.deploy.steps import Keep, Refusal, Step
+from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
-ROUNDS_MAX = 1000
-"""Of a prediction. Replacing the most members that a cluster can have takes about 300."""
+MOMENT_SECONDS = 12 * 3600
+"""For so long, a repeated command with a relative AT continues the preparation that its first attempt began."""
+
+
+@dataclass
+class Progress:
+    """What the rounds of one run pass on. Most fields are those of Inventory.
+
+    Attributes:
+      answer: what the operator has typed at the question, or None.
+      may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
+      failure: why the run is on that way back.
+    """
+
+    granted: bool = False
+    source: Source | None = None
+    chosen: str = ""
+    has_previous: bool | None = None
+    answer: str | None = None
+    is_unattended: bool = False
+    may_fall_back: bool = False
+    failure: str = ""
 
 
 @dataclass(frozen=True)
 class Request:
-    """The first request of a run has no facts. `granted`, `package` and `source` repeat those of the last response.
-    `fetched` is the controller's copy of a backup on a host. `verified`: the checks of the result have passed."""
+    """The first request of a run has no facts.
+
+    Attributes:
+      package, progress: those of the last response.
+      fetched: by host, the controller's copy of a backup or of etcd's database.
+      scratch: a path for a file that lasts as long as the run.
+      failure: of a step of the last round, while the run may fall back.
+      verified: the checks of the result have passed.
+    """
 
     given: Given
     facts: dict[str, Facts] = field(default_factory=dict)
     check: bool = False
-    granted: bool = False
     package: Package | None = None
-    source: Source | None = None
-    fetched: str = ""
+    progress: Progress = field(default_factory=Progress)
+    fetched: dict[str, str] = field(default_factory=dict)
+    scratch: str = ""
+    failure: str = ""
     verified: bool = False
 
 
@@ -53,14 +94,14 @@ class Request:
 class Response:
     """`hosts` has the context of each host's observations and steps. `done` describes what the round has changed on
     the controller, or with --check the whole plan. The run has failed if there are `problems`. With `verifying`,
-    the steps only check the result."""
+    the steps only check the result. After a `question`, the request is repeated with the answer."""
 
+    progress: Progress
     hosts: dict[str, dict[str, Any]] = field(default_factory=dict)
     package: Package | None = None
-    source: Source | None = None
     secrets: str = ""
-    granted: bool = False
     verifying: bool = False
+    question: str = ""
     done: list[str] = field(default_factory=list)
     steps: list[dict[str, Any]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -69,91 +110,209 @@ class Response:
 
 
 def respond(request: Request) -> Response:
-    response = Response()
+    response = Response(replace(request.progress))
     try:
-        inventory = validate(
-            request.given, secrets_directory.read, lambda path: request.package or packages.inspect(path)
-        )
-        inventory = replace(
-            inventory, secrets=secrets_directory.locate(request.given.source, inventory.secrets, response.notes.append)
-        )
-        if inventory.restore and inventory.restore.is_bucket and not inventory.restore.environment:
-            inventory = replace(inventory, restore=replace(inventory.restore, environment=sources.own_settings()))
-        if request.granted:
-            inventory = planner.granted(inventory)
+        inventory = _inventory(request, response)
         response.package, response.secrets = inventory.package, inventory.secrets
         if request.facts:
-            response.source = request.source or _source(request, inventory, response)
-            _plan(request, replace(inventory, source=response.source), response)
-        response.hosts = _contexts(inventory, Keyring(inventory.secrets, secrets_directory.load(inventory.secrets)))
-    except Refusal as refusal:
-        response.problems = str(refusal).split("\n")
-    except OSError as error:
-        response.problems = [f"{error.filename}: {error.strerror}"]
+            _plan_or_fall_back(request, inventory, response)
+        response.hosts = _contexts(inventory, response.progress)
+    except (Refusal, OSError) as error:
+        response.problems = _text_of(error).split("\n")
     return response
 
 
+def _text_of(error: Exception) -> str:
+    return f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
+
+
+def _keyring(inventory: Inventory) -> Keyring:
+    return Keyring(inventory.secrets, secrets_directory.load(inventory.secrets))
+
+
+# ---- what is asked for
+
+
+def _inventory(request: Request, response: Response) -> Inventory:
+    progress = response.progress
+    inventory = validate(request.given, secrets_directory.read, lambda path: Package(path, "", "", ""))
+    secrets = secrets_directory.locate(request.given.source, inventory.secrets, response.notes.append)
+    inventory = replace(inventory, secrets=secrets, chosen=progress.chosen)
+    keyring = _keyring(inventory)
+    inventory = replace(inventory, consent=_consent(inventory, keyring, progress))
+    inventory = replace(inventory, package=request.package or _package(inventory.package.path, keyring))
+    if inventory.restore:
+        inventory = replace(inventory, restore=_with_access(inventory.restore))
+    return planner.granted(inventory) if progress.granted else inventory
+
+
+def _package(path: str, keyring: Keyring) -> Package:
+    return packages.inspect(previous_package.load(keyring.files).require() if path == PREVIOUS else path)
+
+
+def _with_access(backup: Backup) -> Backup:
+    return (
+        replace(backup, environment=sources.own_settings()) if backup.is_bucket and not backup.environment else backup
+    )
+
+
+def _consent(inventory: Inventory, keyring: Keyring, progress: Progress) -> str:
+    given = inventory.confirm or progress.answer
+    if given is None:
+        return UNATTENDED if progress.is_unattended else ""
+    if given.strip() != keyring.name:
+        raise Refusal(f"{given!r} is not the name of this cluster, {keyring.name}. Nothing was changed")
+    return CONFIRMED
+
+
 def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
-    backup = inventory.restore
-    if backup is None:
+    """A backup is read once in a run."""
+    known = request.progress.source
+    if inventory.from_etcd:
+        return _source_of_etcd(request, inventory)
+    if known or inventory.chosen:
+        return known
+    if inventory.survivor:
+        buckets = (_with_access(bucket(location, inventory.hosts)) for location in inventory.buckets)
+        found = [source for one in buckets if (source := sources.newest_in(one, response.notes.append))]
+        return max(found, key=lambda source: source.highest, default=None)
+    if (backup := inventory.restore) is None:
         return None
-    if backup.host and not request.fetched:
+    if backup.host and backup.host not in request.fetched:
         raise Refusal(f"cannot restore {backup}: {request.facts[backup.host].unreachable}")
-    keyring = Keyring(inventory.secrets, secrets_directory.load(inventory.secrets))
-    recorded = keyring.recovery
-    is_over = recorded.done and not any(one.data for one in request.facts.values())
-    is_repeated = recorded.request == inventory.recovery and not is_over and not (inventory.again and recorded.done)
-    path = request.fetched or os.path.expanduser(backup.location)
-    known = recorded.source if is_repeated else None
-    return sources.inspect(backup, path, keyring.path(BACKUP_KEY), known, response.notes.append)
+    keyring, path = _keyring(inventory), request.fetched.get(backup.host) or os.path.expanduser(backup.location)
+    earlier, key = _earlier_source(request, inventory, keyring), keyring.path(BACKUP_KEY)
+    return sources.inspect(backup, path, key, earlier, response.notes.append, request.given.began or None)
+
+
+def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) -> Source | None:
+    """What an earlier run of the same command has found, if this run must mean the same point of the archive."""
+    recorded, prepared = keyring.recovery, keyring.prepared
+    has_moment = inventory.restore is not None and bool(inventory.restore.moment)
+    is_complete = all(
+        request.facts[one.alias].files.get(PREPARED, "").startswith(prepared.id) for one in inventory.hosts
+    )
+    was_interrupted = not is_complete and time.time() - prepared.time < MOMENT_SECONDS
+    if prepared.request == inventory.recovery and has_moment and was_interrupted:
+        return prepared.source
+    is_wanted_again = recorded.done and (inventory.again or not any(one.data for one in request.facts.values()))
+    return recorded.source if recorded.request == inventory.recovery and not is_wanted_again else None
+
+
+def _source_of_etcd(request: Request, inventory: Inventory) -> Source | None:
+    known = request.progress.source
+    if not _takes_from_etcd(inventory) or (known and known.is_final):
+        return known
+    if etcd_move.has_stopped(request.facts):
+        return etcd_source.final({alias: request.fetched[alias] for alias in etcd_move.members(request.facts)})
+    return known or etcd_source.trial(inventory.from_etcd, request.scratch)
+
+
+def _takes_from_etcd(inventory: Inventory) -> bool:
+    return bool(inventory.from_etcd) and not inventory.undo and not _keyring(inventory).record.cluster
+
+
+# ---- the plan
+
+
+def _plan_or_fall_back(request: Request, inventory: Inventory, response: Response) -> None:
+    progress, failure = response.progress, request.failure
+    if not progress.failure:
+        progress.may_fall_back = _may_fall_back(request, inventory)
+        try:
+            if failure:
+                raise Refusal(failure)
+            progress.source = _source(request, inventory, response)
+            _plan(request, replace(inventory, source=progress.source), response)
+            return
+        except Unconfirmed as unconfirmed:
+            cluster = f"the cluster of {request.given.source} ({_keyring(inventory).name})"
+            response.question = f"{unconfirmed}\nTo go on, type the name of {cluster}:"
+            return
+        except (Refusal, OSError) as error:
+            if not progress.may_fall_back:
+                raise
+            progress.failure, progress.may_fall_back = _text_of(error), False
+            response.notes.append(f"the move has failed, so etcd is started again: {progress.failure}")
+    _plan(request, replace(inventory, undo=True, is_checked=True), response)
+    if not response.steps:
+        lost = [
+            f"{alias} is unreachable: run with UNDO=yes when it is back" for alias in _unreachable(request, inventory)
+        ]
+        raise Refusal("\n".join([progress.failure, *response.summary, *lost]))
+
+
+def _unreachable(request: Request, inventory: Inventory) -> list[str]:
+    aliases = (*(host.alias for host in inventory.hosts), *inventory.etcd_hosts)
+    return [alias for alias in aliases if request.facts[alias].unreachable]
+
+
+def _may_fall_back(request: Request, inventory: Inventory) -> bool:
+    """Only while kvorum is not known to have served, because etcd would lack its writes."""
+    facts = request.facts.values()
+    if request.check or not _takes_from_etcd(inventory) or any(one.view for one in facts):
+        return False
+    has_switched = bool(_keyring(inventory).recovery.id)
+    if has_switched and _unreachable(request, inventory):
+        return False
+    if any(one.data for one in facts):  # it may have served between two runs
+        return request.progress.may_fall_back
+    return any(one.etcd and one.etcd.is_retired for one in facts)
 
 
 def _plan(request: Request, inventory: Inventory, response: Response) -> None:
-    state, shipped = (
-        Prediction(request.facts, secrets_directory.load(inventory.secrets), inventory.package),
-        monitoring_files.shipped(),
-    )
-    facts = request.facts
-    for _ in range(ROUNDS_MAX):
-        plan = planner.plan(inventory, facts, state.secrets, time.time(), shipped)
-        inventory, response.granted = plan.following, plan.following == planner.granted(plan.following)
+    if request.check:
+        _show_plan(request, inventory, response)
+        return
+    progress, shipped = response.progress, monitoring_files.shipped()
+    history = previous_package.load(_keyring(inventory).files)
+    goes_back = inventory.command.endswith(f" PACKAGE={PREVIOUS}")  # repeating that must not go forward again
+    changed = history if goes_back else history.after(inventory.package, request.facts)
+    if progress.has_previous is None:
+        progress.has_previous = not goes_back and bool(changed.find())
+    inventory = replace(inventory, has_previous=progress.has_previous)
+    while True:
+        plan = planner.plan(inventory, request.facts, secrets_directory.load(inventory.secrets), time.time(), shipped)
+        inventory = plan.following
+        progress.granted, progress.chosen = inventory == planner.granted(inventory), inventory.chosen
         response.notes += [note for note in plan.notes if note not in response.notes]
-        if not plan.steps and (request.check or request.verified or plan.problems):
-            response.problems, response.summary = list(plan.problems), _summary(inventory, facts)
-            return
-        if not request.check and not planner.is_local(plan.steps):
-            response.steps = [
-                {"kind": type(one).__name__, **dataclasses.asdict(one)} for one in plan.steps or plan.checks
-            ]
-            response.verifying = not plan.steps
-            return
+        if not planner.is_local(plan.steps):
+            break
+        if len(response.done) > planner.ROUNDS_MAX:
+            raise Refusal(f"the plan does not end; its last step is: {response.done[-1]}")
         for step in plan.steps:
-            if isinstance(step, Keep) and not request.check:
-                secrets_directory.keep(inventory.secrets, step.files)
-            state.apply(step)
+            assert isinstance(step, Keep)
+            secrets_directory.keep(inventory.secrets, step.files)
             response.done.append(_described(step))
-        facts = facts if planner.is_local(plan.steps) else state.facts
-    raise Refusal(f"the plan does not end; its last step is: {response.done[-1]}")
+    if changed != history and plan.steps and not inventory.prepare:
+        secrets_directory.keep(inventory.secrets, changed.files())
+    steps = plan.steps or (() if request.verified else plan.checks)
+    response.steps = [{"kind": type(one).__name__, **dataclasses.asdict(one)} for one in steps]
+    response.verifying, response.problems = not plan.steps, list(plan.problems)
+    progress.may_fall_back |= any(isinstance(one, StopEtcd) for one in steps)
+    if not steps:
+        response.summary = list(summary.lines(inventory, request.facts, _keyring(inventory)))
+
+
+def _show_plan(request: Request, inventory: Inventory, response: Response) -> None:
+    secrets = secrets_directory.load(inventory.secrets)
+    for plan in planner.rehearse(inventory, request.facts, secrets, time.time(), monitoring_files.shipped()):
+        response.notes += [note for note in plan.notes if note not in response.notes]
+        response.done += map(_described, plan.steps)
+        response.problems = list(plan.problems)
 
 
 def _described(step: Step) -> str:
     return f"{step.host or 'here'}: {step.says}"
 
 
-def _summary(inventory: Inventory, facts: dict[str, Facts]) -> list[str]:
-    serving = [host.alias for host in inventory.hosts if facts[host.alias].view]
-    return [
-        f"kvorum {inventory.package.version} serves on {', '.join(serving)}. To use it:",
-        "    . " + shlex.quote(f"{inventory.secrets}/clients/root/env"),
-        "    kvorumctl put greeting hello",
-        f"Keep a copy of {inventory.secrets} in a safe place.",
-    ]
-
-
-def _contexts(inventory: Inventory, keyring: Keyring) -> dict[str, dict[str, Any]]:
+def _contexts(inventory: Inventory, progress: Progress) -> dict[str, dict[str, Any]]:
+    """A host of etcd alone has none, unless the run is a move."""
+    keyring = _keyring(inventory)
     common: dict[str, Any] = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
     common["programs"] = [*inventory.package.programs, monitoring.INSTALLER]
     contexts: dict[str, dict[str, Any]] = {alias: {**common, "reads": watching.READS} for alias in inventory.monitoring}
+    is_checking = bool(inventory.recovery) and not progress.chosen
     for host in inventory.hosts:
         contexts.setdefault(host.alias, dict(common)).update(
             is_member=True,
@@ -161,9 +320,16 @@ def _contexts(inventory: Inventory, keyring: Keyring) -> dict[str, dict[str, Any
             data_dir=settings.path(host.settings, "data-dir"),
             password=keyring.password("root"),
             users=["root", *inventory.users],
-            probes_peers=bool(inventory.remove),
+            probes_peers=bool(inventory.remove) or is_checking,
+            probes=clients.endpoints(keyring) if is_checking and inventory.restore else [],
+            counts_keys=is_checking,
+            recovery=keyring.recovery.id if inventory.recovery else "",
             formats=upgrades.newest_formats(inventory.package.version, inventory.package.formats),
         )
     if inventory.restore and inventory.restore.host:
         contexts[inventory.restore.host]["backup"] = inventory.restore.location
+    if inventory.from_etcd:
+        etcd = {"etcd_unit": inventory.from_unit, "fetches_etcd": _takes_from_etcd(inventory) and not progress.failure}
+        for alias in (*(host.alias for host in inventory.hosts), *inventory.etcd_hosts):
+            contexts.setdefault(alias, dict(common)).update(etcd)
     return contexts

@@ -125,6 +125,11 @@ class Machine:
         return tuple(sorted(one for one in found if one and not f"{one}/".startswith(f"{HOME}/")))
 
     @property
+    def data_directories(self) -> tuple[str, str]:
+        """The data directory and the WAL directory that it uses now; "" if it has none, or no separate one."""
+        return (self.facts.data.path if self.facts.data else ""), settings.path(self.installed, "wal-dir")
+
+    @property
     def revocation_lists(self) -> tuple[str, ...]:
         """A member starts without them, but then refuses every certificate."""
         return tuple(filter(None, map(self.path, ("client-crl-file", "peer-crl-file"))))
@@ -162,7 +167,10 @@ class Site:
         hosts = sorted(inventory.hosts, key=lambda host: host.alias)
         self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
         reachable = [host for host in hosts if host not in self.unreachable]
-        self.model = _model([(host, facts[host.alias]) for host in reachable], keyring.is_restoring)
+        is_preparing = not inventory.chosen or inventory.chosen == keyring.prepared.id
+        self.is_restoring = keyring.is_restoring or (bool(inventory.restore or inventory.from_etcd) and is_preparing)
+        """Whether the cluster is about to get its data from a backup or from etcd, or has just got it."""
+        self.model = _model([(host, facts[host.alias]) for host in reachable], self.is_restoring)
         model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
         seen, recovery = [facts[host.alias] for host in reachable], keyring.recovery
         marks = [one.files.get(RECOVERED, "").strip() for one in seen]
@@ -247,6 +255,12 @@ class Site:
     def is_current(self, machine: Machine) -> bool:
         """Whether it has the inventory's package."""
         return machine.facts.package == self.inventory.package.checksum
+
+    def urls_of_others(self, machine: Machine) -> tuple[str, ...]:
+        """What it must reach: the peer ports, and the native ports, which `can-stop` and the backup agent use."""
+        others = [one for one in self.machines if one is not machine]
+        urls = [url for one in others for url in (*one.peer_urls, f"tcp://{one.endpoint}")]
+        return tuple(url for url in urls if url.count("://") == 1 and not settings.is_loopback(host_of(url)))
 
     def note(self, text: str) -> None:
         if text not in self.notes:

@@ -39,11 +39,10 @@ def check(site: Site) -> None:
 def way_back(site: Site) -> str:
     """What to run if the cluster cannot return."""
     inventory, best = site.inventory, newest(site)
-    archives = [(host.backup_agent or {}).get("BACKUP_ARCHIVE", "") for host in inventory.hosts]
-    source = shlex.quote(next((one for one in archives if one.lower().startswith("s3://")), "SNAPSHOT-OR-ARCHIVE"))
-    restore = f"    {inventory.command} RESTORE={source}" + " AGAIN=yes" * bool(
-        site.keyring.recovery.source and any(one.facts.data for one in site.machines)
-    )
+    source = inventory.buckets[0] if inventory.buckets else "SNAPSHOT-OR-ARCHIVE"
+    restore = f"    {inventory.command} RESTORE={shlex.quote(source)}"
+    if site.keyring.recovery.source and any(one.facts.data for one in site.machines):
+        restore += " AGAIN=yes"
     advice = "ARGS=--check shows what would be lost (docs/recovery.md)"
     if best is None:
         return f"To restore a backup, list the hosts that you have now, and run:\n{restore}\n{advice}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import json
 import os
 import re
 import tarfile
@@ -15,9 +16,9 @@ from pathlib import Path
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
-from kvorum._bbolt import Damaged
+from kvorum._bbolt import Damaged, Database
 from kvorum._cli import times
-from kvorum.backup import encryption, point, snapshot_file
+from kvorum.backup import encryption, past, point, snapshot_file
 from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.objects import StoreError
 from kvorum.backup.point import ExactPoint, Reading, Target
@@ -28,7 +29,7 @@ _FLAGS = {"--history ": "HISTORY=", "--age-identity FILE": "the file {key}"}
 """The options of the playbook for the flags that an archive's errors name."""
 
 
-def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Note) -> Source:
+def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Note, now: float | None = None) -> Source:
     """Raises Refusal and OSError.
 
     Args:
@@ -36,17 +37,18 @@ def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Not
       key: the file that may have the private key of an encrypted archive.
       known: what an unfinished restore has found. It stands for an archive, in which a moment may mean another point
         by now.
+      now: the time from which a relative moment is counted.
     """
     if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
         path = _unpacked(path)
     if not backup.is_bucket and not os.path.isdir(path):
-        return _of_snapshot(backup, path)
+        return of_snapshot(backup, path)
     if known and known.point:
         return replace(known, path=path)
     try:
         with _settings_of_bucket(backup), open_store(path, wait=False) as store:
             archive = Archive(store, encryption.load_identities([key] if os.path.exists(key) else []))
-            return point.read(archive, _target(backup), lambda reading: _of_point(reading, path), note)
+            return point.read(archive, _target(backup, now), lambda reading: _of_point(reading, path), note)
     except point.Broken as broken:
         offer = f" To restore it, use AT='point {broken.last_good}'" if broken.last_good else ""
         raise Refusal(f"{broken}{offer}") from broken
@@ -74,7 +76,8 @@ def _unpacked(path: str) -> str:
     return directory
 
 
-def _of_snapshot(backup: Backup, path: str) -> Source:
+def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Source:
+    """Raises Refusal and OSError."""
     with open(path, "rb") as file:
         if backup.moment or backup.history:
             raise Refusal(f"{backup.location} is a snapshot, which has one moment: AT and HISTORY are for archives")
@@ -84,36 +87,58 @@ def _of_snapshot(backup: Backup, path: str) -> Source:
                 raise Damaged("it has no keys")
             newest = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
             meta = dict(database.entries(b"meta"))
-        except Damaged as damage:
+            keys = past.keys_in(database) if counts_keys else None
+            etcd_members = _etcd_members(database)
+        except (Damaged, ValueError) as damage:
             raise Refusal(f"{backup} is not an intact snapshot of kvorum or etcd: {damage}") from damage
         newest += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
         revision = max(1, *(int.from_bytes(key[:8], "big") for key in newest))
         has_checksum = bool(snapshot_file.stored_checksum(file.fileno()))
         file.seek(0)
         checksum = hashlib.file_digest(file, "sha256").hexdigest()
-    return Source(path, database.size, revision, revision, checksum=checksum, has_checksum=has_checksum)
+    time = "" if backup.host else f"the file is from {point.show_time(os.path.getmtime(path))}"
+    found = Source(path, database.size, revision, revision, time=time, checksum=checksum, has_checksum=has_checksum)
+    return replace(found, keys=keys, etcd_members=etcd_members)
 
 
-def _target(backup: Backup) -> Target:
+def _etcd_members(database: Database) -> dict[str, str]:
+    """Only etcd fills the bucket `cluster`."""
+    if not dict(database.entries(b"cluster")):
+        return {}
+    return {id.decode(): json.loads(member).get("name") or id.decode() for id, member in database.entries(b"members")}
+
+
+def newest_in(bucket: Backup, note: Note) -> Source | None:
+    """How far an archive reaches. It takes no key, and a survivor must be able to continue without it."""
+    try:
+        with _settings_of_bucket(bucket), open_store(bucket.location, wait=False) as store:
+            highest = Archive(store, []).catalogue().highest_revision
+    except (ArchiveError, StoreError, encryption.EncryptionError) as error:
+        note(f"cannot tell whether {bucket} has newer data: {error}")
+        return None
+    return Source(bucket.location, 0, highest, highest)
+
+
+def _target(backup: Backup, now: float | None) -> Target:
     """Raises ValueError."""
     if found := re.fullmatch(r"(?:revision +)?([0-9]{1,19})", backup.moment):
         target = Target(int(found[1]))
     elif backup.moment.startswith("point "):
         target = Target.at(ExactPoint.parse(backup.moment.removeprefix("point ")))
     else:
-        target = Target(time=times.parse(backup.moment) if backup.moment else None)
+        target = Target(time=times.parse(backup.moment, now) if backup.moment else None)
     return target.within(backup.history or None)
 
 
 def _of_point(reading: Reading, path: str) -> Source:
     """Reads every piece, which checks it."""
-    with reading.snapshot():
-        size = reading.chain.snapshot.size + reading.chain.change_bytes
-    for _ in reading.changes():
-        pass
+    keys = past.keys_at(reading)
+    size, cluster = reading.chain.snapshot.size + reading.chain.change_bytes, f"{reading.chain.snapshot.cluster_id:x}"
     highest = max(reading.catalogue.highest_revision, reading.point.revision)
     exact = str(reading.point._replace(bump_base=highest))
-    return Source(path, size, reading.point.revision, highest, exact, point.show_time(reading.time))
+    return Source(
+        path, size, reading.point.revision, highest, exact, point.show_time(reading.time), cluster=cluster, keys=keys
+    )
 
 
 def own_settings() -> dict[str, str]:

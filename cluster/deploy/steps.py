@@ -13,6 +13,10 @@ class Refusal(Exception):
     """The run must stop. The text says why and what to do, and contains no secret."""
 
 
+class Unconfirmed(Refusal):
+    """The run goes on if the operator agrees to the text, or if there is no terminal at which to ask."""
+
+
 @dataclass(frozen=True)
 class File:
     """Without `content`, the file is removed. An existing file keeps its owner and mode."""
@@ -47,9 +51,9 @@ class Keep(Step):
 
 @dataclass(frozen=True)
 class Install(Step):
-    """Install the package on a host without a member, unless a firewall hides one of `peer_urls` from it."""
+    """Install the package, and restart nothing. It fails if a firewall hides one of `urls` from the host."""
 
-    peer_urls: tuple[str, ...]
+    urls: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -109,23 +113,26 @@ class Snapshot(Step):
 
 
 @dataclass(frozen=True)
-class Stage(Step):
-    """Check the access to the bucket at `location`, or without one copy the backup from the controller. Then write
-    `id` to STAGED."""
+class Prepare(Step):
+    """Restore a backup beside `data_dir` and `wal_dir`, check `config` with the result, and write `marker` to PREPARED.
+    A member that runs is not touched.
 
-    id: str
-    location: str
-    environment: dict[str, str] = field(repr=False)
-
-
-@dataclass(frozen=True)
-class Restore(Step):
-    """`Configure` a stopped member, and run `kvorum snapshot restore` with `flags`, on what `Stage` has prepared. `key`
-    decrypts an archive. The backup units become stale."""
+    Attributes:
+      urls: as for `Install`.
+      unpack: the host has another package, so the inventory's is used without installing it.
+      flags: of `kvorum snapshot restore`.
+      location: a bucket, or "" for the backup that the controller sends.
+      key: decrypts an archive.
+    """
 
     config: str
     directories: tuple[str, ...]
     needs: tuple[str, ...]
+    data_dir: str
+    wal_dir: str
+    marker: str
+    urls: tuple[str, ...]
+    unpack: bool
     flags: tuple[str, ...]
     location: str
     environment: dict[str, str] = field(repr=False)
@@ -133,13 +140,57 @@ class Restore(Step):
 
 
 @dataclass(frozen=True)
+class Discard(Step):
+    """Remove what `Prepare` has made. It has never served."""
+
+
+@dataclass(frozen=True)
+class Switch(Step):
+    """Stop the member, set its data aside, and put in place what `Prepare` has made, with `config`
+    and `mark`. PREPARED is removed last, so an interrupted step is repeated. The backup units become stale.
+
+    Attributes:
+      former: the data directory and the WAL directory that the host uses now. Either can be "".
+      suffix: of their new names.
+      can_undo: that data is of the cluster that this recovery replaces, so it is reported as `set_aside`.
+    """
+
+    config: str
+    directories: tuple[str, ...]
+    former: tuple[str, ...]
+    suffix: str
+    can_undo: bool
+    mark: File
+    cluster: str
+
+
+@dataclass(frozen=True)
 class Force(Step):
-    """`Restart` a member once with --force-new-cluster. When it serves, write `mark`."""
+    """`Restart` a member once with --force-new-cluster, which raises the revision by `bump`. Before that, copy its data
+    to where `Switch` would set it aside. When it serves, write `mark`."""
 
     config: str
     directories: tuple[str, ...]
     needs: tuple[str, ...]
+    install: bool
+    former: tuple[str, ...]
+    suffix: str
+    bump: int
     mark: File
+
+
+@dataclass(frozen=True)
+class StopEtcd(Step):
+    """Stop and disable the unit, and keep anything else from starting it. Its files stay as they are."""
+
+    unit: str
+
+
+@dataclass(frozen=True)
+class StartEtcd(Step):
+    """Undo `StopEtcd`, and wait until the member listens."""
+
+    unit: str
 
 
 @dataclass(frozen=True)
@@ -196,6 +247,13 @@ class Serve(Step):
 @dataclass(frozen=True)
 class Disable(Step):
     unit: str
+
+
+@dataclass(frozen=True)
+class CheckPorts(Step):
+    """Connect to each of these from the host."""
+
+    urls: tuple[str, ...]
 
 
 @dataclass(frozen=True)

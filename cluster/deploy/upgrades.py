@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import posixpath
 import re
 import shlex
 from collections.abc import Iterator, Mapping
 
 from cluster.deploy.facts import BACKUPS
-from cluster.deploy.inventory import Package
+from cluster.deploy.inventory import PREVIOUS, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal, Snapshot, Step
 
 Formats = Mapping[str, int]
-_KEPT = re.compile(r"kvorum-[0-9a-f]{12}\.tar\.gz")
-"""ops/deploy.sh keeps the archives that it has built under the beginnings of their checksums."""
 
 
 def numbers(version: str) -> list[int]:
@@ -29,6 +26,11 @@ def newest_formats(version: str, declared: Formats) -> Formats:
 def restores_the_id(package: Package) -> bool:
     """Whether it has `kvorum snapshot restore --cluster-id`."""
     return bool(package.formats)
+
+
+def fences_holders(package: Package) -> bool:
+    """Whether it can give leases new IDs, and raise the revision of a survivor."""
+    return numbers(package.version) >= [0, 5]
 
 
 def check(site: Site) -> None:
@@ -78,10 +80,7 @@ def way_back(site: Site) -> str:
     others = [one.facts for one in site.holders if one.facts.version and not site.is_current(one)]
     if not others and not any(one.facts.snapshots for one in site.machines):
         return ""
-    directory, name = posixpath.split(site.inventory.package.path)
-    former = "THE-FORMER-PACKAGE"
-    if others and others[0].package and _KEPT.fullmatch(name):
-        former = f"{directory}/kvorum-{others[0].package[:12]}.tar.gz"
+    former = PREVIOUS if site.inventory.has_previous else "THE-FORMER-PACKAGE"
     which = f"kvorum {others[0].version}, which the other members run" if others else "the former package"
     command = site.inventory.command.partition(" PACKAGE=")[0]
     return f"If the upgrade is the cause, go back to {which}:\n    {command} PACKAGE={shlex.quote(former)}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from cluster.deploy import backups, monitoring
@@ -54,9 +53,8 @@ def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
         directory = site.keyring.path(f"clients/{PROMETHEUS}")
         raise Refusal(f"Prometheus needs a certificate of your CA: put client.pem and client.key into {directory}")
     members, agents = targets(site)
-    name = site.keyring.directory.rpartition("/")[2].removesuffix(".secrets")
     return monitoring.Monitored(
-        name=f"{re.sub(r'[^A-Za-z0-9._-]', '', name).lstrip('._-')[:64] or 'cluster'}-{site.keyring.record.id[:4]}",
+        name=f"{site.keyring.name}-{site.keyring.record.id[:4]}",
         members=members,
         backup_agents=agents,
         ca=ca * is_encrypted,

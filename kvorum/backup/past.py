@@ -33,8 +33,8 @@ _logger = logging.getLogger("kvorum")
 class PastState:
     """The keys of [start, end) at `revision`. `cluster_id` is 0 if the source does not record it."""
 
-    def __init__(self, table: sqlite3.Connection, start: bytes, end: bytes | None) -> None:
-        self._table, self._start, self._end = table, start, end
+    def __init__(self, table: sqlite3.Connection, start: bytes, end: bytes | None, has_values: bool = True) -> None:
+        self._table, self._start, self._end, self._has_values = table, start, end, has_values
         self.revision = self.cluster_id = 0
         table.executescript(
             "PRAGMA journal_mode = OFF;"
@@ -111,7 +111,8 @@ class PastState:
         if deleted:
             self._table.execute("DELETE FROM keys WHERE key = ?", (key,))
         else:
-            self._table.execute("REPLACE INTO keys VALUES (?, ?, ?)", (key, kv.lease, kv.SerializeToString()))
+            stored = kv.SerializeToString() if self._has_values else b""
+            self._table.execute("REPLACE INTO keys VALUES (?, ?, ?)", (key, kv.lease, stored))
 
     def _delete_many(self, start: bytes, end: bytes, lease: int) -> None:
         query = f"DELETE FROM keys WHERE key >= :start {'AND key < :end' if end else ''} AND :lease IN (0, lease)"
@@ -125,10 +126,10 @@ class PastState:
 
 
 @contextmanager
-def _empty(start: bytes, end: bytes | None) -> Iterator[PastState]:
+def _empty(start: bytes, end: bytes | None, has_values: bool = True) -> Iterator[PastState]:
     with closing(sqlite3.connect("", check_same_thread=False)) as table:
         try:
-            yield PastState(table, start, end)
+            yield PastState(table, start, end, has_values)
         except sqlite3.OperationalError as error:
             raise OSError(f"cannot keep the keys in a temporary file (set TMPDIR to move it): {error}") from error
 
@@ -193,6 +194,23 @@ def from_archive(
 
         point.read(archive, target, consume, warn)
         yield state
+
+
+def keys_in(snapshot: Database) -> int:
+    """The number of keys at its newest revision. Raises Damaged and OSError."""
+    with _empty(b"", None, has_values=False) as state:
+        state._load(snapshot, None, _ignore)
+        return state.count
+
+
+def keys_at(reading: point.Reading) -> int:
+    """Read all pieces up to the point, and return the number of its keys."""
+    with _empty(b"", None, has_values=False) as state:
+        with reading.snapshot() as snapshot:
+            state._load(snapshot, None, _ignore)
+        for change in reading.changes():
+            state._apply(change)
+        return state.count
 
 
 def _ignore(done: float, total: float) -> None:

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.deploy import planner, settings, steps
+from cluster.deploy import etcd_move, planner, settings, steps
 from cluster.deploy.curve_keys import public_key
-from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, RECOVERED, Alone, Data, Facts, System, Unit, View
+from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, PREPARED, RECOVERED, Alone, Data, Facts, System, Unit, View
 from cluster.deploy.inventory import Host, Inventory, Package
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.prediction import Prediction
@@ -34,6 +34,7 @@ class World(Prediction):
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
         self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
+        self.prepared, self.etcd_revision = {}, 50
         self.copies = {}
         """Root's credentials as a client holds them, who gets new ones only just before the old ones are retired."""
 
@@ -94,8 +95,11 @@ class World(Prediction):
         """With `dice`, the run may end at any point. Returns the problems."""
         inventory, self.said, self.notes = replace(self.inventory, **requests), [], []
         for _ in range(200):
+            if inventory.from_etcd and etcd_move.has_stopped(self.facts):
+                final = {"revision": self.etcd_revision, "highest": self.etcd_revision, "checksum": "final"}
+                inventory = replace(inventory, source=replace(inventory.source, is_final=True, **final))
             plan = planner.plan(inventory, self.observe(), self.secrets, self.now, ("rules", {"a.json": "{}"}))
-            inventory = plan.following
+            self.ended_with = inventory = plan.following
             self.notes += plan.notes
             if not plan.steps:
                 self.checked = [f"{step.host}: {step.says}" for step in plan.checks]
@@ -130,14 +134,27 @@ class World(Prediction):
                     self._set_unit(step.host, MEMBER_UNIT, replace(self.facts[step.host].unit(), stale=True))
                 elif isinstance(step, steps.Restart):
                     self._stop_safely(step)
-                elif isinstance(step, steps.Restore):
-                    self._write(step.host, [steps.File(CONFIG, step.config)])
-                    self.change(step.host, data=Data(settings.data_dir(settings.parse(step.config))))
+                elif isinstance(step, steps.Prepare):
+                    self._write(step.host, [steps.File(PREPARED, None)])
+                elif isinstance(step, steps.Switch):
+                    self._switch_in_part(step, dice.randrange(4))
                 elif isinstance(step, steps.SetAside):
                     self._set_unit(step.host, MEMBER_UNIT, Unit())
                 elif isinstance(step, steps.Force) and dice.random() < 0.5:
                     self.execute(replace(step, mark=steps.File("/nowhere", None)))
         raise Interrupted
+
+    def _switch_in_part(self, step, parts):
+        marker = self.facts[step.host].files[PREPARED]
+        self._set_unit(step.host, MEMBER_UNIT, Unit())
+        if parts >= 1:
+            self.change(step.host, data=None)
+        if parts >= 2:
+            self._write(step.host, [step.mark, steps.File(CONFIG, step.config)])
+            self.change(step.host, data=Data(settings.data_dir(settings.parse(step.config))))
+        if parts >= 3:
+            self.execute(step)
+            self._write(step.host, [steps.File(PREPARED, marker)])
 
     def _stop_safely(self, step):
         had_quorum = self.has_quorum()
@@ -157,12 +174,15 @@ class World(Prediction):
             self._stop_safely(step)
         elif isinstance(step, steps.SetAside):
             is_replaced = recovery.id and self.facts[step.host].files.get(RECOVERED, "").strip() != recovery.id
-            assert step.host not in members.values() or is_replaced, "a member loses its data"
-            had_quorum = had_quorum and not (is_replaced and recovery.source)
-        elif isinstance(step, steps.Restore):
-            assert not self.facts[step.host].data or not self.facts[step.host].data.member
-            assert not any(self.facts[alias].unit().running for alias in self.aliases)
-            self.restored.add((recovery.id, step.flags))
+            assert step.host not in members.values() or is_replaced or self.ended_with.undo, "a member loses its data"
+            had_quorum = had_quorum and not self.ended_with.undo
+        elif isinstance(step, steps.Prepare):
+            self.prepared[step.host] = step.flags
+        elif isinstance(step, steps.Switch):
+            assert self.prepared.keys() >= set(self.aliases), "a member stops before all hosts have the data"
+            assert recovery.source.identity in self.facts[step.host].files[PREPARED]
+            self.restored.add((recovery.id, self.prepared[step.host]))
+            had_quorum = False
         elif isinstance(step, steps.Force):
             assert set(self.running().values()) <= {step.host}, "two clusters"
         elif isinstance(step, steps.Configure):
@@ -178,6 +198,11 @@ class World(Prediction):
                 urls = {url for member in self.view.members for url in member.peer_urls}
                 assert {entry.partition("=")[2] for entry in settings.listed(config, "initial-cluster")} == urls
         self.apply(step)
+        if any(one.running for one in etcd_move.members(self.facts).values()):
+            self.etcd_revision += 1  # applications keep writing
+            assert not self.running(), "etcd and kvorum serve at the same time"
+        marks = {self.facts[one].files.get(RECOVERED) for one in self.aliases if self.facts[one].unit().running}
+        assert len(marks) == 1 or not (isinstance(step, steps.Start) and recovery.source), "two clusters"
         assert self.has_quorum() or not had_quorum, step
         self._check_trust()
 

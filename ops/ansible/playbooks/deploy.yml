@@ -1,7 +1,9 @@
 ---
 # Makes the hosts match the inventory. docs/deploy.md describes the groups and the variables.
 - name: Deploy kvorum
-  hosts: "{{ (groups.kvorum | default(groups.all, true)) + (groups.kvorum_monitoring | default([])) }}"
+  hosts: >-
+    {{ (groups.kvorum | default(groups.all, true)) + (groups.kvorum_monitoring | default([]))
+       + (groups.kvorum_etcd | default([])) }}
   become: true
   gather_facts: false
   any_errors_fatal: true
@@ -15,6 +17,7 @@
       kvorum.cluster.converge:
         phase: begin
         package: "{{ built_package | default('') }}"
+        began: "{{ command_began | default(0) }}"
       run_once: true # noqa: run-once[task] (the strategy is linear)
 
     - name: Run the first round

@@ -16,4 +16,4 @@
 
 - name: Run the next round
   ansible.builtin.include_tasks: round.yml
-  when: round_plan.hosts | length > 0
+  when: round_plan.goes_on

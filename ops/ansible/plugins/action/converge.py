@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ansible import constants
-from ansible.errors import AnsibleConnectionFailure, AnsibleError
+from ansible.errors import AnsibleConnectionFailure, AnsibleError, AnsiblePromptInterrupt, AnsiblePromptNoninteractive
 from ansible.plugins.action import ActionBase
 from ansible.utils.display import Display
 
@@ -32,7 +32,7 @@ class Failure(Exception):
 
 
 class ActionModule(ActionBase):  # type: ignore[misc]
-    _VALID_ARGS = frozenset({"phase", "package"})
+    _VALID_ARGS = frozenset({"phase", "package", "began"})
 
     def run(self, tmp: None = None, task_vars: Json | None = None) -> Json:
         super().run(tmp, task_vars)
@@ -45,6 +45,9 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             text = str(failure)
             if full := re.search(r".*(No space left on device|No usable temporary directory).*", text):
                 text = f"a disk is full, so free some space and run this again. {self._alias}: {full[0].strip()}"
+            if self._task.args["phase"] in ("observe", "act") and _load("response")["progress"]["may_fall_back"]:
+                _store(f"failure of {self._alias}", text)  # the next plan starts etcd again, and then reports it
+                return {}
             return {"failed": True, "msg": text}
         finally:
             self._remove_tmp_path(self._connection._shell.tmpdir)
@@ -59,6 +62,7 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             "playing": _plain(variables["ansible_play_hosts_all"]),
             "variables": {alias: _ours(variables["hostvars"][alias]) for alias in aliases},
             "package": str(self._task.args.get("package", "")),
+            "began": float(self._task.args.get("began", 0)) or time.time(),
         }
         _store("given", given)
         _store("response", _ask({"given": given}))
@@ -67,36 +71,47 @@ class ActionModule(ActionBase):  # type: ignore[misc]
 
     def _observe(self) -> Json:
         """An unreachable host is a fact. It is not tried again in this run, because each attempt takes long."""
-        name = f"facts of {self._alias}"
-        if (_load(name) or {}).get("unreachable") or _load("response")["verifying"]:
+        name, last = f"facts of {self._alias}", _load("response")
+        if (_load(name) or {}).get("unreachable") or last["verifying"] or self._alias not in last["hosts"]:
             return {}
+        context = last["hosts"][self._alias]
         try:
-            if "backup" in _load("response")["hosts"][self._alias] and not _path("backup").exists():
-                self._on_host({"copy": self._remote_file(), "steps": []})
-                self._connection.fetch_file(self._remote_file(), str(_path("backup")))
             before = time.time()
             facts = self._on_host({})["facts"]
+            began, ended = facts["system"]["clock"]
+            facts["system"]["clock"] = [ended - time.time(), began - before]
+            _store(name, facts)
+            if "backup" in context or (context.get("fetches_etcd") and (facts["etcd"] or {}).get("is_final")):
+                self._fetch()
         except AnsibleConnectionFailure as error:
             _store(name, {"unreachable": " ".join(str(error).split())})
-            return {}
-        began, ended = facts["system"]["clock"]
-        facts["system"]["clock"] = [ended - time.time(), began - before]
-        _store(name, facts)
         return {}
+
+    def _fetch(self) -> None:
+        """Copy the host's backup, or its database of etcd, to the controller, once in a run."""
+        target = _path(f"backup of {self._alias}")
+        if not target.exists():
+            self._on_host({"copy": self._remote_file("backup"), "steps": []})
+            self._connection.fetch_file(self._remote_file("backup"), f"{target}.part")
+            os.rename(f"{target}.part", target)
 
     def _plan(self) -> Json:
         last, check = _load("response"), bool(self._task.check_mode)
-        facts = {alias: _load(f"facts of {alias}") for alias in last["hosts"]}
-        request = {name: last[name] for name in ("granted", "package", "source")} | {"verified": last["verifying"]}
-        fetched = str(_path("backup")) * _path("backup").exists()
-        response = _ask(request | {"given": _load("given"), "facts": facts, "fetched": fetched, "check": check})
+        response = _ask(_request(last, check))
+        if response["question"]:
+            answer = _prompt(response["question"])
+            response["progress"] |= {"answer": answer, "is_unattended": answer is None}
+            if answer is not None:  # the operator may have taken long, so the hosts are observed again
+                _store("response", response)
+                return {"hosts": [], "goes_on": True}
+            response = _ask(_request(response, check))
         steps = response["steps"]
         if steps and steps == last["steps"]:
             raise Failure(f"{steps[0]['host']}: this step has had no effect: {steps[0]['says']}")
         _store("response", response)
-        if any(map(_needs_backup, steps)) and os.path.isdir(response["source"]["path"]):
+        if any(map(_needs_backup, steps)) and os.path.isdir(path := response["progress"]["source"]["path"]):
             with tarfile.open(_path("packed"), "w", dereference=True) as packed:
-                packed.add(response["source"]["path"], ".")
+                packed.add(path, ".")
         color = constants.COLOR_OK if response["verifying"] else constants.COLOR_CHANGED
         for step in steps:
             _DISPLAY.display(f"{step['host']}: {step['says']}", color=color)
@@ -104,18 +119,23 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             _DISPLAY.display("That is the plan. Nothing was changed." if response["done"] else "Nothing to change.")
         elif not steps:
             _DISPLAY.display("\n".join(response["summary"]), color=constants.COLOR_OK)
-        return {"changed": bool(response["done"]), "hosts": sorted({step["host"] for step in steps})}
+        return {
+            "changed": bool(response["done"]),
+            "hosts": sorted({step["host"] for step in steps}),
+            "goes_on": bool(steps),
+        }
 
     def _act(self) -> Json:
         response = _load("response")
         request: Json = {"steps": [step for step in response["steps"] if step["host"] == self._alias]}
         try:
-            if any(step["kind"] == "Install" or step.get("install") for step in request["steps"]):
-                request["file"] = self._transfer_file(response["package"]["path"], self._remote_file())
-            elif any(map(_needs_backup, request["steps"])):
-                request["is_archive"] = os.path.isdir(response["source"]["path"])
-                backup = str(_path("packed")) if request["is_archive"] else response["source"]["path"]
-                request["file"] = self._transfer_file(backup, self._remote_file())
+            if any(step["kind"] == "Install" or step.get("install") or step.get("unpack") for step in request["steps"]):
+                request["file"] = self._transfer_file(response["package"]["path"], self._remote_file("package"))
+            if any(map(_needs_backup, request["steps"])):
+                path = response["progress"]["source"]["path"]
+                request["is_archive"] = os.path.isdir(path)
+                backup = str(_path("packed")) if request["is_archive"] else path
+                request["sent_backup"] = self._transfer_file(backup, self._remote_file("backup"))
             output = self._on_host(request)["output"]
         except AnsibleConnectionFailure as error:
             raise Failure(f"lost the connection to {self._alias}; the next run continues here: {error}") from error
@@ -123,8 +143,8 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             _DISPLAY.display(output)
         return {"changed": not response["verifying"]}
 
-    def _remote_file(self) -> str:
-        return f"{self._connection._shell.tmpdir or self._make_tmp_path()}/file"
+    def _remote_file(self, name: str) -> str:
+        return f"{self._connection._shell.tmpdir or self._make_tmp_path()}/{name}"
 
     def _on_host(self, request: Json) -> Json:
         request = request | _load("response")["hosts"][self._alias]
@@ -147,7 +167,33 @@ class ActionModule(ActionBase):  # type: ignore[misc]
 
 
 def _needs_backup(step: Json) -> bool:
-    return bool(step["kind"] == "Stage" and not step["location"])
+    return bool(step["kind"] == "Prepare" and not step["location"])
+
+
+def _request(last: Json, check: bool) -> Json:
+    """For the round after the response `last` (cluster/deploy/rounds.py)."""
+    aliases = last["hosts"]
+    return {
+        "given": _load("given"),
+        "facts": {alias: _load(f"facts of {alias}") for alias in aliases},
+        "check": check,
+        "package": last["package"],
+        "progress": last["progress"],
+        "fetched": {alias: str(path) for alias in aliases if (path := _path(f"backup of {alias}")).exists()},
+        "scratch": str(_path("scratch")),
+        "failure": "\n".join(filter(None, (_load(f"failure of {alias}") for alias in aliases))),
+        "verified": last["verifying"],
+    }
+
+
+def _prompt(question: str) -> str | None:
+    """The operator's answer, or None without a terminal."""
+    try:
+        return str(_DISPLAY.prompt_until(question).decode(errors="replace"))
+    except AnsiblePromptNoninteractive:
+        return None
+    except AnsiblePromptInterrupt:
+        raise Failure("interrupted. Nothing was changed") from None
 
 
 def _ask(request: Json) -> Json:

@@ -23,12 +23,13 @@ def view(client: Any, step: Json) -> Json:
     deadline = time.monotonic() + ELECTION_SECONDS
     while not (status := client.status()).leader:
         if time.monotonic() > deadline:
-            return {"alone": {"members": members(client, False), "revision": status.header.revision}}
+            known = {"members": members(client, False), "revision": status.header.revision}
+            return {"alone": known | {"keys": count_keys(client, step)}}
         time.sleep(0.2)
     found: Json = {"leader": f"{status.leader:x}", "revision": status.header.revision, "size": status.db_size}
     if status.is_learner:
         return {"view": found}
-    found["members"] = members(client, True)
+    found["members"], found["keys"] = members(client, True), count_keys(client, step)
     users, roles = client.list_users(), client.list_roles()
     found["auth"] = client.auth_status().enabled
     found["users"] = {name: client.get_user(name) for name in step["users"] if name in users}
@@ -39,6 +40,16 @@ def view(client: Any, step: Json) -> Json:
             prefix = key.removeprefix(b"\0").decode(errors="replace")
             found["roles"][name].append(f"{kind} {prefix}" if prefix_range(prefix) == (key, end) else "another range")
     return {"view": found}
+
+
+def count_keys(client: Any, step: Json) -> int | None:
+    """None if it is not asked for, or if the store cannot tell, which must not prevent its recovery."""
+    from kvorum import errors
+
+    if step.get("counts_keys"):
+        with contextlib.suppress(errors.KvorumError):
+            return int(client.get_all_response(count_only=True, serializable=True).count)
+    return None
 
 
 def members(client: Any, linearizable: bool) -> list[Json]:

@@ -14,9 +14,8 @@ import socket
 import tempfile
 import time
 from typing import Any
-from urllib.parse import urlsplit
 
-from ansible_collections.kvorum.cluster.plugins.module_utils import packages
+from ansible_collections.kvorum.cluster.plugins.module_utils import etcd, packages, ports
 from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
     AGENT,
     BIN,
@@ -25,13 +24,15 @@ from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
     HOME,
     MEMBER,
     PATH,
+    PREPARED,
     RUN,
-    STAGED,
+    SET_ASIDE,
     TIMER,
     as_member,
     attempt,
     call,
     is_restarting,
+    listening_ports,
     path_of,
     read,
     settings,
@@ -58,6 +59,9 @@ def observe(request: Json) -> Json:
         found["data"] = next(filter(None, map(_data, filter(None, candidates))), None)
         found |= packages.installed() | {"foreign_start": _foreign_start(states[MEMBER])}
         found["system"] = _system(request["names"])
+        failed = ports.failures([f"tcp://{address}" for address in request["probes"]])
+        found["system"]["reachable"] = [address for address in request["probes"] if f"tcp://{address}" not in failed]
+        found["idle_etcd_units"] = etcd.idle_units()
         is_new = not found["data"] and found["package"] != request["checksum"]
         where = found["data"]["path"] if found["data"] else request["data_dir"] or configured
         found["system"] |= _disk(where, measures=is_new)
@@ -70,6 +74,10 @@ def observe(request: Json) -> Json:
                 found["data"]["position"] = _position(wal_dir)
             if any(request["formats"].get(name, 0) < newest for name, newest in found["formats"].items()):
                 found["data"]["formats"] = _formats(where, wal_dir)
+        if found.get("view"):  # not earlier: reading a log would prolong the switch
+            found["set_aside"] = _set_aside(request["recovery"])
+    if "etcd_unit" in request:
+        found["etcd"] = etcd.observe(request["etcd_unit"])
     found["files"] = {path: text for path in paths if (text := read(path)) is not None}
     found["system"]["programs"] = [name for name in request["programs"] if shutil.which(name, path=_OF_SYSTEM)]
     found["system"]["clock"] = [began, time.time()]
@@ -104,7 +112,7 @@ def _paths(config: Json) -> list[str]:
         "clients/*.key",
     )
     found = [path for name in names for path in glob.glob(f"{ETC}/{name}")]
-    found += [STAGED, f"/etc/systemd/system/{MEMBER}.d/mounts.conf"]
+    found += [PREPARED, f"/etc/systemd/system/{MEMBER}.d/mounts.conf"]
     found += [path_of(value) for name, value in config.items() if name.endswith("-file")]
     found += re.findall(r"-key=([^,]+)", str(config.get("auth-token", "")))
     if key := path_of(config.get("native-curve-secret-key")):
@@ -121,6 +129,13 @@ def _data(path: str) -> Json | None:
     contents = ("member.json*", "store/*", "wal/*.*", "member/*")  # the last is etcd's
     found = [one for pattern in contents for one in glob.glob(f"{glob.escape(path)}/{pattern}")]
     return {"path": path} if any(not one.endswith((".new", "lost+found")) for one in found) else None
+
+
+def _set_aside(recovery: str) -> Json | None:
+    kept = json.loads(read(SET_ASIDE) or "{}")
+    if kept.get("recovery") != recovery or not os.path.exists(f"{kept['path']}/member.json"):
+        return None
+    return {"path": kept["path"], "position": _position(f"{kept['path']}/wal")}
 
 
 def _position(wal_dir: str) -> list[int]:
@@ -161,7 +176,6 @@ def _system(names: list[str]) -> Json:
         "an /opt without noexec": not os.statvfs(_nearest("/opt/kvorum")).f_flag & os.ST_NOEXEC,
     }
     resolved = {name: _resolve(name) for name in names}
-    tables = "".join(read(f"/proc/net/{table}") or "" for table in ("tcp", "tcp6"))
     return {
         "lacks": [name for name, is_there in needs.items() if not is_there],
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine()),
@@ -169,7 +183,7 @@ def _system(names: list[str]) -> Json:
         "program_bytes": shutil.disk_usage(_nearest("/opt/kvorum")).free,
         "addresses": _addresses(),
         "resolved": resolved,
-        "busy_ports": sorted({int(port, 16) for port in re.findall(r":([0-9A-F]{4}) \S+ 0A ", tables)}),
+        "busy_ports": sorted(set(listening_ports().values())),
     }
 
 
@@ -216,17 +230,9 @@ def _disk(path: str, measures: bool) -> Json:
 
 
 def _view(request: Json) -> Json:
-    answer = call(request, {"kind": "View", "users": request["users"]})
+    answer = call(request, {"kind": "View", "users": request["users"], "counts_keys": request["counts_keys"]})
     probed = answer.get("alone") or (answer.get("view") if request["probes_peers"] else None) or {}
+    failed = ports.failures([member["peer_urls"][0] for member in probed.get("members", ())])
     for member in probed.get("members", ()):
-        member["listening"] = connect(member["peer_urls"][0]) is None
+        member["listening"] = member["peer_urls"][0] not in failed
     return {"view": answer.get("view"), "alone": answer.get("alone"), "denied": answer.get("denied", False)}
-
-
-def connect(url: str) -> OSError | None:
-    """Why a connection to a peer port fails."""
-    try:
-        socket.create_connection((urlsplit(url).hostname, urlsplit(url).port or 2380), timeout=3).close()
-    except OSError as error:
-        return error
-    return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Sequence
 from typing import Any
 
 from ansible_collections.kvorum.cluster.plugins.module_utils import packages
@@ -29,7 +30,7 @@ _RESTARTS_MAX = 10
 """A member that exits this often while it is awaited will not return."""
 
 
-def _check(step: Json, *program: str) -> None:
+def check(step: Json, *program: str, flags: Sequence[str] = ()) -> None:
     for directory in step["directories"]:
         if not os.path.isdir(directory) or set(os.listdir(directory)) <= {"lost+found"}:
             run("install", "-d", "-m", "700", "-o", "kvorum", "-g", "kvorum", directory)
@@ -39,14 +40,14 @@ def _check(step: Json, *program: str) -> None:
     candidate = f"{ETC}/kvorum.new.toml"
     write(candidate, step["config"])
     try:
-        done = attempt(*program, "node", "--check", "--config-file", candidate)
+        done = attempt(*program, "node", "--check", "--config-file", candidate, *flags)
     finally:
         write(candidate, None)
     if done.returncode:
         raise Failure(f"the member would not start, so nothing was changed: {done.stderr[-2000:].strip()}")
 
 
-def _put_config(step: Json) -> None:
+def put_config(step: Json) -> None:
     quoted = (path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") for path in step["directories"])
     lines = "".join(f'[Unit]\nRequiresMountsFor="{path}"\n[Service]\nReadWritePaths="{path}"\n' for path in quoted)
     if lines or os.path.exists(_ACCESS):
@@ -58,9 +59,9 @@ def _put_config(step: Json) -> None:
 
 
 def configure(request: Json, step: Json) -> None:
-    _check(step, f"{BIN}/kvorum")
+    check(step, f"{BIN}/kvorum")
     run("systemctl", "disable", "--now", MEMBER)  # it may be retrying a start with former settings
-    _put_config(step)
+    put_config(step)
 
 
 def start(request: Json, step: Json) -> None:
@@ -86,13 +87,17 @@ def start(request: Json, step: Json) -> None:
     raise Failure(f"after {request['wait_seconds']} s (kvorum_wait_seconds): {reason}.\n{log(MEMBER)}")
 
 
-def restart(request: Json, step: Json) -> None:
+def check_and_install(request: Json, step: Json) -> None:
     if step["install"]:
         with packages.unpacked(request) as package:
-            _check(step, *package.program)
+            check(step, *package.program)
             package.install()
     else:
-        _check(step, f"{BIN}/kvorum")
+        check(step, f"{BIN}/kvorum")
+
+
+def restart(request: Json, step: Json) -> None:
+    check_and_install(request, step)
     deadline = time.monotonic() + request["wait_seconds"]
     while step["guarded"] and state(MEMBER) == "active":
         done = attempt(f"{BIN}/kvorum", "can-stop", "--config-file", CONFIG)
@@ -102,5 +107,5 @@ def restart(request: Json, step: Json) -> None:
             raise Failure(f"it keeps running: {(done.stdout + done.stderr).strip()}")
         time.sleep(1)
     run("systemctl", "stop", MEMBER)
-    _put_config(step)
+    put_config(step)
     start(request, step)

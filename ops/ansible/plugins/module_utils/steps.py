@@ -6,8 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ansible_collections.kvorum.cluster.plugins.module_utils import member, packages, recovery, results
-from ansible_collections.kvorum.cluster.plugins.module_utils.facts import connect
+from ansible_collections.kvorum.cluster.plugins.module_utils import etcd, member, packages, ports, recovery, results
 from ansible_collections.kvorum.cluster.plugins.module_utils.system import (
     BIN,
     MEMBER,
@@ -42,10 +41,7 @@ def execute(request: Json) -> str:
 
 
 def _install(request: Json, step: Json) -> None:
-    for url in step["peer_urls"]:
-        error = connect(url)
-        if error and not isinstance(error, ConnectionRefusedError):
-            raise Failure(f"{url} is not reachable from here ({error}): check the firewall and kvorum_address")
+    ports.require(step["urls"], listening=False)
     with packages.unpacked(request) as package:
         package.install()
 
@@ -106,8 +102,12 @@ _STEPS: dict[str, Callable[[Json, Json], str | None]] = {
     "Restart": member.restart,
     "SetAside": recovery.set_aside,
     "Snapshot": recovery.snapshot,
-    "Stage": recovery.stage,
-    "Restore": recovery.restore,
+    "Prepare": recovery.prepare,
+    "Discard": recovery.discard,
+    "Switch": recovery.switch,
+    "StopEtcd": etcd.stop,
+    "StartEtcd": etcd.start,
+    "CheckPorts": lambda request, step: ports.require(step["urls"], listening=True),
     "Force": recovery.force,
     **dict.fromkeys(("AddLearner", "Promote", "Remove", "SetUser", "EnableAuth", "CheckWrite"), _call),
     "Greet": _greet,

@@ -22,7 +22,10 @@ ETC, HOME, BIN = "/etc/kvorum", "/var/lib/kvorum", "/opt/kvorum/bin"
 CONFIG, MEMBER_KEY = f"{ETC}/kvorum.toml", f"{ETC}/member.key_secret"
 RUN = "/run/kvorum-deploy"
 """Has a file for each unit that has yet to read its changed files. A boot rightly removes them."""
-STAGED = f"{HOME}/.restore/id"
+PREPARED = f"{HOME}/.restore/prepared"
+STATE = "/var/lib/kvorum-deploy"
+SET_ASIDE = f"{STATE}/set-aside.json"
+"""Names the last recovery, and the directory with the data that it has replaced."""
 MEMBER, TIMER, AGENT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 FILE_BYTES_MAX = 1 << 22
@@ -101,7 +104,7 @@ def sync(directory: str) -> None:
 def units(*names: str) -> dict[str, dict[str, str]]:
     """The properties of these units."""
     wanted = "LoadState,ActiveState,SubState,Result,NRestarts,UnitFileState,ExecMainStatus"
-    wanted += ",ExecStart,Environment,EnvironmentFiles"
+    wanted += ",ExecStart,Environment,EnvironmentFiles,ControlGroup"
     blocks = attempt("systemctl", "show", f"--property={wanted}", *names).stdout.split("\n\n")
     found = [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
     return {name: found[index] if index < len(found) else {} for index, name in enumerate(names)}
@@ -114,6 +117,12 @@ def state(unit: str) -> str:
 def is_restarting(properties: dict[str, str]) -> bool:
     """systemd calls a service that it keeps restarting "activating"."""
     return properties.get("SubState", "").startswith("auto-restart")
+
+
+def listening_ports() -> dict[str, int]:
+    """By the inodes of their sockets."""
+    rows = [row.split() for table in ("tcp", "tcp6") for row in (read(f"/proc/net/{table}") or "").splitlines()[1:]]
+    return {row[9]: int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}
 
 
 def log(unit: str) -> str:

@@ -24,6 +24,9 @@ options:
   package:
     description: The archive, unless the inventory names one.
     type: str
+  began:
+    description: When the operator gave the command, in Unix seconds.
+    type: float
   request:
     description: What the controller asks of the host, as JSON. The action plugin sets it.
     type: str
@@ -40,7 +43,7 @@ def main() -> None:
     module = AnsibleModule({"request": {"type": "str", "required": True, "no_log": True}}, supports_check_mode=True)
     if sys.version_info < (3, 9):  # noqa: UP036 (this is the host's Python)
         module.fail_json(msg="the playbook needs Python 3.9 or newer; ansible_python_interpreter selects it")
-    from ansible_collections.kvorum.cluster.plugins.module_utils import facts, recovery, steps, system
+    from ansible_collections.kvorum.cluster.plugins.module_utils import etcd, facts, recovery, steps, system
 
     request = json.loads(module.params.pop("request"))
     # A step outlasts its ssh connection, and the next run waits here until it has ended.
@@ -51,7 +54,7 @@ def main() -> None:
         fcntl.flock(os.open(system.RUN, os.O_RDONLY), fcntl.LOCK_EX)
         if "copy" in request:  # for the user who has logged in, and owns the directory
             os.close(os.open(request["copy"], os.O_CREAT, 0o600))
-            recovery.pack(request["backup"], request["copy"])
+            recovery.pack(request.get("backup") or etcd.database(request["etcd_unit"]), request["copy"])
             os.chown(request["copy"], os.stat(os.path.dirname(request["copy"])).st_uid, -1)
         answer = {"output": steps.execute(request)} if "steps" in request else {"facts": facts.observe(request)}
     except (system.Failure, OSError) as failure:

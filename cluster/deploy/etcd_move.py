@@ -1,0 +1,111 @@
+"""FROM_ETCD: stops etcd for the switch, and starts it again after a failure or on request. Pure.
+
+    a trial snapshot is restored ──▶ all of etcd stops ──▶ its final state is restored ──▶ kvorum starts
+                                          └────── a failure, or UNDO ──▶ kvorum's data is set aside, and etcd starts
+
+No acknowledged write is lost, although applications keep writing. The member that acknowledged a write had applied it,
+and a member that stops in good order leaves all that it has applied in its database. So once every member has stopped
+in that way, the database with the highest applied index has every such write (etcd_source.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from cluster.deploy import settings
+from cluster.deploy.facts import AGENT_UNIT, BACKUP_TIMER, CONFIG, Etcd, Facts
+from cluster.deploy.inventory import ETCD, Inventory
+from cluster.deploy.keyring import Keyring, Recovery
+from cluster.deploy.site import Site
+from cluster.deploy.steps import Disable, Keep, Refusal, SetAside, StartEtcd, Step, StopEtcd, Unconfirmed
+
+
+def members(facts: Mapping[str, Facts]) -> dict[str, Etcd]:
+    """By the alias of their hosts."""
+    return {alias: one.etcd for alias, one in sorted(facts.items()) if one.etcd}
+
+
+def has_stopped(facts: Mapping[str, Facts]) -> bool:
+    found = members(facts).values()
+    return bool(found) and all(one.is_final for one in found)
+
+
+def check(site: Site) -> None:
+    """Every member of etcd must be one that the playbook can stop. Raises Refusal."""
+    inventory, found = site.inventory, members(site.facts)
+    if site.keyring.record.cluster or (site.holders and not site.keyring.is_restoring):
+        raise Refusal(
+            "a move from etcd founds a cluster, but this inventory has one. To replace its data, use RESTORE with a "
+            "snapshot of etcd"
+        )
+    if site.holders and (begun := site.keyring.recovery.request) != inventory.recovery:
+        raise Refusal(f"kvorum may have served already. Continue with:\n    {inventory.command} {begun}")
+    assert inventory.source
+    expected, unit = inventory.source.etcd_members, inventory.from_unit
+    for alias, etcd in found.items():
+        if etcd.member not in expected:
+            raise Refusal(f"{unit} on {alias} is not a member of the etcd at FROM_ETCD: check that and FROM_UNIT")
+        if not etcd.running and not etcd.is_final:
+            raise Refusal(f"etcd on {alias} has not stopped in good order, so its database may lack writes")
+    if missing := sorted(name for id, name in expected.items() if id not in {one.member for one in found.values()}):
+        raise Refusal(
+            f"no reachable host runs {', '.join(missing)} of etcd as {unit}, so the playbook could not stop all of "
+            f"etcd. Check FROM_UNIT, list etcd's other hosts in the group {ETCD}, and remove dead members from etcd"
+        )
+
+
+def stop(site: Site) -> list[Step]:
+    """No step is left once the source is the final state."""
+    inventory = site.inventory
+    running = [alias for alias, etcd in members(site.facts).items() if etcd.running]
+    assert running or inventory.is_rehearsal or (inventory.source and inventory.source.is_final)
+    return [StopEtcd(alias, f"stop and disable {inventory.from_unit}", inventory.from_unit) for alias in running]
+
+
+def with_final_state(site: Site, move: Recovery) -> Recovery:
+    source = site.inventory.source
+    return replace(move, source=source, revision=source.revision) if source and source.is_final else move
+
+
+# ---- the way back
+
+
+def check_undo(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> None:
+    """Raises Refusal or Unconfirmed."""
+    having = [host.alias for host in inventory.hosts if facts[host.alias].data]
+    if not any(one.is_retired for one in members(facts).values()):
+        raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
+    if having and keyring.recovery.request != inventory.recovery:
+        raise Refusal(f"the data of this cluster does not come from {inventory.recovery}, so UNDO is refused")
+    for alias in (alias for alias, one in facts.items() if one.unreachable and alias not in inventory.monitoring):
+        raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {facts[alias].unreachable}")
+    if having and keyring.recovery.source:
+        intact, count = sum(one.is_final for one in members(facts).values()), len(keyring.recovery.source.etcd_members)
+        if 2 * intact <= count:
+            raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
+    if having and not (inventory.consent or inventory.is_rehearsal):
+        reached = max((str(one.view.revision) for one in facts.values() if one.view), key=int, default="unknown")
+        raise Unconfirmed(
+            f"etcd, at revision {keyring.recovery.revision}, replaces kvorum, whose revision is {reached}. etcd lacks "
+            f"all that was written since the move. kvorum's data on {', '.join(having)} is renamed, not deleted"
+        )
+
+
+def way_back(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> list[Step]:
+    """The next steps towards etcd. It starts last, so the two never serve at the same time."""
+    steps: list[Step] = []
+    for alias, one in facts.items():
+        if one.data:
+            enabled = [unit for unit in (AGENT_UNIT, BACKUP_TIMER) if one.unit(unit).enabled]
+            steps += [Disable(alias, f"turn off {unit}", unit) for unit in enabled]
+            wal_dir = settings.path(settings.parse(one.files.get(CONFIG, "")), "wal-dir")
+            directories = tuple(filter(None, (wal_dir, one.data.path)))
+            steps.append(SetAside(alias, f"stop kvorum, and rename {' and '.join(directories)}", directories))
+    if steps:
+        return steps
+    if keyring.recovery.id:
+        files = keyring.recorded(replace(keyring.record, cluster="")) | keyring.with_recovery(Recovery())
+        return [Keep("", "record that the move is undone", files)]
+    retired = [alias for alias, etcd in members(facts).items() if etcd.is_retired]
+    return [StartEtcd(alias, f"start {inventory.from_unit} again", inventory.from_unit) for alias in retired]

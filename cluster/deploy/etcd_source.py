@@ -1,0 +1,57 @@
+"""Reads etcd's data for a move: a trial snapshot while it serves, and its final state afterwards (etcd_move.py)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from cluster.deploy import sources
+from cluster.deploy.inventory import Backup
+from cluster.deploy.keyring import Source
+from cluster.deploy.steps import Refusal
+from kvorum._bbolt import Damaged
+from kvorum.backup import snapshot_file
+
+
+def trial(endpoints: Sequence[str], path: str) -> Source:
+    """Save a snapshot as `path`. etcdctl knows every way to log in, from the operator's variables. Raises Refusal."""
+    if not shutil.which("etcdctl"):
+        raise Refusal("a move from etcd needs etcdctl on this machine, and its ETCDCTL_ variables for etcd's root user")
+    failures = []
+    for endpoint in endpoints:
+        # `snapshot save` would wait for an unreachable member without a limit.
+        failure = _etcdctl(endpoint, "endpoint", "status") or _etcdctl(endpoint, "snapshot", "save", path)
+        if not failure:
+            source = sources.of_snapshot(Backup(endpoint), path)
+            if not source.etcd_members:
+                raise Refusal(f"{endpoint} is not served by etcd")
+            return source
+        failures.append(f"{endpoint}: {failure}")
+    raise Refusal("\n".join(["cannot save a snapshot of etcd; check FROM_ETCD and the ETCDCTL_ variables:", *failures]))
+
+
+def _etcdctl(endpoint: str, *arguments: str) -> str:
+    """Returns its error, or ""."""
+    environment = os.environ | {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": endpoint}
+    command = ["etcdctl", *arguments]
+    done = subprocess.run(command, env=environment, input="", capture_output=True, text=True, check=False)
+    return (done.stderr.strip()[-500:] or f"exit code {done.returncode}") if done.returncode else ""
+
+
+def final(databases: Mapping[str, str]) -> Source:
+    """The most advanced of the stopped members' databases, whose paths are given by host. Raises Refusal."""
+    newest = max(sorted(databases), key=lambda alias: _applied_index(alias, databases[alias]))
+    source = sources.of_snapshot(Backup("etcd's database", newest), databases[newest], counts_keys=False)
+    return replace(source, is_final=True)
+
+
+def _applied_index(alias: str, path: str) -> int:
+    with open(path, "rb") as file:
+        try:
+            meta = dict(snapshot_file.database(file.fileno()).entries(b"meta"))
+        except Damaged as damage:
+            raise Refusal(f"etcd's database on {alias} is damaged: {damage}") from damage
+    return int.from_bytes(meta.get(b"consistent_index", b""), "big")

@@ -1,0 +1,68 @@
+"""PACKAGE=previous: the package that the members ran before the last change of package.
+
+The secrets directory records its checksum, and where the packages of earlier runs were. The file is searched there by
+its content, because names are reused: release 0.3.0 called every package kvorum.deb.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import json
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster.deploy import codec
+from cluster.deploy.facts import Facts
+from cluster.deploy.inventory import Package
+from cluster.deploy.steps import Refusal
+
+FILE = "packages.json"
+PATHS_MAX = 10
+
+
+@dataclass(frozen=True)
+class History:
+    """`paths` has the newest first."""
+
+    previous: str = ""
+    paths: tuple[str, ...] = ()
+
+    def after(self, package: Package, facts: Mapping[str, Facts]) -> History:
+        """With a run that installs `package`. A second attempt at a failed upgrade keeps the way back."""
+        others = [one.package for one in facts.values() if one.data and one.package not in ("", package.checksum)]
+        previous = self.previous if not others or self.previous in others else max(others, key=others.count)
+        return History(previous, tuple(dict.fromkeys((package.path, *self.paths)))[:PATHS_MAX])
+
+    def find(self) -> str:
+        """The path of the previous package, or ""."""
+        if not self.previous:
+            return ""
+        beside = [str(one) for path in self.paths for one in sorted(Path(path).parent.glob("kvorum*"))]
+        for path in dict.fromkeys((*self.paths, *(one for one in beside if one.endswith((".deb", ".tar.gz"))))):
+            if os.path.isfile(path) and os.access(path, os.R_OK):
+                with open(path, "rb") as file:
+                    if hashlib.file_digest(file, "sha256").hexdigest() == self.previous:
+                        return path
+        return ""
+
+    def require(self) -> str:
+        """Like `find`. Raises Refusal."""
+        if path := self.find():
+            return path
+        if not self.previous:
+            raise Refusal("PACKAGE=previous: no change of package is recorded, so name the file")
+        raise Refusal(f"PACKAGE=previous: the file with the SHA-256 {self.previous} is not where it was, so name it")
+
+    def files(self) -> dict[str, str]:
+        return {FILE: json.dumps(dataclasses.asdict(self), indent=2) + "\n"}
+
+
+def load(secrets: Mapping[str, str]) -> History:
+    """Raises Refusal."""
+    try:
+        return codec.decode(History, json.loads(secrets.get(FILE, "{}")))
+    except ValueError as error:
+        raise Refusal(f"{FILE} in the secrets directory is damaged ({error}): delete it") from error

@@ -1,0 +1,169 @@
+"""The reasons to refuse a recovery, and what the operator is told before it (recovery.py has the course). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.deploy import checks, clients, etcd_move, recovery, settings, survivor, upgrades
+from cluster.deploy.facts import PREPARED
+from cluster.deploy.inventory import CLIENTS_CA
+from cluster.deploy.keyring import PREPARATION, Source
+from cluster.deploy.site import Site
+from cluster.deploy.steps import Refusal, Unconfirmed
+
+ROOM = 3
+"""While it runs, a restore needs this multiple of the backup's size."""
+
+
+def check_round(site: Site) -> None:
+    """What must hold in every round of any run. Raises Refusal."""
+    inventory = site.inventory
+    if not recovery.is_pending(site):
+        _check_leftovers(site)
+    elif not inventory.recovery:
+        request = site.keyring.recovery.request
+        raise Refusal(f"a restore is unfinished. Continue it with:\n    {inventory.command} {request}")
+    elif inventory.survivor:
+        survivor.check(site, is_new=recovery.is_new(site))
+    elif site.unreachable:
+        names = ", ".join(host.alias for host in site.unreachable)
+        raise Refusal(f"a restore needs all hosts, but {names} is unreachable: take lost hosts out of the inventory")
+    elif inventory.from_etcd and not recovery.is_new(site) and not etcd_move.has_stopped(site.facts):
+        raise Refusal("etcd runs again, so the state that was taken from it is outdated")
+    if inventory.prepare and not recovery.is_new(site):
+        raise Refusal(f"{inventory.recovery} has switched already, so there is nothing to prepare without AGAIN=yes")
+
+
+def _check_leftovers(site: Site) -> None:
+    keyring, command = site.keyring, site.inventory.command
+    if keyring.prepared.source:
+        again = " AGAIN=yes" if keyring.prepared.request == keyring.recovery.request else ""
+        text = (
+            f"{keyring.prepared.request} was begun, and has not switched. To cancel it, delete "
+            f"{keyring.path(PREPARATION)}. To let it replace the data on this inventory's hosts, run:\n"
+            f"    {command} {keyring.prepared.request}{again}"
+        )
+        if not keyring.record.cluster and not site.holders:  # this run would found an empty cluster instead
+            raise Refusal(text)
+        site.note(text)
+    for one in site.machines:
+        for unit in one.facts.idle_etcd_units:
+            site.note(f"{one.alias}: {unit} starts at the next boot. Disable it if it uses the ports of the member")
+
+
+def check_request(site: Site) -> None:
+    """What is checked once, before a new recovery changes anything. Raises Refusal."""
+    if site.inventory.survivor:
+        survivor.check_request(site)
+        return
+    assert site.inventory.source
+    needed = checks.FREE_BYTES_MIN + ROOM * site.inventory.source.size
+    for one in site.machines:
+        free = one.facts.system.free_bytes
+        if free < needed and PREPARED not in one.facts.files:  # a new preparation replaces the last one
+            raise Refusal(
+                f"{one.alias} has {free >> 20} MiB free for {settings.data_dir(one.settings)}, but the restore needs "
+                f"{needed >> 20} MiB. The present data is kept, so it frees nothing"
+            )
+    if (others := _majority_elsewhere(site)) and not (site.inventory.prepare or _is_drill(site)):
+        raise Refusal(
+            f"{', '.join(others)} of this cluster still run, and would serve the old data beside the restored one. "
+            "Stop them, or add their hosts to the inventory. For a drill, use PREPARE=yes (docs/recovery.md)"
+        )
+
+
+def _majority_elsewhere(site: Site) -> list[str]:
+    """The running members outside the inventory, if they are a majority of the present cluster."""
+    if site.view:
+        count = sum(not one.is_learner for one in site.members)
+        running = [one.name for one in site.strangers if one.listening and not one.is_learner]
+    else:
+        count = len(clients.endpoints(site.keyring))
+        reached = {address for one in site.machines for address in one.facts.system.reachable}
+        running = sorted(reached - {one.endpoint for one in site.machines})
+    return running if 2 * len(running) > count else []
+
+
+def _is_drill(site: Site) -> bool:
+    """A copy on other hosts that writes to no shared archive."""
+    shares_a_host = any(one.endpoint in clients.endpoints(site.keyring) for one in site.machines)
+    return not (site.view or shares_a_host or site.inventory.buckets)
+
+
+# ---- what replaces what
+
+
+def confirm(site: Site) -> None:
+    """Describe a new recovery. Raises Unconfirmed if it replaces something, and the operator has not been asked."""
+    inventory, lines = site.inventory, list(_description(site))
+    has_data = any(one.facts.data for one in site.machines) or bool(inventory.from_etcd)
+    is_risky = has_data or recovery.is_foreign(site) or bool(_majority_elsewhere(site))
+    if is_risky and not (inventory.consent or inventory.prepare or inventory.is_rehearsal):
+        raise Unconfirmed("\n".join(lines))
+    for line in lines:
+        site.note(line)
+
+
+def _description(site: Site) -> Iterator[str]:
+    inventory, source = site.inventory, site.inventory.source
+    if inventory.from_etcd:
+        assert source
+        hosts = etcd_move.members(site.facts)
+        state = _state(next(iter(hosts.values())).cluster, source.revision, "now", source.keys)
+        yield f"etcd on {', '.join(hosts)} has {state}. It is stopped and disabled, and its files stay unchanged"
+        yield "kvorum continues with its final state. Applications then need kvorum's endpoints and credentials"
+        return
+    yield from _present_data(site)
+    if inventory.survivor:
+        yield from survivor.describe(site)
+    else:
+        assert source
+        yield from _backup(site, source)
+    if upgrades.fences_holders(inventory.package):
+        yield "the revision jumps by 10^9. Watchers must list their keys again, and clients lose their leases and locks"
+    else:
+        yield f"with kvorum {inventory.package.version}, clients may not notice the loss of writes: restart them all"
+
+
+def _present_data(site: Site) -> Iterator[str]:
+    having = {one.alias: one.facts.data for one in site.machines if one.facts.data}
+    if not having:
+        return
+    cluster = max(data.cluster for data in having.values())
+    reports = [known for one in site.machines for known in (one.facts.view, one.facts.alone) if known]
+    if reports:
+        newest = max(reports, key=lambda known: (known.keys is not None, known.revision))
+        state = _state(cluster, newest.revision, "now", newest.keys)
+    else:
+        state = f"cluster {cluster}, whose revision and keys are not known"
+    serves = "It serves" if site.view else "It does not serve"
+    yield f"the present data on {', '.join(having)} is {state}. {serves}. That data is set aside, not deleted"
+
+
+def _backup(site: Site, source: Source) -> Iterator[str]:
+    backup, reached = site.inventory.restore, max(site.revision, source.highest)
+    state = _state(source.cluster, source.revision, source.time, source.keys)
+    archives = set(site.keyring.recovery.guarded_archives)
+    if recovery.is_foreign(site):
+        yield f"it is replaced by ANOTHER CLUSTER'S data: {backup} has {state}"
+        archives |= {host.archive for host in site.inventory.hosts} - {""}
+    else:
+        beyond = f", up to revision {reached} at least," if reached > source.revision else ""
+        yield f"{backup} has {state}. All that was written later{beyond} is lost"
+    if archives:
+        yield f"if you confirm, that data also becomes the newest point of {', '.join(sorted(archives))}"
+    if site.inventory.restore and site.inventory.restore.moment:
+        yield f"AT='point {source.point}' names exactly this state in a later run"
+    if others := _majority_elsewhere(site):
+        yield f"this cluster still serves at {', '.join(others)}. The restored one is a SECOND cluster, as for a drill"
+    if not source.has_checksum:
+        yield f"{backup} has no checksum, like etcd's member/snap/db, so damage to its values would go unnoticed"
+    if any(CLIENTS_CA in host.supplied for host in site.inventory.hosts):
+        yield "with your own CA for clients, authentication stays on or off as it is in the backup"
+
+
+def _state(cluster: str, revision: int, time: str, keys: int | None) -> str:
+    text = f"cluster {cluster}" if cluster else "a cluster whose ID it does not record"
+    if keys is not None:
+        text += f", with {keys:,} keys"
+    return f"{text}, at revision {revision}" + (f" ({time})" if time else "")

@@ -1,0 +1,161 @@
+"""The steps that give every host the data of a backup or of etcd (recovery.py has the course). Pure.
+
+No member stops before every host has restored the backup, and none starts before all have switched.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from cluster.deploy import members, settings, upgrades
+from cluster.deploy.facts import AGENT_UNIT, PREPARED, RECOVERED, Unit
+from cluster.deploy.keyring import BACKUP_KEY, Recovery
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Disable, Discard, File, Prepare, Step, Switch
+
+BUMP = 10**9
+"""After a loss of writes, the cluster continues this far above every revision that is known to have been used."""
+
+
+def planned(site: Site, wanted: Recovery) -> Recovery:
+    """Complete a new recovery, or continue the one that is prepared if that has the same result."""
+    source, record, prepared = site.inventory.source, site.keyring.record, site.keyring.prepared
+    assert source
+    wanted = replace(wanted, source=source, founders=members.founders(site))
+    if site.inventory.from_etcd:  # nothing is lost, so revisions continue
+        wanted = replace(wanted, revision=source.revision)
+    # The members get new IDs, from a new token. The cluster keeps its ID, because running clients and backup agents
+    # refuse another one. Release 0.3.0 can only derive the ID, so there the token stays.
+    if record.cluster and not upgrades.restores_the_id(site.inventory.package):
+        wanted = replace(wanted, token=record.id)
+    else:
+        wanted = replace(wanted, token=wanted.id, cluster=record.cluster)
+    has_same_data = prepared.source is not None and prepared.source.identity == source.identity
+    has_same_cluster = _cluster_of(prepared) == _cluster_of(wanted)
+    is_still_ahead = abs(wanted.revision - prepared.revision) < BUMP // 2  # the cluster has written on meanwhile
+    if has_same_data and has_same_cluster and is_still_ahead:
+        return replace(prepared, request=wanted.request, source=source)
+    return wanted
+
+
+def _cluster_of(recovery: Recovery) -> tuple[str, ...]:
+    return recovery.founders, recovery.cluster, recovery.previous
+
+
+def suffix(recovery: Recovery) -> str:
+    """Of the directories that it sets aside."""
+    return datetime.fromtimestamp(recovery.time, UTC).strftime(f"removed-%Y%m%dT%H%M%SZ-{recovery.id[:4]}")
+
+
+# ---- prepare
+
+
+def _marker(site: Site, recovery: Recovery, machine: Machine) -> str:
+    """All that the prepared data depends on."""
+    assert recovery.source
+    places = settings.data_dir(machine.settings), machine.path("wal-dir")
+    return "\n".join((recovery.id, recovery.source.identity, site.inventory.package.checksum, *places))
+
+
+def _prepared_id(machine: Machine) -> str:
+    return machine.facts.files.get(PREPARED, "").partition("\n")[0]
+
+
+def unprepared(site: Site, recovery: Recovery) -> list[Machine]:
+    return [one for one in site.machines if one.facts.files.get(PREPARED) != _marker(site, recovery, one)]
+
+
+def prepare(site: Site, recovery: Recovery, machines: list[Machine]) -> Iterator[Step]:
+    backup, source = site.inventory.restore, recovery.source
+    assert source
+    for one in machines:
+        yield Prepare(
+            one.alias,
+            f"restore revision {source.revision} beside {settings.data_dir(one.settings)}",
+            config=_config(recovery, one),
+            directories=one.directories,
+            needs=one.revocation_lists,
+            data_dir=settings.data_dir(one.settings),
+            wal_dir=one.path("wal-dir"),
+            marker=_marker(site, recovery, one),
+            urls=site.urls_of_others(one),
+            unpack=not site.is_current(one),
+            flags=tuple(_flags(site, recovery)),
+            location=backup.location if backup and backup.is_bucket else "",
+            environment=backup.environment if backup else {},
+            key=site.keyring.get(BACKUP_KEY) if source.point else "",
+            remedy="Remove the cause, and run the same command again",
+        )
+
+
+def _config(recovery: Recovery, machine: Machine) -> str:
+    first_start = {"initial_cluster": recovery.founders, "initial_cluster_token": recovery.token}
+    return machine.config(**first_start, initial_cluster_state="existing", discovery_srv=None)
+
+
+def _flags(site: Site, recovery: Recovery) -> Iterator[str]:
+    source = recovery.source
+    assert source
+    yield f"--initial-cluster={recovery.founders}"
+    if recovery.revision > source.highest:  # writes are lost, and watchers and lock holders must notice that
+        yield from (f"--bump-revision={recovery.revision - source.highest}", "--mark-compacted")
+        # A restore that release 0.4.0 has begun has no time, and must be finished with its flags.
+        if upgrades.fences_holders(site.inventory.package) and recovery.time:
+            yield "--new-lease-ids"
+    if source.point:
+        yield f"--to-point={source.point}"
+    if not source.has_checksum:
+        yield "--skip-hash-check"
+    if recovery.cluster:
+        yield f"--cluster-id={recovery.cluster}"
+
+
+def discard(site: Site) -> Iterator[Step]:
+    """Free the space of a preparation that is no longer recorded."""
+    for one in site.machines:
+        if _prepared_id(one) not in ("", site.keyring.prepared.id):
+            yield Discard(one.alias, "remove the data of a cancelled restore")
+
+
+# ---- switch
+
+
+def unswitched(site: Site, recovery: Recovery) -> list[Machine]:
+    def has_switched(machine: Machine) -> bool:
+        has_member = machine.facts.data is not None and bool(machine.facts.data.member)
+        return has_member and not machine.is_former and _prepared_id(machine) != recovery.id
+
+    return [one for one in site.machines if not has_switched(one)]
+
+
+def switch(site: Site) -> Iterator[Step]:
+    recovery = site.keyring.recovery
+    assert recovery.source
+    left = unswitched(site, recovery)
+    if lacking := [one for one in left if _prepared_id(one) != recovery.id]:  # for example, a disk was replaced
+        yield from prepare(site, recovery, lacking)
+        return
+    for one in left:
+        if recovery.guarded_archives and one.facts.unit(AGENT_UNIT) != Unit():
+            yield Disable(one.alias, "turn off the backup agent", AGENT_UNIT)
+        if recovery.source.etcd_members:
+            for unit in one.facts.idle_etcd_units:
+                yield Disable(one.alias, f"disable {unit}, which would serve the old data after a reboot", unit)
+        says = f"switch {one.name} to revision {recovery.source.revision}"
+        if recovery.revision != recovery.source.revision:
+            says += f", which becomes {recovery.revision}"
+        if one.is_former:
+            says += "; stop the former member, and rename its data"
+        yield Switch(
+            one.alias,
+            says,
+            config=_config(recovery, one),
+            directories=one.directories,
+            former=one.data_directories,
+            suffix=suffix(recovery),
+            can_undo=one.is_former and one.facts.files.get(RECOVERED, "").strip() == recovery.previous,
+            mark=File(RECOVERED, recovery.id + "\n"),
+            cluster=recovery.cluster,
+        )

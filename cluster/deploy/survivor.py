@@ -1,0 +1,99 @@
+"""SURVIVOR: one member continues alone, and the other hosts then join it (recovery.py has the course). Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from cluster.deploy import members, restoring, situations, upgrades
+from cluster.deploy.facts import MEMBER_UNIT, RECOVERED
+from cluster.deploy.site import Machine, Site
+from cluster.deploy.steps import Disable, File, Force, Refusal, Step
+
+
+def named(site: Site) -> Machine:
+    """Raises Refusal."""
+    name = site.inventory.survivor
+    found = next((one for one in site.machines if name in (one.alias, one.name)), None)
+    if found is None:
+        raise Refusal(f"SURVIVOR is {name}, which is not a reachable member of the inventory")
+    if not found.facts.data or not found.facts.data.member or found.facts.data.refused or found.is_former:
+        raise Refusal(f"SURVIVOR is {name}, which has no usable data. {situations.way_back(site)}")
+    return found
+
+
+def check(site: Site, *, is_new: bool) -> None:
+    """What must hold until it continues alone. Raises Refusal."""
+    survivor = named(site)
+    if not is_new and site.members == (survivor.member,):  # an interrupted run has made it the only member
+        return
+    if site.caller:
+        raise Refusal(
+            f"SURVIVOR is refused, because a quorum serves at {site.caller.alias}. REMOVE=NAME replaces a lost member"
+        )
+    best = situations.newest(site)
+    if best and best.position > survivor.position:
+        raise Refusal(
+            f"{best.alias} has newer data than {survivor.alias} ({_logged(best)}, against {_logged(survivor)}). Run:\n"
+            f"    {site.inventory.command} SURVIVOR={shlex.quote(best.alias)}\n"
+            f"If {best.alias} is not to be trusted, turn it off and take it out of the inventory"
+        )
+
+
+def check_request(site: Site) -> None:
+    """What only the running members can tell, before the run stops them. Raises Refusal."""
+    running = [one.facts.alone for one in site.holders if one.facts.alone]
+    if situations.can_return(site):
+        raise Refusal("SURVIVOR is refused, because a majority still has its data or runs: run without it")
+    if len(situations.usable(site)) > 1 and not running:
+        raise Refusal("SURVIVOR is refused, because no member runs, and they may have a quorum: run without it first")
+    own_urls = {url for one in site.machines for url in one.peer_urls}
+    for member in (member for known in running for member in known.members):
+        if member.listening and own_urls.isdisjoint(member.peer_urls):
+            raise Refusal(
+                f"{member.name} still runs at {member.peer_urls[0]}: stop it, or add its host to the inventory"
+            )
+    upgrades.check(site)
+
+
+def describe(site: Site) -> Iterator[str]:
+    survivor, archived = named(site), site.inventory.source
+    yield (
+        f"{survivor.alias} continues alone from {_logged(survivor)}, and the other hosts join it. Writes that only the "
+        "lost members had are lost"
+    )
+    alone = survivor.facts.alone
+    if archived and (alone is None or archived.highest > alone.revision):
+        if alone:
+            verdict = f"is newer: {survivor.alias} lacks its last {archived.highest - alone.revision} revisions"
+        else:
+            verdict = f"may be newer: {survivor.alias} does not run, so its revision is not known"
+        yield (
+            f"{archived.path} has revision {archived.highest}, and {verdict}. To keep them, run this instead:\n"
+            f"    {site.inventory.command} RESTORE={shlex.quote(archived.path)} AGAIN=yes"
+        )
+
+
+def _logged(machine: Machine) -> str:
+    return "log entry {1} of term {0}".format(*machine.position)
+
+
+def steps(site: Site) -> Iterator[Step]:
+    """The others stop first, because a node refuses to continue alone while another member runs."""
+    survivor, recovery = named(site), site.keyring.recovery
+    others = [one for one in site.holders if one is not survivor]
+    if running := [one for one in others if one.facts.unit().running or one.facts.unit().enabled]:
+        yield from (Disable(one.alias, f"stop {one.name}", MEMBER_UNIT) for one in running)
+        return
+    yield Force(
+        survivor.alias,
+        f"make {survivor.name} the only member",
+        config=members.config_of(site, survivor),
+        directories=survivor.directories,
+        needs=survivor.revocation_lists,
+        install=not site.is_current(survivor),
+        former=survivor.data_directories,
+        suffix=restoring.suffix(recovery),
+        bump=restoring.BUMP if upgrades.fences_holders(site.inventory.package) else 0,
+        mark=File(RECOVERED, recovery.id + "\n"),
+    )
