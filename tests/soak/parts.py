@@ -40,7 +40,7 @@ PARTS = (
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
         PACKAGES,
     ),
-    Part("recoveries", ("system/operations/test_recoveries",), (ETCD, *PACKAGES)),
+    Part("recoveries", ("system/operations/test_recoveries", "system/operations/test_etcd_move"), (ETCD, *PACKAGES)),
 )
 
 

@@ -3,10 +3,12 @@
 import hashlib
 import os
 import re
+import select
 import shlex
 import shutil
 import signal
 import subprocess
+import termios
 import threading
 import time
 from contextlib import contextmanager
@@ -28,7 +30,7 @@ class Operator:
         self.inventory, self.secrets = directory / "hosts.yml", directory / ".hosts.secrets"
         self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
 
-    def start(self, *options, text=None, script=ROOT / "ops/deploy.sh", **variables):
+    def start(self, *options, text=None, script=ROOT / "ops/deploy.sh", terminal=None, **variables):
         """Write the inventory, or `text` instead, and start `make deploy`'s script."""
         groups = {"kvorum": self.members, "kvorum_monitoring": self.monitoring}
         hosts = {group: {"hosts": {one.name: None for one in its}} for group, its in groups.items() if its}
@@ -42,13 +44,13 @@ class Operator:
             "ANSIBLE_HOME": str(self.directory / "ansible"),
         }
         return subprocess.Popen(
-            [script, self.inventory, *options],
+            [*(["setsid", "--ctty"] if terminal else []), script, self.inventory, *options],
             env=os.environ | environment | variables,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
+            stdin=terminal or subprocess.DEVNULL,
+            stdout=terminal or subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            start_new_session=True,
+            start_new_session=not terminal,
         )
 
     def deploy(self, *options, fails=False, **variables):
@@ -61,6 +63,24 @@ class Operator:
         assert "secret-key =" not in output
         assert all(path.read_text().strip() not in output for path in self.secrets.glob("clients/*/password"))
         return " ".join(output.split())
+
+    def answer(self, text, *, fails=False, **variables):
+        """Like `deploy`, at a terminal, where `text` is typed at the question."""
+        keyboard, terminal = os.openpty()
+        process, output = self.start(terminal=terminal, ANSIBLE_NOCOLOR="1", **variables), b""
+        while process.poll() is None or select.select([keyboard], [], [], 0)[0]:
+            if select.select([keyboard], [], [], 0.2)[0]:
+                output += os.read(keyboard, 1 << 16)
+            elif text and b"type the name" in output and not termios.tcgetattr(terminal)[3] & termios.ICANON:
+                time.sleep(1)  # Ansible discards what is typed before it reads
+                os.write(keyboard, text.encode() + b"\r")
+                text = ""
+        os.close(keyboard)
+        os.close(terminal)
+        print(output.decode())
+        assert not text, "there was no question"
+        assert (process.returncode != 0) == fails
+        return " ".join(output.decode().split())
 
     def shell(self, command, user="root"):
         """Run a command on the controller, with a user's environment file."""
@@ -105,6 +125,14 @@ def interrupt(operator, at, **variables):
     time.sleep(2)
     os.killpg(process.pid, signal.SIGKILL)
     process.communicate()
+
+
+def undo_options(output):
+    """Those of the command that a recovery has printed."""
+    command = re.search(r"To undo it.*? run: make deploy((?: [A-Z_]+=\S+)+)", output)[1]
+    options = dict(word.split("=", 1) for word in shlex.split(command))
+    del options["INVENTORY"]
+    return options
 
 
 def restarted(output):

@@ -14,7 +14,7 @@ from tests.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
 from tests.releases.trees import BEFORE_ARCHIVE
 from tests.support import etcds
 from tests.system.harness.cluster import ROOT, eventually
-from tests.system.harness.deploying import Operator, interrupt, restarted, writing
+from tests.system.harness.deploying import Operator, interrupt, restarted, undo_options, writing
 from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
 from tests.system.harness.packages import built, released_package
 
@@ -57,12 +57,11 @@ def restores_wrong_data_beside_a_running_client(operator, bucket):
         starts = operator.starts()
         assert "available" in operator.deploy(fails=True, **options | {"AT": "999999"}).lower()
         plan = operator.deploy("--check", **options)
-        assert f"has revision {revision} of" in plan
-        assert "host3: restore host3" in plan
+        assert f"with 50 keys, at revision {revision}" in plan
+        assert "host3: switch host3" in plan
+        interrupt(operator, ": restore revision", **options)
         assert operator.starts() == starts
         interrupt(operator, "stop the former member", **options)
-        assert f"RESTORE={bucket.location} AT={revision}" in operator.deploy(fails=True)
-        interrupt(operator, ": restore host", **options)
         assert "check that the continuous backup is current" in operator.deploy(**options)
         check(operator, data, held)
         with pytest.raises(errors.Compacted):
@@ -95,9 +94,12 @@ def restores_a_daily_snapshot_of_a_member(operator, data, held):
         seen = fill(client, "wrong")
         assert "No such file" in operator.deploy(fails=True, RESTORE=f"{first.name}:/nothing.db")
         assert "not an intact snapshot" in operator.deploy(fails=True, RESTORE=f"{first.name}:/etc/passwd")
-        operator.deploy(RESTORE=f"{first.name}:{snapshot}")
+        replaced = contents(client)
+        output = operator.deploy(RESTORE=f"{first.name}:{snapshot}")
         check(operator, data, held)
         assert fill(client, "later") > seen
+        operator.deploy(**undo_options(output))
+        check(operator, replaced, held)
     first.run("ls /srv/wal/lost+found/removed-*/*.wal")
 
 
@@ -126,7 +128,36 @@ def test_restores(tmp_path):
             bucket.stop()
 
 
-def test_a_move_from_etcd_and_a_restore_from_a_members_archive(tmp_path):
+def test_a_restore_is_prepared_confirmed_and_undone(tmp_path):
+    with booted(3) as machines:
+        operator = Operator(machines, tmp_path, built("dist"))
+        operator.variables = dict(USERS)
+        operator.deploy()
+        with operator.client("app") as client:
+            fill(client, "good")
+            hold = client.lock("/app/lock", 30).take()
+            machines[0].run("kvorumctl snapshot save /root/good.db")
+            seen, starts, restore = fill(client, "newer"), operator.starts(), {"RESTORE": "host1:/root/good.db"}
+            refusal = operator.answer("yes", fails=True, **restore)
+            assert re.search(f"with 51 keys, at revision {seen} .* is not the name of this cluster", refusal)
+            with writing(operator.client("app")):
+                assert "Nothing was stopped" in operator.deploy(PREPARE="yes", **restore)
+            assert operator.starts() == starts
+
+            output = operator.answer("hosts", **restore)
+            assert ": restore revision" not in output, "the prepared data is used"
+            assert client.get("/app/49")[0].startswith(b"good")
+            assert hold.wait_lost(30)
+            restored = client.put("/app/49", "after the restore").header.revision
+            assert restored > seen
+
+            operator.deploy(**undo_options(output))
+            assert client.get("/app/49")[0].startswith(b"newer")
+            assert fill(client, "later") > restored
+        operator.check_healthy()
+
+
+def test_a_snapshot_of_etcd_and_a_restore_from_a_members_archive(tmp_path):
     with etcds.etcd(tmp_path / "etcd") as server:
         etcdctl = [etcds.binary("etcdctl"), f"--endpoints=127.0.0.1:{server.port}"]
         for command in (
@@ -161,7 +192,7 @@ def test_the_loss_of_the_majority(tmp_path):
         assert "a quorum serves" in operator.deploy(fails=True, SURVIVOR=survivor.name)
         behind.run("systemctl stop kvorum")
         with operator.client("app") as client:
-            fill(client, "good")
+            seen = fill(client, "good")
             data, held = contents(client), credentials(operator)
             eventually(lambda: "good 49" in survivor.run("kvorumctl get /app/49"), what="the survivor has all")
         for machine in lost:
@@ -172,8 +203,10 @@ def test_the_loss_of_the_majority(tmp_path):
         assert "promote host6" in operator.deploy("--check", SURVIVOR=survivor.name)
         interrupt(operator, "the only member", SURVIVOR=survivor.name)
         interrupt(operator, "as a learner", SURVIVOR=survivor.name)
-        operator.deploy(SURVIVOR=survivor.name)
+        undo = undo_options(operator.deploy(SURVIVOR=survivor.name))
         check(operator, data, held)
+        with operator.client("app") as client:
+            assert client.get_response("/app/1").header.revision >= seen + 10**9
         behind.run("ls /var/lib/kvorum/data.removed-*/member.json")
         assert "force" not in survivor.run("systemctl cat kvorum; cat /etc/kvorum/kvorum.toml")
 
@@ -181,12 +214,15 @@ def test_the_loss_of_the_majority(tmp_path):
             term = operator.shell("kvorumctl endpoint status -w json").stdout
             for machine in lost:
                 machine.power_on()
-            eventually(lambda: all(one.state("kvorum") != "activating" for one in lost), 60, what="they have started")
+            eventually(lambda: all("continues without it" in one.run("journalctl -u kvorum") for one in lost), 60)
+            assert not any(one.run("ss -Hltn sport = :2379") for one in lost), "they do not serve"
             assert terms(operator.shell("kvorumctl endpoint status -w json").stdout) == terms(term)
             operator.members += lost[:2]
             assert "host3 is not a member, but has data" in operator.deploy(fails=True)
             operator.deploy(REMOVE="host3,host4")
         operator.check_healthy()
+        operator.deploy(**undo)
+        check(operator, data, held)
 
 
 def terms(status):
@@ -218,9 +254,9 @@ def test_a_failed_upgrade_and_a_full_disk(tmp_path):
         machines[1].write("/etc/systemd/system/kvorum.service.d/fault.conf", only_the_former)
         with writing(operator.client("app")):
             output = operator.deploy(fails=True)
-            assert re.search("the member keeps exiting.* go back to kvorum 0.3.0.* PACKAGE=", output)
+            assert re.search("the member keeps exiting.* go back to kvorum 0.3.0.* PACKAGE=previous", output)
             (snapshot,) = re.findall(r"(host\d): save a snapshot as (\S+)", output)
-            assert restarted(operator.deploy(PACKAGE=str(former)))[0] == "host2"
+            assert restarted(operator.deploy(PACKAGE="previous"))[0] == "host2"
             assert all("0.3.0" in machine.run("kvorum version") for machine in machines)
             machines[1].run("rm /etc/systemd/system/kvorum.service.d/fault.conf")
             operator.deploy()
