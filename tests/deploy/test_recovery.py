@@ -10,27 +10,14 @@ import pytest
 
 from cluster.deploy import steps
 from cluster.deploy.facts import Unit
-from cluster.deploy.inventory import Backup, Host
+from cluster.deploy.inventory import SKIPPED, Backup
 from cluster.deploy.keyring import Keyring, Source
-from tests.deploy.world import Interrupted, World, blank, refused, restarts
+from tests.deploy.world import Interrupted, World, change_data, hosts, lose, refused, restarts
 
 pytestmark = pytest.mark.xdist_group("planner")
 
 ARCHIVE = {"restore": Backup("s3://backups/a"), "source": Source("", 1000, 50, 70, "1:50:9:70", "noon")}
 SNAPSHOT = {"restore": Backup("/a.db"), "source": Source("/a.db", 1000, 50, 50, checksum="a")}
-
-
-def hosts(*numbers):
-    return tuple(Host(f"h{number}") for number in numbers)
-
-
-def lose(world, *aliases):
-    for alias in aliases:
-        world.facts[alias] = blank(int(alias[1:]))
-
-
-def change_data(world, alias, **changes):
-    world.change(alias, data=replace(world.facts[alias].data, **changes))
 
 
 def revision(world):
@@ -43,7 +30,7 @@ def test_lost_hosts_are_restored_with_the_credentials_of_the_cluster(world):
     lose(world, "h1", "h2", "h3")
     refused(world, "make deploy INVENTORY=hosts.yml RESTORE=s3://backups/a\n")
     assert world.run(**ARCHIVE) == ()
-    assert any("revision 50 of noon. All that was written later, up to revision 70" in note for note in world.notes)
+    assert any("revision 50 (noon). All that was written later, up to revision 70" in note for note in world.notes)
     ((_, flags),) = world.restored
     assert {"--bump-revision=1000000000", "--to-point=1:50:9:70", "--mark-compacted"} <= set(flags)
     assert "h3: check that the continuous backup is current" in world.checked
@@ -58,7 +45,7 @@ def test_a_complete_restore_is_repeated_only_on_request_and_at_higher_revisions(
     assert (revision(world), sum("rename" in line for line in world.said)) == (5000 + 10**9, 3)
     assert f"--cluster-id={world.facts['h1'].data.cluster}" in next(iter(world.restored))[1]
     world.run(**SNAPSHOT)
-    assert (world.said, "AGAIN=yes" in world.notes[0]) == ([], True)
+    assert (world.said, world.ended_with.chosen) == ([], SKIPPED)
     world.run(**SNAPSHOT, again=True)
     lose(world, "h1", "h2", "h3")
     world.run(**SNAPSHOT)
@@ -193,13 +180,21 @@ def test_stopped_members_get_their_chance_before_a_survivor(world):
     refused(world, "run without it first", survivor="h1")
 
 
-def test_a_restore_can_be_cancelled_until_it_moves_data(world):
-    run_until(world, "copy", **SNAPSHOT)
-    refused(world, "cancel it: delete /hosts.secrets/recovery.json")
-    del world.secrets["recovery.json"]
+def test_a_restore_can_be_cancelled_until_it_switches(world):
+    members = world.running()
+    run_until(world, "switch to", **SNAPSHOT)
     world.run()
-    assert "SetAside" not in world.counts
+    assert (world.said, "To cancel it, delete /hosts.secrets/prepared.json" in world.notes[0]) == ([], True)
+    del world.secrets["prepared.json"]
+    world.run()
+    assert world.said == [f"{alias}: remove the data of a cancelled restore" for alias in world.aliases]
+    assert world.running() == members
     world.check_converged()
+
+
+def test_a_restore_that_has_begun_to_switch_must_be_finished(world):
+    run_until(world, "switch h2", **SNAPSHOT)
+    refused(world, "(?s)a restore is unfinished.*RESTORE=/a.db")
 
 
 def test_a_restore_without_the_keys_of_the_cas_can_make_new_ones(world):
@@ -272,5 +267,5 @@ def recover(founded, seed):
 @pytest.mark.parametrize("seeds", [3, pytest.param(150, marks=pytest.mark.soak)])
 def test_recoveries_are_interrupted_anywhere(founded, seeds):
     counts = sum((recover(founded, seed) for seed in range(seeds)), Counter())
-    kinds = ("Keep", "Stage", "SetAside", "Restore", "Force", "Start", "Promote") if seeds > 3 else ()
-    assert {"Restore", *(f"interrupted {kind}" for kind in kinds)} <= counts.keys()
+    kinds = ("Keep", "Prepare", "Switch", "Force", "Start", "Promote") if seeds > 3 else ()
+    assert {"Switch", *(f"interrupted {kind}" for kind in kinds)} <= counts.keys()

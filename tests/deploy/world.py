@@ -9,7 +9,7 @@ import pytest
 from cluster.deploy import etcd_move, planner, settings, steps
 from cluster.deploy.curve_keys import public_key
 from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, PREPARED, RECOVERED, Alone, Data, Facts, System, Unit, View
-from cluster.deploy.inventory import Host, Inventory, Package
+from cluster.deploy.inventory import UNATTENDED, Host, Inventory, Package
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.prediction import Prediction
 from cluster.deploy.trust import anchor, is_pair, parsed
@@ -32,9 +32,10 @@ class World(Prediction):
     def __init__(self, members=3):
         super().__init__({f"h{number}": blank(number) for number in range(1, 10)}, {}, PACKAGE)
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
+        self.want(consent=UNATTENDED)
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
         self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
-        self.prepared, self.etcd_revision = {}, 50
+        self.prepared, self.etcd_revision, self.returns_to_etcd = {}, 50, False
         self.copies = {}
         """Root's credentials as a client holds them, who gets new ones only just before the old ones are retired."""
 
@@ -82,22 +83,19 @@ class World(Prediction):
             members = tuple(replace(one, listening=one.id in running) for one in self.view.members)
             whole = replace(self.view, members=members)
             views = {alias: whole if id in voters else View(whole.leader) for id, alias in running.items()}
-        known = self.view and Alone(tuple(replace(one, listening=one.id in running) for one in self.view.members))
-        alone = {alias: known for alias in running.values() if not views}
+        known = self.view and tuple(replace(one, listening=one.id in running) for one in self.view.members)
+        alone = {alias: Alone(known, self.view.revision) for alias in running.values() if not views}
         return {
             alias: Facts("no route")
             if alias in self.dead
             else replace(self.facts[alias], view=views.get(alias), alone=alone.get(alias))
-            for alias in (*self.aliases, *self.inventory.monitoring)
+            for alias in (*self.aliases, *self.inventory.monitoring, *self.inventory.etcd_hosts)
         }
 
     def run(self, dice=None, **requests):
         """With `dice`, the run may end at any point. Returns the problems."""
         inventory, self.said, self.notes = replace(self.inventory, **requests), [], []
         for _ in range(200):
-            if inventory.from_etcd and etcd_move.has_stopped(self.facts):
-                final = {"revision": self.etcd_revision, "highest": self.etcd_revision, "checksum": "final"}
-                inventory = replace(inventory, source=replace(inventory.source, is_final=True, **final))
             plan = planner.plan(inventory, self.observe(), self.secrets, self.now, ("rules", {"a.json": "{}"}))
             self.ended_with = inventory = plan.following
             self.notes += plan.notes
@@ -174,8 +172,8 @@ class World(Prediction):
             self._stop_safely(step)
         elif isinstance(step, steps.SetAside):
             is_replaced = recovery.id and self.facts[step.host].files.get(RECOVERED, "").strip() != recovery.id
-            assert step.host not in members.values() or is_replaced or self.ended_with.undo, "a member loses its data"
-            had_quorum = had_quorum and not self.ended_with.undo
+            assert step.host not in members.values() or is_replaced or self.returns_to_etcd, "a member loses its data"
+            had_quorum = had_quorum and not self.returns_to_etcd
         elif isinstance(step, steps.Prepare):
             self.prepared[step.host] = step.flags
         elif isinstance(step, steps.Switch):
@@ -237,6 +235,19 @@ class World(Prediction):
             for name in ("peer.pem", "server.pem"):
                 assert parsed(self.file(host.alias, name))[0].ends > self.now + 100 * DAY
         assert (self.run(), self.said) == ((), [])
+
+
+def hosts(*numbers):
+    return tuple(Host(f"h{number}") for number in numbers)
+
+
+def lose(world, *aliases):
+    for alias in aliases:
+        world.facts[alias] = blank(int(alias[1:]))
+
+
+def change_data(world, alias, **changes):
+    world.change(alias, data=replace(world.facts[alias].data, **changes))
 
 
 def refused(world, text, **requests):
