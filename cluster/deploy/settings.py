@@ -147,7 +147,8 @@ def secured(name: str, address: str, advertised: str) -> str:
 
 def like(other: Settings, name: str, address: str, advertised: str) -> str:
     """The own part of a new member that listens at `address`, and is otherwise like another member."""
-    personal = (*FIRST_START, "name", "force-new-cluster", "leader-priority", "distributed-tracing-instance-id")
+    forcing = ("force-new-cluster", "force-new-cluster-bump-revision")
+    personal = (*FIRST_START, *forcing, "name", "leader-priority", "distributed-tracing-instance-id")
     values: dict[str, Value] = {"name": name} | {key: value for key, value in other.items() if key not in personal}
     for key in values:
         if key.startswith(("listen-", "advertise-", "initial-advertise-")):
