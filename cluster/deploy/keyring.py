@@ -68,7 +68,8 @@ class Recovery:
     """`request` has the options as the operator gives them. `previous` is the ID of the recovery before it. `revision`
     is the highest that is known to be used, after a restore its first one. Only a restore has a `source`, and the
     `founders`, `token` and `cluster` ID of the new cluster. `time` is when it was asked for, and then when it began to
-    switch. No backup agent may write to the `guarded_archives`, because the data is another cluster's."""
+    switch; `stamp` is the latter as part of a file name. Release 0.4.0 recorded neither. No backup agent may write to
+    the `guarded_archives`, because the data is another cluster's."""
 
     id: str = ""
     request: str = ""
@@ -80,6 +81,7 @@ class Recovery:
     revision: int = 0
     done: bool = False
     time: float = 0.0
+    stamp: str = ""
     guarded_archives: tuple[str, ...] = ()
 
 

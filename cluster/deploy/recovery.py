@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import UTC, datetime
 
 from cluster.deploy import etcd_move, members, restoring, survivor
 from cluster.deploy.inventory import CONFIRMED, SKIPPED, Inventory
@@ -95,7 +96,8 @@ def _prepare(site: Site) -> Iterator[Step]:
     elif inventory.from_etcd and (stops := etcd_move.stop(site)):
         yield from stops
     else:
-        begun = replace(wanted, time=site.now, guarded_archives=_archives_to_guard(site))
+        stamp = datetime.fromtimestamp(site.now, UTC).strftime("%Y%m%dT%H%M%SZ")
+        begun = replace(wanted, time=site.now, stamp=stamp, guarded_archives=_archives_to_guard(site))
         yield Keep("", f"switch to {wanted.request}", keyring.with_recovery(begun))
 
 

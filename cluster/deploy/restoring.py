@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from cluster.deploy import members, settings, upgrades
 from cluster.deploy.facts import AGENT_UNIT, PREPARED, RECOVERED, Unit
@@ -46,7 +45,7 @@ def _cluster_of(recovery: Recovery) -> tuple[str, ...]:
 
 def suffix(recovery: Recovery) -> str:
     """Of the directories that it sets aside."""
-    return datetime.fromtimestamp(recovery.time, UTC).strftime(f"removed-%Y%m%dT%H%M%SZ-{recovery.id[:4]}")
+    return f"removed-{recovery.stamp or 'undated'}-{recovery.id[:4]}"
 
 
 # ---- prepare
