@@ -252,8 +252,10 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
     facts = request.facts.values()
     if request.check or not _takes_from_etcd(inventory) or any(one.view for one in facts):
         return False
-    has_switched = bool(_keyring(inventory).recovery.id)
-    if has_switched and _unreachable(request, inventory):
+    keyring = _keyring(inventory)
+    if not (keyring.prepared.id or keyring.recovery.id):  # the move of another secrets directory may have stopped etcd
+        return False
+    if keyring.recovery.id and _unreachable(request, inventory):
         return False
     if any(one.data for one in facts):  # it may have served between two runs
         return request.progress.may_fall_back
