@@ -81,7 +81,8 @@ def check_undo(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyrin
     for alias in (alias for alias, one in facts.items() if one.unreachable and alias not in inventory.monitoring):
         raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {facts[alias].unreachable}")
     if having and keyring.recovery.source:
-        intact, count = sum(one.is_final for one in members(facts).values()), len(keyring.recovery.source.etcd_members)
+        intact = sum(one.is_final or one.running for one in members(facts).values())
+        count = len(keyring.recovery.source.etcd_members)
         if 2 * intact <= count:
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
     if having and not (inventory.consent or inventory.is_rehearsal):

@@ -93,7 +93,7 @@ def rehearse(
 
 def _check(site: Site) -> None:
     copies.check(site)
-    if site.inventory.from_etcd and recovery.is_pending(site) and not site.unreachable:
+    if site.inventory.from_etcd and (recovery.is_pending(site) or recovery.is_moving(site)) and not site.unreachable:
         etcd_move.check(site)  # first, because a wrong unit also makes etcd's ports look like another program's
     checks.check_site(site)
     recovery_checks.check_round(site)

@@ -57,6 +57,12 @@ def is_pending(site: Site) -> bool:
     return bool(recorded.id) and not site.is_recovered and site.inventory.recovery == recorded.request
 
 
+def is_moving(site: Site) -> bool:
+    """Whether a move from etcd has begun to switch, and no member has started. Until then, etcd must stay stopped."""
+    source = site.keyring.recovery.source
+    return source is not None and source.is_final and not site.keyring.record.cluster and not _has_started(site)
+
+
 def _has_started(site: Site) -> bool:
     """Whether the restored cluster can have served. From then on, its members must not be restored one by one."""
     return site.keyring.recovery.done or any(one.facts.unit().enabled and one.facts.data for one in site.holders)

@@ -18,7 +18,7 @@ ROOM = 3
 def check_round(site: Site) -> None:
     """What must hold in every round of any run. Raises Refusal."""
     inventory = site.inventory
-    if not recovery.is_pending(site):
+    if not (recovery.is_pending(site) or recovery.is_moving(site)):
         _check_leftovers(site)
     elif not inventory.recovery:
         request = site.keyring.recovery.request
@@ -29,7 +29,10 @@ def check_round(site: Site) -> None:
         names = ", ".join(host.alias for host in site.unreachable)
         raise Refusal(f"a restore needs all hosts, but {names} is unreachable: take lost hosts out of the inventory")
     elif inventory.from_etcd and not recovery.is_new(site) and not etcd_move.has_stopped(site.facts):
-        raise Refusal("etcd runs again, so the state that was taken from it is outdated")
+        raise Refusal(
+            "etcd runs again, so the state that was taken from it is outdated. Before you repeat the move, run:\n"
+            f"    {inventory.command} {inventory.recovery} UNDO=yes"
+        )
     if inventory.prepare and not recovery.is_new(site):
         raise Refusal(f"{inventory.recovery} has switched already, so there is nothing to prepare without AGAIN=yes")
 
