@@ -85,12 +85,23 @@ def check_undo(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyrin
         count = len(keyring.recovery.source.etcd_members)
         if 2 * intact <= count:
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
+    if having:
+        _check_hosts_of_undo(facts)
     if having and not (inventory.consent or inventory.is_rehearsal):
         reached = max((str(one.view.revision) for one in facts.values() if one.view), key=int, default="unknown")
         raise Unconfirmed(
             f"etcd, at revision {keyring.recovery.revision}, replaces kvorum, whose revision is {reached}. etcd lacks "
             f"all that was written since the move. kvorum's data on {', '.join(having)} is renamed, not deleted"
         )
+
+
+def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
+    """The inventory may have changed since the move."""
+    listed = {member.id: member.name for one in facts.values() if one.view for member in one.view.members}
+    reached = {one.data.member for one in facts.values() if one.data}
+    others = sorted(name or id for id, name in listed.items() if id not in reached)
+    if 2 * len(others) > len(listed):
+        raise Refusal(f"{', '.join(others)} would keep serving beside etcd: add their hosts to the inventory")
 
 
 def way_back(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> list[Step]:
