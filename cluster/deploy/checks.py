@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from cluster.config import node
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import monitoring, settings, watching
-from cluster.deploy.facts import BACKUPS, CONFIG, HOME, Facts
+from cluster.deploy.facts import BACKUPS, CONFIG, HOME, PREPARED, Facts
 from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
@@ -142,6 +142,8 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         ports -= set(machine.facts.etcd.ports)
     if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:
         yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"
+    if site.keyring.is_restoring and machine.facts.files.get(PREPARED, "").startswith(site.keyring.recovery.id):
+        return  # its data is ready, and a refusal in the middle of a switch would only prolong the outage
 
     quota = settings.text_of(machine.settings.get("quota-backend-bytes"))
     has_archive = (machine.host.backup_agent or {}).get("BACKUP_ARCHIVE", HOME).startswith(HOME)
