@@ -61,7 +61,7 @@ def plan(
     site = Site(recovery.without_guarded_agents(inventory, keyring), facts, keyring, now)
     _check(site)
     if recovery.is_new(site) and not inventory.is_checked:
-        recovery_checks.check_request(site)
+        recovery_checks.check_request(site, inventory.buckets)
         inventory = replace(inventory, is_checked=True)
         if not inventory.is_rehearsal:
             for _ in rehearse(replace(inventory, prepare=False), facts, secrets, now, shipped):

@@ -54,8 +54,11 @@ def _check_leftovers(site: Site) -> None:
             site.note(f"{one.alias}: {unit} starts at the next boot. Disable it if it uses the ports of the member")
 
 
-def check_request(site: Site) -> None:
-    """What is checked once, before a new recovery changes anything. Raises Refusal."""
+def check_request(site: Site, buckets: list[str]) -> None:
+    """What is checked once, before a new recovery changes anything. Raises Refusal.
+
+    `buckets` are those of the inventory, including the guarded ones, which `site` does not show.
+    """
     if site.inventory.survivor:
         survivor.check_request(site)
         return
@@ -68,7 +71,7 @@ def check_request(site: Site) -> None:
                 f"{one.alias} has {free >> 20} MiB free for {settings.data_dir(one.settings)}, but the restore needs "
                 f"{needed >> 20} MiB. The present data is kept, so it frees nothing"
             )
-    if (others := _majority_elsewhere(site)) and not (site.inventory.prepare or _is_drill(site)):
+    if (others := _majority_elsewhere(site)) and not (site.inventory.prepare or _is_drill(site, buckets)):
         raise Refusal(
             f"{', '.join(others)} of this cluster still run, and would serve the old data beside the restored one. "
             "Stop them, or add their hosts to the inventory. For a drill, use PREPARE=yes (docs/recovery.md)"
@@ -87,10 +90,10 @@ def _majority_elsewhere(site: Site) -> list[str]:
     return running if 2 * len(running) > count else []
 
 
-def _is_drill(site: Site) -> bool:
+def _is_drill(site: Site, buckets: list[str]) -> bool:
     """A copy on other hosts that writes to no shared archive."""
     shares_a_host = any(one.endpoint in clients.endpoints(site.keyring) for one in site.machines)
-    return not (site.view or shares_a_host or site.inventory.buckets)
+    return not (site.view or shares_a_host or buckets)
 
 
 # ---- what replaces what
