@@ -32,6 +32,7 @@ from cluster.deploy.facts import PREPARED, Facts
 from cluster.deploy.inventory import (
     CONFIRMED,
     PREVIOUS,
+    SKIPPED,
     UNATTENDED,
     Backup,
     Given,
@@ -302,6 +303,8 @@ def _show_plan(request: Request, inventory: Inventory, response: Response) -> No
         response.notes += [note for note in plan.notes if note not in response.notes]
         response.done += map(_described, plan.steps)
         response.problems = list(plan.problems)
+        if not plan.steps and plan.following.chosen == SKIPPED:
+            response.notes.append(" ".join(summary.skipped(inventory)))
 
 
 def _described(step: Step) -> str:

@@ -61,11 +61,15 @@ def _guarded_archives(inventory: Inventory, keyring: Keyring) -> Iterator[str]:
         yield f"    {inventory.command} CONFIRM={keyring.name}"
 
 
+def skipped(inventory: Inventory) -> Iterator[str]:
+    yield f"{inventory.recovery} was complete before this run, so it is not repeated."
+    if inventory.restore:
+        yield "To restore it again, add AGAIN=yes"
+
+
 def _recovery(inventory: Inventory, facts: Mapping[str, Facts]) -> Iterator[str]:
     if inventory.chosen == SKIPPED:
-        yield f"{inventory.recovery} was complete before this run, so it is not repeated."
-        if inventory.restore:
-            yield "To restore it again, add AGAIN=yes"
+        yield from skipped(inventory)
         if options := _undo(inventory, facts):
             yield "To undo it, and lose all that was written since, run:"
             yield f"    {inventory.command} {options}"
