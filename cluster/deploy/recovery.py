@@ -111,7 +111,9 @@ def finish(site: Site) -> Iterator[Keep]:
     recorded = site.keyring.recovery
     if not recorded.done and site.view and site.is_recovered and not any(one.is_former for one in site.machines):
         says = f"record that {recorded.request} has taken effect"
-        yield Keep("", says, site.keyring.with_recovery(replace(recorded, done=True)))
+        # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
+        revision = recorded.revision if recorded.source else max(recorded.revision, site.revision)
+        yield Keep("", says, site.keyring.with_recovery(replace(recorded, done=True, revision=revision)))
     elif recorded.guarded_archives and site.inventory.consent == CONFIRMED and not site.inventory.recovery:
         says = f"let the backups continue in {', '.join(recorded.guarded_archives)}"
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, guarded_archives=())))
