@@ -25,16 +25,20 @@ PATHS_MAX = 10
 
 @dataclass(frozen=True)
 class History:
-    """`paths` has the newest first."""
+    """`previous` was replaced by the package `wanted`. `paths` has the newest first."""
 
     previous: str = ""
+    wanted: str = ""
     paths: tuple[str, ...] = ()
 
     def after(self, package: Package, facts: Mapping[str, Facts]) -> History:
         """With a run that installs `package`. A second attempt at a failed upgrade keeps the way back."""
         others = [one.package for one in facts.values() if one.data and one.package not in ("", package.checksum)]
-        previous = self.previous if not others or self.previous in others else max(others, key=others.count)
-        return History(previous, tuple(dict.fromkeys((package.path, *self.paths)))[:PATHS_MAX])
+        is_settled = bool(self.previous) and package.checksum == self.wanted  # by an earlier round
+        previous = (
+            self.previous if is_settled or not others or self.previous in others else max(others, key=others.count)
+        )
+        return History(previous, package.checksum, tuple(dict.fromkeys((package.path, *self.paths)))[:PATHS_MAX])
 
     def find(self) -> str:
         """The path of the previous package, or ""."""
