@@ -39,6 +39,9 @@ def check_round(site: Site) -> None:
 
 def _check_leftovers(site: Site) -> None:
     keyring, command = site.keyring, site.inventory.command
+    if keyring.recovery.id and not site.is_recovered and len(site.members) == 1:
+        # A survivor serves alone, but lacks its mark. If others joined it now, the recovery could never be completed.
+        raise Refusal(f"a recovery is unfinished. Continue it with:\n    {command} {keyring.recovery.request}")
     if keyring.prepared.source:
         again = " AGAIN=yes" if keyring.prepared.request == keyring.recovery.request else ""
         text = (
