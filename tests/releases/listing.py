@@ -324,15 +324,17 @@ def playbook() -> set[str]:
 
     script = (root / "ops/deploy.sh").read_text()
     (recipe,) = re.findall(r"^deploy:.*\n((?:\t.*\n)+)", (root / "Makefile").read_text(), re.M)
-    lines = "".join(line for line in script.splitlines() if "os.environ" in line or line.startswith("names = "))
+    lists = ("names = ", "recoveries = ", "of_recoveries = ", "dry_runs = ")
+    lines = "".join(line for line in script.splitlines() if "os.environ" in line or line.startswith(lists))
     passed_on = " ".join(re.findall(r'"([A-Z_ ]+)"', lines)).split()
     collection = dict(re.findall(r"^(namespace|name): (\w+)$", (root / "ops/ansible/galaxy.yml").read_text(), re.M))
+    groups = [getattr(inventory, name) for name in ("MEMBERS", "MONITORING", "ETCD") if hasattr(inventory, name)]
     return {
         *(
             "playbook {namespace}.{name}.".format(**collection) + path.stem
             for path in root.glob("ops/ansible/playbooks/*.yml")
         ),
-        *(f"group {name}" for name in (inventory.MEMBERS, inventory.MONITORING)),
+        *(f"group {name}" for name in groups),
         *(f"variable {name}" for name in (*inventory.OF_CLUSTER, *inventory.OF_HOST)),
         *(f"make deploy {name}=" for name in (*passed_on, *re.findall(r"\$[$(](INVENTORY|ARGS)\b", recipe))),
     }
