@@ -1,0 +1,115 @@
+"""What `make deploy` passes to Ansible. The Makefile and ops/deploy.sh run in a copy, with a stand-in for Ansible."""
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+STAND_INS = {
+    "ops/develop.sh": "",
+    ".venv/bin/python": f'exec {shlex.quote(sys.executable)} -S "$@"',
+    ".venv/bin/ansible-inventory": """echo '"kvorum_package"'""",
+    ".venv/bin/ansible-playbook": r"""printf '%s\n' "$@" > arguments""",
+}
+
+
+@pytest.fixture
+def make(tmp_path):
+    """Returns the error of `make deploy WORDS` or "", and the arguments of ansible-playbook if that has run."""
+    for name, script in STAND_INS.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    for name in ("Makefile", "ops/deploy.sh"):
+        shutil.copy(ROOT / name, tmp_path / name)
+    (tmp_path / "hosts.yml").touch()
+
+    def make(words, **inherited):
+        command = ["make", "deploy", "INVENTORY=hosts.yml", *shlex.split(words)]
+        environment, passed = {"PATH": os.environ["PATH"], **inherited}, tmp_path / "arguments"
+        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)
+        return done.stderr if done.returncode else "", passed.read_text().splitlines() if passed.exists() else []
+
+    return make
+
+
+def variables(arguments):
+    given = json.loads(arguments[arguments.index("--extra-vars") + 1])
+    return {name.removeprefix("kvorum_").upper(): value for name, value in given.items() if name.startswith("kvorum_")}
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "",
+        "RESTORE=s3://backups/LIVE AT='10m ago' HISTORY=2 AGAIN=yes",
+        "RESTORE=h1:/a.db PACKAGE=/old.tar.gz",
+        "SURVIVOR=h1",
+        "REMOVE=h2 ROTATE=ca RETIRE=yes TAKE_OVER=yes",
+        "FROM_ETCD=etcd:2379 FROM_UNIT=etcd UNDO=yes PREPARE=no CONFIRM=hosts PACKAGE=previous",
+    ],
+)
+def test_documented_options_become_variables(make, words):
+    error, arguments = make(words)
+    assert (error, "--check" in arguments) == ("", False)
+    assert variables(arguments) == dict(word.split("=") for word in shlex.split(words))
+
+
+@pytest.mark.parametrize("words", ["ARGS=--check", "--check", "-s --check -j2", "CHECK=1", "DRY_RUN=yes", "DRYRUN=on"])
+def test_spellings_of_a_dry_run(make, words):
+    error, arguments = make(f"RESTORE=/a.db {words}")
+    assert (error, "--check" in arguments) == ("", True)
+
+
+@pytest.mark.parametrize("words", ["-n", "--dry-run"])
+def test_the_dry_run_of_make_runs_nothing(make, words):
+    assert make(f"RESTORE=/a.db {words}") == ("", [])
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        ("check", "does not take `check`"),
+        ("-- --check", "does not take `--check`"),
+        ("AT=10m ago", "does not take `ago`"),
+        ("-C", "requires an argument"),
+        ("--diff", "unrecognized option"),
+        ("ARG=--check", "a dry run is ARGS=--check"),
+        ("PREPAIR=yes", "did you mean PREPARE?"),
+        ("CHECK=", "CHECK is empty"),
+        ("check=yes", "a dry run is ARGS=--check"),
+        ("DRY-RUN=1", "has no option DRY-RUN"),
+        ("NOOP=1", "has no option NOOP"),
+    ],
+)
+def test_a_mistake_is_an_error(make, words, text):
+    error, arguments = make(f"RESTORE=/a.db {words}")
+    assert (text in error, arguments) == (True, []), error
+
+
+@pytest.mark.parametrize("name", ["RESTORE", "SURVIVOR", "FROM_ETCD"])
+def test_a_recovery_is_not_inherited_from_the_shell(make, name):
+    error, arguments = make("", **{name: "yes"})
+    assert (f"{name} is set in the environment" in error, arguments) == (True, []), error
+
+
+@pytest.mark.parametrize("name", ["AT", "AGAIN", "UNDO", "PREPARE", "CONFIRM"])
+def test_an_inherited_option_stops_a_recovery_and_is_ignored_otherwise(make, name):
+    error, arguments = make("RESTORE=/a.db", **{name: "yes"})
+    assert (f"{name} is set in the environment" in error, arguments) == (True, []), error
+    assert variables(make("", **{name: "yes"})[1]) == {}
+
+
+def test_what_is_typed_replaces_what_is_inherited(make, tmp_path):
+    assert variables(make("RESTORE=a.db", RESTORE="/old.db")[1]) == {"RESTORE": str(tmp_path / "a.db")}
+
+
+def test_another_makefile_may_pass_on_its_own_variables(make):
+    error, arguments = make("STAGE=production", MAKELEVEL="1")
+    assert (error, variables(arguments)) == ("", {})
