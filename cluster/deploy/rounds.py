@@ -293,6 +293,8 @@ def _plan(request: Request, inventory: Inventory, response: Response) -> None:
     response.steps = [{"kind": type(one).__name__, **dataclasses.asdict(one)} for one in steps]
     response.verifying, response.problems = not plan.steps, list(plan.problems)
     progress.may_fall_back |= any(isinstance(one, StopEtcd) for one in steps)
+    if plan.problems:  # the run fails without a summary, but its recovery may still have to be undone
+        response.notes += summary.of_recovery(inventory, request.facts)
     if not steps:
         response.summary = list(summary.lines(inventory, request.facts, _keyring(inventory)))
 

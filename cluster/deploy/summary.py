@@ -24,7 +24,7 @@ def lines(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) ->
     else:
         yield from _usage(inventory, facts, keyring)
         yield from _guarded_archives(inventory, keyring)
-        yield from _recovery(inventory, facts)
+        yield from of_recovery(inventory, facts)
 
 
 def _exact_request(inventory: Inventory) -> str:
@@ -67,7 +67,7 @@ def skipped(inventory: Inventory) -> Iterator[str]:
         yield "To restore it again, add AGAIN=yes"
 
 
-def _recovery(inventory: Inventory, facts: Mapping[str, Facts]) -> Iterator[str]:
+def of_recovery(inventory: Inventory, facts: Mapping[str, Facts]) -> Iterator[str]:
     if inventory.chosen == SKIPPED:
         yield from skipped(inventory)
         if options := _undo(inventory, facts):

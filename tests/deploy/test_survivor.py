@@ -6,7 +6,7 @@ import pytest
 
 from cluster.deploy import settings, steps
 from cluster.deploy.restoring import BUMP
-from tests.deploy.playbook import BUCKET, advised
+from tests.deploy.playbook import BUCKET, Failed, advised
 from tests.deploy.world import Interrupted, lose
 
 pytestmark = pytest.mark.xdist_group("planner")
@@ -23,6 +23,13 @@ def test_a_newer_bucket_is_offered_with_a_command_that_works(playbook):
     assert "h1 lacks its last 200 revisions" in playbook.questions[0]
     playbook.deploy(advised(playbook.questions[0]))
     assert (playbook.recovery.done, playbook.recovery.source.revision) == (True, 290)
+
+
+def test_a_run_that_misses_a_host_still_names_its_undo(playbook):
+    playbook.dead.add("h3")
+    with pytest.raises(Failed, match="h3 is unreachable"):
+        playbook.deploy("SURVIVOR=h1")
+    assert any("SURVIVOR=h1 has taken effect" in note for note in playbook.notes)
 
 
 def test_a_script_is_told_of_a_newer_bucket_and_goes_on(playbook):
