@@ -3,13 +3,14 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.deploy.inventory import UNATTENDED
 from tests.deploy.playbook import BUCKET, Playbook
 from tests.deploy.world import World
 
 
 @pytest.fixture(scope="session")
 def founded():
-    world = World()
+    world = World(consent=UNATTENDED)
     world.run()
     world.check_converged()
     return world

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.deploy import steps
 from cluster.deploy.facts import Unit
-from cluster.deploy.inventory import SKIPPED, Backup
+from cluster.deploy.inventory import SKIPPED, UNATTENDED, Backup
 from cluster.deploy.keyring import Keyring, Source
 from tests.deploy.world import Interrupted, World, change_data, hosts, lose, refused, restarts
 
@@ -69,7 +69,7 @@ def test_a_snapshot_of_etcd_founds_a_secure_cluster():
 
 
 def test_a_lost_majority_is_recognised_and_the_newest_member_must_survive():
-    world = World(5)
+    world = World(5, UNATTENDED)
     world.run()
     refused(world, "a quorum serves", survivor="h1")
     world.dead |= {"h3", "h4"}

@@ -9,7 +9,7 @@ import pytest
 from cluster.deploy import etcd_move, planner, settings, steps
 from cluster.deploy.curve_keys import public_key
 from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, PREPARED, RECOVERED, Alone, Data, Facts, System, Unit, View
-from cluster.deploy.inventory import UNATTENDED, Host, Inventory, Package
+from cluster.deploy.inventory import Host, Inventory, Package
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.prediction import Prediction
 from cluster.deploy.trust import anchor, is_pair, parsed
@@ -29,10 +29,11 @@ def blank(number):
 
 
 class World(Prediction):
-    def __init__(self, members=3):
+    def __init__(self, members=3, consent=""):
+        """Without `consent`, the operator is at a terminal, and a question ends the run."""
         super().__init__({f"h{number}": blank(number) for number in range(1, 10)}, {}, PACKAGE)
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
-        self.want(consent=UNATTENDED)
+        self.want(consent=consent)
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
         self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
         self.prepared, self.etcd_revision, self.returns_to_etcd = {}, 50, False
