@@ -76,7 +76,7 @@ def _run(command: list[str], folder: Path) -> tuple[int, str]:
     """Prints the command and its output. An interrupted run gets time to stop its nodes."""
     print(f"cd {folder} && {shlex.join(command)}")
     variables = {name: text for name, text in environment(**MAVEN).items() if not name.startswith("PYTEST_")}
-    variables.pop("TEST_KVORUM_SEGMENT_BYTES", None)  # small WAL segments, as in `make test`
+    variables["TEST_KVORUM_SEGMENT_BYTES"] = ""  # their soak tests write entries that need real WAL segments
     log = folder / "run.log"
     with log.open("w") as file:
         process = subprocess.Popen(
