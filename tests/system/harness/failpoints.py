@@ -21,6 +21,7 @@ RUN_BY = {
 TESTED_ELSEWHERE = {
     "cluster/apply/snapshots/exporter.py": "test_snapshot.py",
     "cluster/cli/restore/target_dirs.py": "test_restore_refusals.py",
+    "cluster/startup/revision_bump.py": "test_revision_bump.py",
     "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",
     "storage/engine/rocks_compactions.py": "tests/storage/engine/test_blob_crash.py",
     "storage/snapshot/checkpoint.py": "test_catch_up.py",
