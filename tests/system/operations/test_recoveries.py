@@ -136,8 +136,8 @@ def test_a_restore_is_prepared_confirmed_and_undone(tmp_path):
         with operator.client("app") as client:
             fill(client, "good")
             hold = client.lock("/app/lock", 30).take()
-            machines[0].run("kvorumctl snapshot save /root/good.db")
-            seen, starts, restore = fill(client, "newer"), operator.starts(), {"RESTORE": "host1:/root/good.db"}
+            machines[0].run("kvorumctl snapshot save /srv/good.db")
+            seen, starts, restore = fill(client, "newer"), operator.starts(), {"RESTORE": "host1:/srv/good.db"}
             refusal = operator.answer("yes", fails=True, **restore)
             assert re.search(f"with 51 keys, at revision {seen} .* is not the name of this cluster", refusal)
             with writing(operator.client("app")):
