@@ -19,6 +19,7 @@ LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
 LIFTED = {
     "key max-concurrent-streams = '10000'": "key max-concurrent-streams = '0'",
+    "kvorum can-stop ARGUMENT": "kvorum can-stop",
     "kvorum local --data-dir": "kvorum local",
 }
 """Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces

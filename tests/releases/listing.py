@@ -241,7 +241,7 @@ def _argparse(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
             for name, below in action.choices.items():
                 yield from _argparse(f"{command} {name}", below)
             continue
-        if action.required:
+        if action.required and action.nargs != "*":  # before Python 3.13, argparse calls such an argument required
             required.append(action.option_strings[0] if action.option_strings else "ARGUMENT")
         for flag in action.option_strings:
             yield from _flag(f"{command} {flag}", bare=action.nargs in (0, "?"), value=action.nargs != 0)
