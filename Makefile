@@ -5,21 +5,26 @@ SOURCES := kvorum cluster storage native tests ops setup.py
 PORTS := $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
 # As many tests at a time as tests/conftest.py says. Those that share a cluster stay together.
-PYTEST := $(PYTHON) -m pytest -n auto --dist loadgroup --no-loadscope-reorder
+PARALLEL := -n auto --dist loadgroup --no-loadscope-reorder
+PYTEST := $(PYTHON) -m pytest $(PARALLEL)
 
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up compile down dashboards dashboards-down check test lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
-.PHONY: quick-build available-bindings collect test-tools soak-tools lint-python lint-ansible
+# ops/develop.sh puts Go there if the machine's is missing or too old.
+export PATH := $(CURDIR)/.venv/go/bin:$(PATH)
+
+.PHONY: help up compile down dashboards dashboards-down check test integration coverage lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
+.PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools lint-python lint-ansible
 
 help:
 	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
 	@echo "make compile compile the nodes for full speed, and restart that cluster if it is running"
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
-	@echo "make check   lint, types, and the tests that start no cluster"
-	@echo "make test    lint, types and the regular tests"
+	@echo "make test    lint, types, unit tests and a real cluster (5 minutes, no root); make check is the same"
+	@echo "make integration      system tests, Node and Java, the compiled build and sanitizers (15 minutes, as root)"
+	@echo "make coverage         the branch coverage of both, into build/coverage/; TESTS=... selects files"
 	@echo "make soak    the long tests, in the parts that have not passed on this commit; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
@@ -57,27 +62,38 @@ dashboards-down:
 down: dashboards-down
 	@if [ -x $(PYTHON) ]; then $(PYTHON) ops/up.py down; else echo "nothing is installed, so nothing runs"; fi
 
-check: lint
-	$(PYTEST) --ignore=tests/system -m "not soak and not fuzz and not long"
+check: test
+
+test: test-tools
+	@$(MAKE) --no-print-directory -j lint-python collect-test
+	$(PYTEST) --tier=test
 
 # These tools come first, because only one apt-get can run at a time.
-test: binding-tools
-	@$(MAKE) --no-print-directory -j quick-build lint available-bindings collect
-	$(PYTEST)
+integration: binding-tools
+	@$(MAKE) --no-print-directory -j quick-build lint-ansible available-bindings collect-integration
+	$(PYTEST) --tier=integration
 
-quick-build: test-tools
+# Nodes run interpreted, and the tests that repeat others on another build are omitted. A failure still gets its report.
+coverage: binding-tools
+	@$(MAKE) --no-print-directory -j integration-tools available-bindings
+	rm -rf build/coverage
+	@status=0; INTERPRET_KVORUM=1 $(PYTHON) -m coverage run -m pytest $(PARALLEL) \
+		--ignore=tests/test_compiled.py --ignore=tests/native/test_sanitizers.py $(TESTS) || status=1; \
+	$(PYTHON) -m coverage combine --quiet && $(PYTHON) -m coverage report && $(PYTHON) -m coverage html && exit $$status
+
+quick-build: integration-tools
 	@$(PYTHON) -m native.compile --quick
 
 available-bindings:
 	@ops/bindings.sh available
 
 # Otherwise each worker compiles all test modules, at the same time.
-collect: test-tools
-	@$(PYTHON) -m pytest --collect-only -q > build/collect.log || { cat build/collect.log; exit 1; }
+collect-test collect-integration: collect-%: %-tools
+	@$(PYTHON) -m pytest --tier=$* --collect-only -q > build/collect.log 2>&1 || { cat build/collect.log; exit 1; }
 
 lint: lint-python lint-ansible
 
-lint-ansible: test-tools
+lint-ansible: integration-tools
 	ops/deploy.sh --lint
 
 lint-python: test-tools
@@ -85,8 +101,8 @@ lint-python: test-tools
 	$(PYTHON) -m ruff format --check $(SOURCES)
 	$(PYTHON) -m mypy
 
-test-tools:
-	@ops/develop.sh test
+test-tools integration-tools: %-tools:
+	@ops/develop.sh $*
 
 binding-tools:
 	@ops/develop.sh bindings
@@ -109,12 +125,12 @@ fuzz: test-tools
 	@$(MAKE) --no-print-directory soak-tools
 	@status=0; $(PYTEST) -m "fuzz and not alone" || status=1; $(PYTHON) -m pytest -m "fuzz and alone" && exit $$status
 
-soak-tools: bindings test-tools
+soak-tools: bindings integration-tools
 	@ops/develop.sh soak
 	@$(PYTHON) -m native.compile
 
 bench: binding-tools
-	@ops/develop.sh test
+	@ops/develop.sh integration
 	@$(PYTHON) -m native.compile
 	@ops/develop.sh site
 	@ops/bindings.sh bench

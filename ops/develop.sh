@@ -8,7 +8,8 @@
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
 #   ops/develop.sh site                    also Sphinx and Matplotlib
-#   ops/develop.sh test                    also the compiler, Prometheus and the tests' tools
+#   ops/develop.sh test                    also the Python packages of `make test`
+#   ops/develop.sh integration             also ansible-lint, Go, Prometheus, curl, ip, etcdctl 3.4 and systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, HAProxy, nft and Atheris
@@ -106,6 +107,25 @@ get_node() {
     has npm || ! has_node || optional npm
 }
 
+# Debian's Go is too old for etcd's client, but it can download a newer one and verify its checksum.
+get_go() {
+    version=1.26.8
+    [ ! -x .venv/go/bin/go ] || return 0
+    # Within a module, Go 1.21 and later switch to the version that it requires.
+    minor=$(cd tests/etcd_module && go version 2> /dev/null | sed -n 's/.* go1\.\([0-9]*\).*/\1/p')
+    [ "${minor:-0}" -lt "$(echo $version | cut -d . -f 2)" ] || return 0
+    has go || apt golang-go ca-certificates || { say "continuing without Go"; return; }
+    say "fetching Go $version into .venv/go/"
+    module=golang.org/toolchain@v0.0.1-go$version.linux-$(go env GOARCH)
+    GOMODCACHE=$(pwd)/.venv/go-download go mod download -modcacherw "$module" || fail "the download of Go failed"
+    # The archive of a module has no executable files, and no nested go.mod.
+    toolchain=.venv/go-download/$module
+    chmod -R +x "$toolchain/bin" "$toolchain/pkg/tool"
+    find "$toolchain" -name _go.mod | while read -r file; do cp "$file" "${file%_go.mod}go.mod"; done
+    mv "$toolchain" .venv/go
+    rm -rf .venv/go-download
+}
+
 get_preview() {
     get_node
     [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
@@ -137,22 +157,28 @@ install_packages() {
     # If the installation fails, the second check says what to do.
     [ -z "$missing" ] || { apt $missing || true; .venv/bin/python -m native.prerequisites; }
     groups="run $what"
-    if [ "$what" = test ]; then
-        groups="$groups compile"
+    [ "$what" != test ] || groups="$groups compile"
+    if [ "$what" = integration ]; then
+        groups="$groups compile test"
         has curl || optional curl
         has ip || optional iproute2
         [ -x /usr/bin/etcdctl ] || optional etcd-client
+        has systemd-analyze || optional systemd
+        get_go
     fi
     [ "$what" != deploy ] || groups="$groups age s3"
     [ "$what" != deploy ] || has ssh || apt openssh-client || fail "install ssh, and try again"
-    case $what in test | dashboards) get_prometheus ;; esac
+    case $what in integration | dashboards) get_prometheus ;; esac
 
     say "installing kvorum and its dependencies into .venv/"
     . ops/locked.sh
-    pip_install .venv setuptools
+    pip_install .venv setuptools cffi
     requirements .venv $groups > build/requirements.txt
+    # This only saves time: the build after the installation completes it, or reports its error.
+    [ "$what" = deploy ] || .venv/bin/python -m native.build > build/native.log 2>&1 &
     # Python compiles the few modules that are imported; pip would compile all of them.
-    pip_install .venv --no-compile --requirement build/requirements.txt
+    pip_install .venv --no-compile --requirement build/requirements.txt || { wait; exit 1; }
+    wait
     # Without isolation, which would install mypy. `compat` makes a plain path entry for the clone: setuptools' import
     # hook would cost each process 2 MB and 20 ms.
     KVORUM_PACKAGE=development .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation -e . --config-settings editable_mode=compat
@@ -188,14 +214,13 @@ soak)
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"
     ;;
-run | compile | dashboards | deploy | site | test)
+run | compile | dashboards | deploy | site | test | integration)
     unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
     mkdir -p build
     stamp=.venv/.kvorum-$what
     state=$( (pwd; cat ops/develop.sh ops/locked.sh setup.py pyproject.toml ops/constraints.txt kvorum/__init__.py) | cksum)
     if [ "$(cat "$stamp" 2> /dev/null)" != "$state" ] || [ ! -x .venv/bin/kvorum ]; then
         install_packages
-        [ "$what" = deploy ] || say "building the C parts"
     fi
     if [ "$what" != deploy ]; then
         .venv/bin/python -m native.build > build/native.log 2>&1 || { cat build/native.log >&2; fail "building the C parts failed"; }

@@ -10,15 +10,14 @@ import socket
 import sys
 import time
 import urllib.request
-from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import hypothesis
 import pytest
 import zmq
 
-from tests import skips
+pytest_plugins = ["tests.skips", "tests.tiers", "tests.timing"]
 
 pytest.register_assert_rewrite("tests.support")  # so that a failed check there shows its values
 
@@ -45,57 +44,23 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(skips)
-
-
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """For `-n auto`: three for each core, because a test of real processes mostly waits. At most 18, so that the port
-    blocks suffice."""
-    return min(3 * len(os.sched_getaffinity(0)), 18)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """For `-n auto`: more than cores, because tests also wait, most of all those of real processes. At most 18, so that
+    the port blocks suffice."""
+    cores = len(os.sched_getaffinity(0))
+    return min(cores + 1 if config.getoption("tier") == "test" else 3 * cores, 18)
 
 
-def case_id(item: pytest.Item) -> str:
-    return item.name.partition("[")[2].removesuffix("]")
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_pycollect_makeitem(name: str) -> Generator[None, object, object]:
-    """Refuse a `sample` id that names no case: a rename would otherwise move the test to `make soak` unnoticed. This
-    hook sees all cases of a test, whichever the command line selects."""
-    made = yield
-    cases = made if isinstance(made, list) else []
-    wanted = {id for case in cases if (mark := case.get_closest_marker("sample")) for id in mark.args}
-    if unknown := wanted - set(map(case_id, cases)):
-        raise pytest.Collector.CollectError(f"{name}: `sample` names no case with {sorted(unknown, key=str)}")
-    return made
-
-
-def mark_unsampled_cases(items: list[pytest.Item]) -> None:
-    """Of a test that is marked `sample`, `make test` runs the cases with the given ids, or `every` nth one. The other
-    cases are for `make soak`."""
-    seen: Counter[str] = Counter()
-    for item in items:
-        if mark := item.get_closest_marker("sample"):
-            test = item.nodeid.partition("[")[0]
-            every = mark.kwargs.get("every")
-            chosen = seen[test] % every == 0 if every else case_id(item) in mark.args
-            if not chosen:
-                item.add_marker(pytest.mark.soak)
-            seen[test] += 1
-
-
-@pytest.hookimpl(tryfirst=True)  # before -m selects
+@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run tests that share a fixture of their module in one process, one after the other (`--dist loadgroup`). Begin
-    with the long tests, so that the run does not end with one of them on a single core."""
-    mark_unsampled_cases(items)
+    """Run tests that share a fixture of their module in one process, one after the other (`--dist loadgroup`). The
+    system tests come last, so that the run does not end with a build or a simulation on a single core."""
     for item in items:
         fixtures = item._fixtureinfo.name2fixturedefs if isinstance(item, pytest.Function) else {}
         if any(found[-1].scope == "module" for found in fixtures.values()):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
-    items.sort(key=lambda item: item.get_closest_marker("long") is None)
+    items.sort(key=lambda item: item.nodeid.startswith("tests/system/"))
 
 
 def pytest_sessionstart() -> None:

@@ -4,7 +4,7 @@
 
 etcd_module/go.mod pins the versions. The first build downloads them and takes minutes. Without Go the test is skipped.
 Change them with `go get`, not `go mod tidy`: no source file imports the test suite, so tidy would remove it.
-For the older etcd that `make test` uses, see tests/support/etcds.py.
+For the older etcd that the other tests use, see tests/support/etcds.py.
 """
 
 from __future__ import annotations

@@ -79,8 +79,7 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=600)
 
 
-@pytest.mark.long
-@pytest.mark.sample("quick")
+@pytest.mark.soak(except_for=["quick"])
 @pytest.mark.parametrize("files", [[file for file in SAME if file not in SLOW], SLOW], ids=["quick", "slow"])
 def test_the_same_tests_pass(files: list[str]) -> None:
     done = run("-m", "pytest", "-p", "tests.compiled", "-p", "no:cacheprovider", *SOURCE_ONLY, *files)
@@ -88,7 +87,6 @@ def test_the_same_tests_pass(files: list[str]) -> None:
     assert " passed" in done.stdout
 
 
-@pytest.mark.long
 def test_the_same_log_gives_the_same_bytes_and_answers() -> None:
     """T5: compiled and interpreted members of one cluster must hold the same data."""
     source = run("-c", DIGEST)
@@ -159,4 +157,7 @@ def test_the_check_finds_a_name_with_two_types() -> None:
     assert not names_of_two_types(ast.parse(wrong.replace("KeyError", "OSError")))
 
 
-pytestmark = pytest.mark.skipif(compile.current() is None, reason="needs a build: python -m native.compile --quick")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(compile.current() is None, reason="needs a build: python -m native.compile --quick"),
+]

@@ -123,6 +123,7 @@ import storage.state.write_txn
     assert python(program, tmp_path, packages["server"]).split()[-1] == str(compiled)
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="this machine lacks systemd-analyze")
 @pytest.mark.parametrize("name", ["kvorum", "kvorum-backup", "kvorum-continuous-backup"])
 def test_systemd_accepts_the_unit_and_finds_it_safe(tmp_path: Path, name: str) -> None:

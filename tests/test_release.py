@@ -13,6 +13,8 @@ from cluster.deploy import packages
 from cluster.deploy.steps import Refusal
 from ops.release import binaries, places, tarball
 
+pytestmark = pytest.mark.integration
+
 PACKAGE = {"name": "1.2.3-abc", "version": "1.2.3", "architecture": "amd64", "glibc": "2.28"}
 
 

@@ -39,6 +39,7 @@ def test_a_physical_compaction_is_answered_after_the_sweep(harness: ApplydHarnes
     assert harness.keyspace.swept >= 4001
 
 
+@pytest.mark.integration
 def test_long_answers_about_leases_are_made_in_slices_while_others_are_answered(harness: ApplydHarness) -> None:
     """A lease with many keys, and many leases."""
     harness.apply._lessor._lead_proposed = (0, -ELECTION)

@@ -177,6 +177,7 @@ def simulate(seeds: range) -> None:
     assert all(seen[state] for state in rare), seen
 
 
+@pytest.mark.integration
 def test_random_faults() -> None:
     simulate(range(16))
 

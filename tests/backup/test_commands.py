@@ -24,8 +24,9 @@ from kvorum.backup_agent.metrics import BackupMetrics
 from kvorum.ctl import backup_verify
 from kvorum.ctl.errors import Failure
 from kvorum.ctl.options import Duration
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.releases import archives
+from tests.timing import HANG_SECONDS
 
 SIGNALS = """
 from signal import SIGINT, SIGTERM, raise_signal
@@ -40,7 +41,7 @@ with _stop_signals() as received:
 
 def test_only_a_second_sigint_cuts_the_agents_stop_short() -> None:
     done = subprocess.run(
-        [sys.executable, "-c", SIGNALS], env=environment(), capture_output=True, text=True, timeout=60 * slowness()
+        [sys.executable, "-c", SIGNALS], env=environment(), capture_output=True, text=True, timeout=HANG_SECONDS
     )
     assert (done.returncode, done.stdout.split()) == (-signal.SIGINT, ["1", "2", "3"]), done.stderr
 
@@ -54,7 +55,7 @@ def test_verify_reads_the_identity_from_an_inherited_pipe(tmp_path: Path) -> Non
     command.append(f"--age-identity=/dev/fd/{reader}")
     with open(reader, "rb"):
         done = subprocess.run(
-            command, pass_fds=[reader], env=environment(), capture_output=True, text=True, timeout=60 * slowness()
+            command, pass_fds=[reader], env=environment(), capture_output=True, text=True, timeout=HANG_SECONDS
         )
     assert (done.returncode, "is intact" in done.stdout) == (0, True), done.stderr
 

@@ -121,6 +121,7 @@ def test_a_failing_source_propagates_and_leaves_no_valid_file(key: Key) -> None:
         key.decrypt(failing(b"".join(output)))
 
 
+@pytest.mark.integration
 def test_a_program_exits_with_an_unfinished_stream(key: Key) -> None:
     program = "from kvorum.backup.encryption import *; import itertools, sys\n"
     program += "stream = encrypt(itertools.repeat(b'x'), load_recipients(sys.argv[1:])); next(stream)"

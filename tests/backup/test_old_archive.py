@@ -223,6 +223,7 @@ def disturbed(seed):
     return world
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 120), marks=pytest.mark.soak)], ids=["few", "many"])
 def test_an_excerpt_gives_what_a_full_listing_gives(seeds, monkeypatch):
     seen, catalogue = Counter(), Archive.catalogue

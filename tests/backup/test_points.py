@@ -142,7 +142,7 @@ def check(original: Archived, target: Target, expected: State, draw: random.Rand
         assert list(state.kvs()) == [kv for kv in expected.kvs if start <= kv.key and (end is None or kv.key < end)]
 
 
-@pytest.mark.long
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 30), marks=pytest.mark.soak)], ids=["few", "many"])
 def test_every_point_equals_the_original(seeds: range, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()

@@ -22,7 +22,8 @@ from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import START, Archived, State, state_of
 from tests.backup.damage import flip
-from tests.conftest import environment, slowness
+from tests.conftest import environment
+from tests.timing import HANG_SECONDS
 
 SECRET = b"a value that must stay secret"
 
@@ -223,7 +224,7 @@ def test_a_crash_leaves_no_member_and_no_snapshot(site: Site) -> None:
     command = [sys.executable, "-m", "cluster.cli.main", "snapshot", "restore", str(site.original.directory)]
     command += [f"--data-dir={site.data}", f"--age-identity={site.key}"]
     variables = environment(KVORUM_FAILPOINT="restore.before_rename:panic", TMPDIR=str(site.root))
-    assert subprocess.run(command, env=variables, timeout=60 * slowness()).returncode == -9
+    assert subprocess.run(command, env=variables, timeout=HANG_SECONDS).returncode == -9
     assert not (site.data / "member.json").exists()
     readable = [path for path in site.root.rglob("*") if path.is_file() and SECRET in path.read_bytes()]
     assert {path.parent for path in readable} <= {site.data / "store"}
@@ -237,12 +238,13 @@ def test_verify_compares_the_hashes(site: Site) -> None:
     assert re.match(r"revision 7 has the hash \d+ when restored", site.verify().faults[0])
 
 
+@pytest.mark.integration
 def test_the_verify_command(site: Site) -> None:
     def run(*flags: str) -> subprocess.CompletedProcess[str]:
         (scratch := site.root / "scratch").mkdir()
         command = [str(Path(sys.executable).with_name("kvorumctl")), "backup", "verify", str(site.original.directory)]
         command += [f"--age-identity={site.key}", f"--temp-dir={scratch}", *flags]
-        done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=60 * slowness())
+        done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=HANG_SECONDS)
         scratch.rmdir()
         return done
 

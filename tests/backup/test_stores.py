@@ -22,6 +22,7 @@ from kvorum.backup.objects import ObjectExists, ObjectMissing, Store, StoreError
 from kvorum.backup.store import open_store
 from kvorum.backup.streams import CHUNK_BYTES
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
+from tests.support.children import Child
 
 ATOMIC = ["directory", "s3", pytest.param("seaweed", marks=pytest.mark.soak)]
 LESSER = ["directory without links", "s3 ignore", "s3 reject"]
@@ -207,7 +208,7 @@ def test_only_the_partial_file_of_a_dead_writer_is_cleaned_up(store: Store) -> N
     program = "import sys; from kvorum.backup.store import open_store\n"
     program += "open_store(sys.argv[1]).put('a', iter(lambda: input('writing'), None))"
     command = [sys.executable, "-c", program, store.location]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
+    with Child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
         try:
             assert writer.stdout.read(7) == b"writing"
             (partial,) = Path(store.location).iterdir()

@@ -16,7 +16,6 @@ from tests.system.harness.network import Network, NoNamespaces, PartitionedClust
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    item.add_marker(pytest.mark.long)
     item.add_marker(pytest.mark.xdist_group("bindings"))
 
 

@@ -139,7 +139,7 @@ class Driver:
                     reason = f"wrote {line[:500]!r} ({error!r})"
                     break
         log = self._log.read_text(errors="replace")[-3000:]
-        self._broken = f"the {self.language} driver, which `make test` builds, {reason}:\n{log}"
+        self._broken = f"the {self.language} driver, which `make integration` builds, {reason}:\n{log}"
         while self._pending:
             self._pending.popitem()[1].set_exception(AssertionError(self._broken))
 

@@ -1,4 +1,4 @@
-"""Where the bindings are, and how their programs are run. `make test` builds them (ops/bindings.sh)."""
+"""Where the bindings are, and how their programs are run. `make integration` builds them (ops/bindings.sh)."""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ def test_concurrent_calls_get_their_own_results(client: Client, prefix: bytes) -
         assert get.answer()["pairs"] == [pair(key, key, revision, revision, 1)]
 
 
-@pytest.mark.sample("node", "java")
+@pytest.mark.soak(except_for=["node", "java"])
 def test_large_requests_and_responses(client: Client, prefix: bytes) -> None:
     """Together the puts exceed the limit of a batch."""
     values = {prefix + b"%d" % number: bytes([number]) * 1_000_003 for number in range(9)}

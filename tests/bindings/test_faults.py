@@ -25,6 +25,7 @@ from tests.releases import trees
 from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.network import PartitionedCluster
+from tests.timing import upper_bound
 
 Fault = Callable[[Cluster, Workload, int], Counter[str]]
 ATTEMPTS = 3
@@ -96,7 +97,7 @@ def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int
     raise AssertionError(f"{fault.__name__} hit only these writes: {hit}")
 
 
-@pytest.mark.sample("kill_after_commit-leader", "partition-leader")
+@pytest.mark.soak(except_for=["kill_after_commit-leader", "partition-leader"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("fault", [kill, kill_after_commit, partition])
 def test_calls_watches_and_locks_survive(
@@ -110,7 +111,8 @@ def test_calls_watches_and_locks_survive(
     request.node.user_properties.append(("writes hit in flight", hit))
 
 
-@pytest.mark.sample("follower")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["follower"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
     cluster: Cluster, connect: Connect, prefix: bytes, role: str
@@ -134,7 +136,9 @@ def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
         released = time.monotonic()
         for holder, waiter in zip(holders, waiters, strict=True):
             assert waiter["token"] > holder["token"]
-            assert time.monotonic() - released < REQUEST_SECONDS - 0.5, f"{waiter.client.language} read at the victim"
+            assert time.monotonic() - released < upper_bound(REQUEST_SECONDS - 0.5), (
+                f"{waiter.client.language} read at the victim"
+            )
         for watch in watches:
             assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
 

@@ -79,7 +79,7 @@ def test_the_jar_has_the_license() -> None:
         assert jar.read("META-INF/LICENSE") == (ROOT / "LICENSE").read_bytes()
 
 
-@pytest.mark.sample("one")
+@pytest.mark.soak(except_for=["one"])
 @pytest.mark.parametrize("names", [["LockAndFollow"], list(OUTPUTS)], ids=["one", "all"])
 def test_the_programs_run_with_the_jar(tmp_path: Path, names: list[str]) -> None:
     """All of them are compiled in either case."""

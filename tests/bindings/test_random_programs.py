@@ -49,7 +49,7 @@ def check_against_each_other(clients: list[Client], prefix: bytes, seed: int) ->
     return first
 
 
-@pytest.mark.sample("node")
+@pytest.mark.soak(except_for=["node"])
 def test_a_random_program_agrees_with_the_model(client: Client, prefix: bytes) -> None:
     check_against_model(client, prefix, seed=1)
 

@@ -13,6 +13,7 @@ from tests.bindings.programs import LANGUAGES
 from tests.conftest import slowness
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import upper_bound
 
 SILENCE_SECONDS = 3
 
@@ -38,6 +39,7 @@ def dropping_packets(cluster, victim):
         network.heal()
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("fault", [frozen, dropping_packets])
 def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(cluster, connect, prefix, fault):
     victim = member(cluster, "follower")
@@ -59,7 +61,7 @@ def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(cluster, co
             rival.end()
         for client, put, watch, waiter in zip(clients, puts, watches, waiters, strict=True):
             put.answer(), watch.events(1), waiter.created.answer()
-            assert time.monotonic() - began < (SILENCE_SECONDS + 1) * slowness(), client.language
+            assert time.monotonic() - began < upper_bound((SILENCE_SECONDS + 1) * slowness()), client.language
     cluster.await_ready()
     assert other("get", key=prefix + b"put")["pairs"][0]["version"] == len(clients)
     assert all(is_held(holder) for holder in (*holders, *waiters))
@@ -92,6 +94,7 @@ class HiddenCluster(Cluster):
         super().start(node, **options | {"settings": settings})
 
 
+@pytest.mark.alone
 def test_c22_a_client_behind_a_balancer_reconnects_to_it_first(connect, tmp_path):
     with contextlib.ExitStack() as stack:
         cluster = HiddenCluster(tmp_path)
@@ -132,4 +135,4 @@ def test_c22_a_client_behind_a_balancer_reconnects_to_it_first(connect, tmp_path
             time.sleep(0.5)
         began = time.monotonic()
         all_work()
-        assert time.monotonic() - began < 2 * slowness()
+        assert time.monotonic() - began < upper_bound(2 * slowness())

@@ -40,6 +40,7 @@ def issued(tmp_path, monkeypatch):
     assert cert("issue peer --ca ca/old --name n1 --host 10.0.0.1,N1.Example. --host [fd00::0:1] --days 30") == 0
 
 
+@pytest.mark.integration
 def test_members_and_clients_get_what_they_need(capsys):
     assert cert("issue ada.pem --ca ca/old.pem") == 0
     verify = "verify -x509_strict -CAfile ca/old.pem"
@@ -72,6 +73,7 @@ def test_a_renewal_keeps_the_names_the_key_the_owner_and_a_link():
     assert reading.key_matches(first("real").pem, Path("peer.key").read_bytes())
 
 
+@pytest.mark.integration
 def test_a_rotation_works_only_in_its_order():
     Path("trusted.pem").write_bytes(Path("ca/old.pem").read_bytes().replace(b"\n", b"\r\n").strip())
     assert cert("distrust trusted.pem ca/old") == 64
@@ -111,6 +113,7 @@ def test_a_mistake_is_named_and_changes_nothing(line, reason, capsys):
     assert everything() == before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("key", ["rsa:1024", "ed25519"])
 def test_an_intermediate_ca_of_openssl_with_the_file_names_of_cfssl(key):
     files = "-keyout middle-key.pem -out middle.pem -CA ca/old.pem -CAkey ca/old.key"

@@ -471,7 +471,7 @@ def _answer(result, revision: int):
     return pb.TxnResponse(header=header, succeeded=result[1], responses=inner)
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("seed", range(40))
 def test_right_histories_pass_both_checkers(seed: int) -> None:
     """No false errors with concurrent calls, unknown outcomes, refusals, deletes and CAS over two keys."""

@@ -116,6 +116,7 @@ def test_the_next_key_of_a_rotation_is_checked(capsys):
     assert "cluster.key_secret.next: it needs a secret key" in capsys.readouterr().err
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("secret", ["good.key", "cluster.key_secret", "clients"])
 def test_root_checks_with_the_rights_of_the_nodes_user(secret, capsys):

@@ -240,6 +240,7 @@ def trial(tmp_path: Path, capsys, seed: int, rounds: int) -> Counter:
     return seen
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.soak) for first in range(5, 20, 5))])
 def test_every_key_is_exported_correctly_or_listed(tmp_path: Path, capsys, first: int) -> None:
     seen = sum((trial(tmp_path, capsys, seed, 12 if first else 4) for seed in range(first, first + 5)), Counter())

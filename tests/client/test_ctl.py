@@ -26,6 +26,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.ctl import cluster, environment, main, member, passwords, targets
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
+from tests.support.children import Child
 from tests.support.ctl import Start, argument, ctl
 from tests.system.harness.cluster import ROOT
 
@@ -176,7 +177,7 @@ def test_restore_names_the_command_of_the_server(group: str) -> None:
 def run(*args: str, **more: object) -> Iterator[subprocess.Popen[bytes]]:
     """Run kvorumctl in a process that ends with the block."""
     command = [sys.executable, "-m", "kvorum.ctl.main", *args]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **more) as process:  # type: ignore[call-overload]
+    with Child(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, **more) as process:  # type: ignore[call-overload]
         try:
             yield process
         finally:
@@ -313,7 +314,7 @@ def test_passwords_are_hidden_from_the_list_of_processes(words: str, shown: str)
 
 def test_the_list_of_processes_shows_no_password() -> None:
     command = [sys.executable, "-m", "kvorum.ctl.main", "--endpoints=127.0.0.1:1", "--user=ada:secret", "watch", "x"]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as running:
+    with Child(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as running:
         line, until = Path(f"/proc/{running.pid}/cmdline"), time.monotonic() + 60
         try:
             while b"ada:***" not in line.read_bytes():

@@ -81,6 +81,7 @@ def test_all_endpoints_down_is_a_bad_connection(endpoint: Make) -> None:
     assert (code, err.startswith(b"Error: cannot connect to the cluster")) == (2, True)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("endpoint", ["http"], indirect=True)
 def test_a_command_for_each_endpoint_goes_on_after_a_dead_one(endpoint: Make) -> None:
     dead, working = endpoint("refusing"), endpoint("working")

@@ -56,6 +56,7 @@ def test_the_native_port_is_found(form: str, port: EtcdPort, node: FakeNode) -> 
         assert client.put("k", "v").header.revision == 2
 
 
+@pytest.mark.integration
 def test_another_member_at_the_named_address_is_not_used(port: EtcdPort, node: FakeNode) -> None:
     port.names(node.endpoint.native, member=0xB2)
     with Client(port.authority, timeout=slowness()) as client, pytest.raises(errors.Unreachable, match="another node"):

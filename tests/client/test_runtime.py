@@ -211,6 +211,6 @@ with kvorum.client(sys.argv[1].replace("127.0.0.1", "localhost")) as client:
 """
 
 
-@pytest.mark.long
+@pytest.mark.integration
 def test_calls_and_watches_work_under_eventlet(node: FakeNode) -> None:
     run(GREEN, node)

@@ -22,6 +22,8 @@ from kvorum.core.call import Call
 from kvorum.txn import get, put, value, version
 from kvorum.wire import Kind, Method, Record
 from tests.client.fake import FakeNode, Store
+from tests.support.children import Child
+from tests.timing import upper_bound
 
 Start = Callable[..., FakeNode]
 
@@ -239,7 +241,7 @@ def test_a_client_leaves_a_stopped_node() -> None:
     """SIGSTOP closes no connection. ZeroMQ's heartbeats detect it early enough for a read to be retried elsewhere."""
     script = "from tests.client.fake import *; n = FakeNode(); print(n.address, flush=True); input()"
     command = [sys.executable, "-c", script]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with Child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
             address = process.stdout.readline().strip()
@@ -255,13 +257,14 @@ def test_a_client_leaves_a_stopped_node() -> None:
 # ---- time
 
 
+@pytest.mark.alone
 def test_a_write_without_an_answer_is_ambiguous_after_its_timeout(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address, timeout=30) as client:
         begun = time.monotonic()
         with pytest.raises(errors.DeadlineExceeded):
             client.put("k", "v", timeout=0.1)
-        assert 0.1 <= time.monotonic() - begun < 10, "the call's own timeout counts, not the client's"
+        assert 0.1 <= time.monotonic() - begun < upper_bound(10), "the call's own timeout counts, not the client's"
 
 
 def test_an_answer_after_the_deadline_is_ignored(start: Start) -> None:
@@ -358,6 +361,7 @@ def test_submit_and_drive_keep_a_window_of_calls_in_flight(node: FakeNode) -> No
         assert max(len(batch) for batch in node.batches) <= 64
 
 
+@pytest.mark.alone
 def test_drive_returns_when_its_time_is_up(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address) as client:
@@ -365,7 +369,7 @@ def test_drive_returns_when_its_time_is_up(start: Start) -> None:
         client.submit(Method.PUT, b"", timeout=9)
         begun = time.monotonic()
         assert client.drive(0.1) == 0
-        assert 0.1 <= time.monotonic() - begun < 5, "not when the call's time is up"
+        assert 0.1 <= time.monotonic() - begun < upper_bound(5), "not when the call's time is up"
 
 
 def test_submitted_calls_have_a_bound(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,6 +18,7 @@ from kvorum.overview.report import report
 from kvorum.overview.survey import Seen, Survey
 from kvorum.overview.tables import View, number, view
 from tests.client.fake import FakeNode
+from tests.support.children import Child
 from tests.support.ctl import ctl
 from tests.support.surveys import seen
 
@@ -158,7 +159,7 @@ def test_without_a_terminal_it_prints_once(node: FakeNode, monkeypatch: pytest.M
 def test_on_a_terminal_it_refreshes_in_place_until_it_is_interrupted(node: FakeNode) -> None:
     master, slave = pty.openpty()
     command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={node.address}", "top", "--interval=50ms"]
-    with subprocess.Popen(command, stdout=slave, stderr=subprocess.PIPE) as process:
+    with Child(command, stdout=slave, stderr=subprocess.PIPE) as process:
         os.close(slave)
         try:
             out = b""

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 COUNT = 20_000
 
@@ -63,6 +65,7 @@ def told(ending: str) -> str:
     return done.stdout.strip()
 
 
+@pytest.mark.integration
 def test_an_unread_connection_stays_up_and_loses_nothing() -> None:
     """With a full queue the heartbeats would stay unread, and a reconnect would abort the process (libzmq #3937)."""
     assert told(SLEEPER) == str(COUNT)

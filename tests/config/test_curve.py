@@ -33,6 +33,7 @@ def test_keygen_makes_files_that_pyzmq_reads(tmp_path: Path) -> None:
     assert curve.read(str(public)) == (z85.decode(keys[0]), b"", "ada")
 
 
+@pytest.mark.integration
 def test_keygen_gives_the_secret_key_to_its_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if os.geteuid():
         pytest.skip("only root can give a file away")

@@ -74,10 +74,9 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "STEP_KEYS", 5)
 
 
-@pytest.mark.sample(every=7)
+@pytest.mark.soak(except_every=7)
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("seed", range(50))
-@pytest.mark.long
 def test_a_copier_may_die_at_any_time(seed: int) -> None:
     """While others write, compact the history, and end leases, and while it is finished after they have stopped.
 

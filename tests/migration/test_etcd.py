@@ -19,6 +19,8 @@ from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.support.etcds import etcd
 
+pytestmark = pytest.mark.integration
+
 RENEWALS = [pb.LeaseKeepAliveRequest(ID=id) for id in range(10**18, 10**18 + 40)]
 
 

@@ -44,7 +44,7 @@ FAILURES = {
 }
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("n", range(1, 21))
 @pytest.mark.parametrize("what", FAILURES)
 def test_the_nth_failure_is_final_and_loses_nothing_durable(tmp_path: Path, what: str, n: int) -> None:

@@ -446,6 +446,7 @@ def test_two_edges_share_a_port() -> None:
         one.close()
 
 
+@pytest.mark.integration
 def test_it_listens_on_ipv6_too() -> None:
     to = Edge(METHODS)
     try:
@@ -481,6 +482,7 @@ def test_the_descriptor_of_the_edge_wakes_a_poller(running: Service) -> None:
     to.close()
 
 
+@pytest.mark.integration
 def test_many_clients_on_many_threads(running: Service) -> None:
     failures: list[BaseException] = []
 

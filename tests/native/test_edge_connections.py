@@ -22,6 +22,7 @@ import pytest
 
 from native import edge
 from native.edge import Edge, Limits
+from tests.support.children import Child
 from tests.support.talks import is_closed
 
 from .edges import CALM, SILENT, WAIT, Answering, Peer, closed_for, frame, framed, listen, others_are_served, stepped
@@ -164,6 +165,7 @@ def test_who_has_most_connections_makes_room_for_others() -> None:
             client.close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("size", [60_000, 1_000_000])
 def test_an_answer_that_is_still_being_sent_is_not_cut_off(size: int) -> None:
     """Also if the edge has written all of it, and it waits in the sockets' buffers."""
@@ -225,7 +227,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.long
+@pytest.mark.integration
 def test_ten_thousand_connections_are_held_and_others_served() -> None:
     """Each uses less than 30 kB, and all are freed when their clients disconnect."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -236,7 +238,7 @@ def test_ten_thousand_connections_are_held_and_others_served() -> None:
         before = to.stats()["memory"]
         port = listen(to, "127.0.0.1", 0)
         command = [sys.executable, "-c", CROWD, str(port), "10000"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE) as crowd:
+        with Child(command, stdin=subprocess.PIPE) as crowd:
             while len(answering.open) < 10_000:
                 assert crowd.poll() is None
                 answering(to.poll(0.1))

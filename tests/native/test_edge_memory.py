@@ -11,6 +11,7 @@ import time
 from array import array
 
 import h2.events
+import pytest
 
 from native import edge
 from native.edge import Edge, Limits
@@ -226,6 +227,7 @@ def test_short_memory_is_taken_back_from_who_holds_most() -> None:
         modest.close()
 
 
+@pytest.mark.integration
 def test_calls_that_only_wait_are_counted_too() -> None:
     """Calls without a message, each with a token of 8 kB: bounded per connection; and by the thousand: in all."""
     with stepped(Limits(message_max=500_000, inbound_connection_max=500_000)) as (to, answering):

@@ -407,6 +407,7 @@ def test_http1_passes_through_tls(running: Service, files: TlsFiles) -> None:
         assert got == message
 
 
+@pytest.mark.integration
 def test_json_over_http2_is_a_request(running: Service, files: TlsFiles) -> None:
     """curl agrees on HTTP/2 by itself; etcd serves its JSON there as well."""
     command = [skips.program("curl"), "--silent", "--show-error", "--http2", "--cacert", files.ca_file]

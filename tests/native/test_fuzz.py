@@ -16,6 +16,8 @@ from tests.seeds import FUZZ_SECONDS, open_ended
 
 from . import fuzz
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parents[2]
 
 MAIN = """
@@ -62,8 +64,7 @@ def objects(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], dict[st
     return of
 
 
-@pytest.mark.sample(every=6)
-@pytest.mark.long
+@pytest.mark.soak(except_every=6)
 @pytest.mark.parametrize(
     ("name", "source", "line", "error", "told"),
     [

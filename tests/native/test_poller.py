@@ -14,6 +14,7 @@ import pytest
 import zmq
 
 from native.poller import MESSAGES_MAX, Poller, Router
+from tests.timing import upper_bound
 
 LONG = 20_000
 """Milliseconds that no wait of these tests takes, unless it misses something."""
@@ -111,13 +112,14 @@ def test_file_descriptors_are_waited_for_too(context: zmq.Context[zmq.Socket[byt
         os.close(fd)
 
 
+@pytest.mark.alone
 def test_a_wait_takes_its_time_and_no_longer(context: zmq.Context[zmq.Socket[bytes]]) -> None:
     router, _, _ = pair(context, "inproc://a")
     ends = Poller()
     end = ends.add(router)
     began = time.monotonic()
     assert ends.wait(1 << end, 80) == 0
-    assert 0.079 <= time.monotonic() - began < LONG / 1000
+    assert 0.079 <= time.monotonic() - began < upper_bound(LONG / 1000)
 
 
 def test_a_signal_ends_a_wait_and_is_handled(context: zmq.Context[zmq.Socket[bytes]]) -> None:
@@ -193,7 +195,7 @@ def test_a_message_whose_word_a_send_has_taken_in_is_seen(context: zmq.Context[z
     assert ends.take(end) == ([[name, b"x"]], False)
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("seed", range(4))
 def test_no_wait_sleeps_past_a_message(seed: int, context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path) -> None:
     """Three senders, each on a thread of its own, that send in fits and starts; a receiver that answers some of it, so

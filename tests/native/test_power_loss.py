@@ -65,9 +65,8 @@ def records_found(found: State, expected: Expected, at_least: int, at_most: int)
     raise AssertionError(f"not a state between record {at_least} and {at_most}: {brief}")
 
 
-@pytest.mark.sample("0")
+@pytest.mark.soak(except_for=["0"])
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.long
 def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed: int) -> None:
     """The power fails at every step of appending, switching segments, preparing and recycling them."""
     dice = random.Random(seed)
@@ -94,9 +93,8 @@ def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed
     assert torn  # groups were torn, and told from damage; how many depends on what the writer gathered into one
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("seed", range(20))
-@pytest.mark.long
 def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int) -> None:
     """Failures in a row. Each process ends at some change to the disk, by a power loss or by a kill, which keeps
     unsynced data unsynced. The next process opens what is left, and the power may fail at any step of that, too.

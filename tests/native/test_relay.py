@@ -14,6 +14,7 @@ from native.edge import Edge, Limits, record
 from native.poller import Dealer, Poller
 from native.relay import Relay
 from tests.support.talks import LONG, Place, until
+from tests.timing import upper_bound
 
 from .edges import METHODS, Answering, Peer, framed, records
 
@@ -169,11 +170,12 @@ def test_the_end_of_apply_ends_the_wait(gateway: Gateway) -> None:
     assert gateway.relay.newly_forwarded() == 0
 
 
+@pytest.mark.alone
 def test_a_wait_ends_in_time(gateway: Gateway) -> None:
     """Also while calls pass."""
     began = time.monotonic()
     gateway.call()
     gateway.flush()
     assert gateway.wait(200) == 0
-    assert 0.19 < time.monotonic() - began < 20
+    assert 0.19 < time.monotonic() - began < upper_bound(20)
     assert len(gateway.apply.take(1)) == 1

@@ -13,6 +13,8 @@ import pytest
 from native.build import BUILDERS
 from tests.native import builds
 
+pytestmark = pytest.mark.integration
+
 ROOT = Path(__file__).parents[2]
 SOURCES = sorted((ROOT / "native/src/wal").glob("*.c"))
 BUILDS = {
@@ -25,7 +27,6 @@ LEVEL = "-O0"
 """With the sanitizers, optimization makes a build several times slower, and removes accesses that they would check."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("build", BUILDS)
 def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
     """The shipped code, with every warning an error: no sanitizer reports anything, and nothing is leaked."""
@@ -107,7 +108,6 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("suite", SUITES)
 def test_the_extension_passes_its_tests_under_sanitizers(tmp_path: Path, suite: str) -> None:
     part, patterns = SUITES[suite]

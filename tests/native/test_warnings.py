@@ -13,6 +13,8 @@ from native.build import C_FILES, FLAGS, INCLUDE_DIRS, ROOT
 from tests.native import builds
 from tests.support import conda
 
+pytestmark = pytest.mark.integration
+
 SOURCES = [ROOT / path for path in C_FILES.values() if path.suffix == ".c"]
 INCLUDES = [f"-I{ROOT / folder}" for folder in INCLUDE_DIRS]
 
@@ -41,8 +43,7 @@ def test_a_users_build_shows_warnings_but_does_not_fail_on_them() -> None:
     assert not [flag for flag in FLAGS if flag.startswith("-Werror")]
 
 
-@pytest.mark.long
-@pytest.mark.sample("gcc")
+@pytest.mark.soak(except_for=["gcc"])
 @pytest.mark.parametrize("compiler", ["gcc", "clang"])
 def test_the_systems_compiler_has_no_warning(compiler: str) -> None:
     assert shutil.which(compiler), f"{compiler} is not installed"

@@ -388,7 +388,7 @@ def test_what_cannot_be_an_end_says_why(tmp_path: Path) -> None:
 # ---- all at once
 
 
-@pytest.mark.sample("0-callers", "0-nobody")
+@pytest.mark.soak(except_for=["0-callers", "0-nobody"])
 @pytest.mark.parametrize("libzmqs", ["callers", "nobody"])
 @pytest.mark.parametrize("seed", range(3))
 def test_no_wait_sleeps_past_a_message(

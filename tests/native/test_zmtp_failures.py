@@ -63,6 +63,7 @@ def test_a_name_that_does_not_resolve(place: Place) -> None:
     assert reason(Lone(Dealer("no..name", place.port))).startswith("its name does not resolve: ")
 
 
+@pytest.mark.integration
 def test_a_host_that_does_not_answer(place: Place) -> None:
     with place.listen() as listener:
         drop_packets(listener)
@@ -80,6 +81,7 @@ def test_a_peer_that_closes_every_connection(place: Place) -> None:
         assert reason(Lone(Dealer(*place)), close_one).startswith("the connection ends during the handshake")
 
 
+@pytest.mark.integration
 def test_a_connection_to_a_vanished_host_is_replaced(place: Place) -> None:
     with place.listen() as listener:
         client = Lone(Dealer(*place, queue_max=4))

@@ -16,6 +16,7 @@ from native.poller import Dealer
 from tests.conftest import PortBlock
 from tests.support.talks import Lone, Place, heard, is_closed, until
 from tests.support.zmtp import COMMAND, GREETING, frame, openings, ready
+from tests.timing import upper_bound
 
 PING = b"\x04PING\0\0"
 HANDSHAKE_SECONDS = 5
@@ -45,6 +46,8 @@ def is_served(client: Lone, listener: Lone) -> bool:
     return client.take(1, listener) == [[b"question"]]
 
 
+@pytest.mark.integration
+@pytest.mark.alone
 def test_strange_openings_end_in_time_and_harm_nobody(path: Place) -> None:
     """None of them brings a message. What is silent or endless before the handshake is done ends after 5 s, what is
     wrong at once."""
@@ -61,7 +64,7 @@ def test_strange_openings_end_in_time_and_harm_nobody(path: Place) -> None:
         return {name for name, connection in strangers.items() if not is_closed(connection)} <= TOLERATED
 
     until(are_gone, listener, good)
-    assert HANDSHAKE_SECONDS - 1 < time.monotonic() - began < HANDSHAKE_SECONDS + 5
+    assert HANDSHAKE_SECONDS - 1 < time.monotonic() - began < upper_bound(HANDSHAKE_SECONDS + 5)
     assert is_served(good, listener)
     assert listener.taken() == []
     for connection in strangers.values():

@@ -263,6 +263,7 @@ def test_one_round_reads_unusable_files_only_a_few_times(place: Place, files: Tl
         connection.close()
 
 
+@pytest.mark.integration
 def test_a_caller_reports_a_peer_that_never_answers(place: Place, files: TlsFiles) -> None:
     with place.listen():
         client = caller(place, mutual(files))
@@ -272,6 +273,7 @@ def test_a_caller_reports_a_peer_that_never_answers(place: Place, files: TlsFile
 # ---- those who mean harm
 
 
+@pytest.mark.integration
 def test_before_the_handshake_a_connection_ends_in_time_and_costs_little(place: Place, files: TlsFiles) -> None:
     """The silent, the slow, garbage, and ZMTP without TLS. Others are served meanwhile. ZMTP's handshake has only the
     rest of the time."""

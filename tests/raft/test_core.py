@@ -540,6 +540,7 @@ def test_an_append_with_entries_replaces_an_empty_one() -> None:
 suffixes = st.lists(st.integers(1, 6), max_size=10).map(sorted)
 
 
+@pytest.mark.integration
 @PROPERTY
 @given(suffixes, suffixes, suffixes)
 def test_a_leader_finds_the_first_difference_of_two_logs_in_few_appends(

@@ -20,6 +20,8 @@ from cluster.raft.quorum import VoteResult, Voters
 from storage.log.configuration import Configuration, decode, encode, members
 from tests.system.realclients import go_programs
 
+pytestmark = pytest.mark.integration
+
 MODULE = "go.etcd.io/raft/v3@v3.6.0"
 SECONDS = 240.0
 

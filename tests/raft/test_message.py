@@ -87,6 +87,7 @@ def test_random_bytes_are_refused_or_are_a_message(head: bytes, body: bytes) -> 
     accept_or_refuse(head, body)
 
 
+@pytest.mark.integration
 @PROPERTY
 @given(messages(), st.data())
 def test_mutated_messages_are_refused_or_are_a_message(m: Message, data: st.DataObject) -> None:
@@ -123,6 +124,7 @@ def test_truncated_and_longer_messages_are_refused(m: Message) -> None:
             decode(*parts)
 
 
+@pytest.mark.integration
 @PROPERTY
 @given(messages())
 def test_every_flipped_byte_is_refused_or_gives_another_message(m: Message) -> None:

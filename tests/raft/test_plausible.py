@@ -148,7 +148,7 @@ class Liar:
         return DurableIndex(3, number) if kind is DurableIndex else kind(3, number, dice.randbytes(dice.randrange(20)))
 
 
-@pytest.mark.sample(every=7)
+@pytest.mark.soak(except_every=7)
 @pytest.mark.parametrize("seed", range(60))
 def test_no_message_from_a_peer_ends_the_process(seed: int) -> None:
     """Random false messages between the normal events of the node. The core's assertions are always on."""

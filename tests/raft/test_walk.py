@@ -19,9 +19,8 @@ SEEDS = 400
 STEPS = 500
 
 
-@pytest.mark.sample("0")
+@pytest.mark.soak(except_for=["0"])
 @pytest.mark.parametrize("chunk", range(5))
-@pytest.mark.long
 def test_random_walks_break_no_promise(chunk: int) -> None:
     """Raft paper, figure 3, and the promises about disks and reads. A failure names its seed."""
     for seed in range(chunk * SEEDS // 5, (chunk + 1) * SEEDS // 5):
@@ -111,14 +110,15 @@ SLOW_DISKS |= dict.fromkeys(("read", "settle", "lost", "late", "learners", "chan
 STALE_LEADERS = {"nodes": 5, "learners": 0, "read": 12, "part": 4, "crash": 1, "change": 0, "snapshot": 0}
 
 
-@pytest.mark.sample(
-    "CountsRepeatedVotes-habits0",
-    "CountsItselfAtOnce-habits4",
-    "ReadsWithoutAsking-habits7",
-    "LetsLearnersVote-habits12",
-    "CutsItsLogTooEarly-habits14",
+@pytest.mark.soak(
+    except_for=[
+        "CountsRepeatedVotes-habits0",
+        "CountsItselfAtOnce-habits4",
+        "ReadsWithoutAsking-habits7",
+        "LetsLearnersVote-habits12",
+        "CutsItsLogTooEarly-habits14",
+    ]
 )
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("mutant", "habits"),
     [

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from cluster.cli import local
-from tests.conftest import slowness
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 NODES = 2
 """Some metrics exist only for peers."""
@@ -39,7 +39,7 @@ def routes(cluster: Cluster, tried: Iterable[str]) -> set[str]:
 def _is_served(cluster: Cluster, port: str, method: str, path: str) -> bool:
     """A POST has malformed JSON, so it changes nothing. A page may report with 503 that the node is unhealthy."""
     number = cluster.places[0].port + _PORTS[port]
-    with closing(http.client.HTTPConnection("127.0.0.1", number, timeout=10 * slowness())) as connection:
+    with closing(http.client.HTTPConnection("127.0.0.1", number, timeout=HANG_SECONDS)) as connection:
         connection.request(method, path, b"?" if method == "POST" else None)
         return connection.getresponse().status not in (404, 405, 501)
 

@@ -15,7 +15,6 @@ from cluster.config.node import resolve
 from cluster.config.sources import gather
 from kvorum import aio, errors, recipes, results
 from kvorum.sync.pipeline import Pending
-from tests.conftest import slowness
 from tests.releases import listing, probing
 from tests.releases.archives import WITH_PLAYBOOK
 from tests.releases.compatibility import (
@@ -31,6 +30,7 @@ from tests.releases.compatibility import (
     satisfies,
 )
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 each_list = pytest.mark.parametrize("folder", folders())
 
@@ -46,7 +46,7 @@ def present(cluster):
     """The lists of the working tree."""
     tried = probing.candidates(listing.json_paths()).union(*(recorded(folder, "routes") for folder in folders()))
     routes = probing.routes(cluster, tried)
-    deadline = time.monotonic() + 10 * slowness()
+    deadline = time.monotonic() + HANG_SECONDS
     while recorded(PRESENT, "metrics") - (metrics := probing.metrics(cluster)) and time.monotonic() < deadline:
         time.sleep(0.5)  # a process publishes some metrics only once a second
     return {

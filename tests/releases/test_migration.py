@@ -1,4 +1,4 @@
-"""Migrations of recorded data directories, without processes. tests/system/operations/test_old_data.py starts nodes on
+"""Migrations of recorded data directories, without processes. tests/releases/test_old_data.py starts nodes on
 them."""
 
 from __future__ import annotations
@@ -84,7 +84,6 @@ def test_steps_lead_to_the_current_formats() -> None:
     assert formats.WAL == lib.WAL_VERSION
 
 
-@pytest.mark.long
 def test_members_at_different_applied_indexes_end_with_the_same_rows(tmp_path: Path) -> None:
     """One has deleted very many keys before the migration, and the others do so after it. One applies every entry with
     today's code, so this also compares the migrated rows with those that today's code writes."""

@@ -1,4 +1,4 @@
-"""The backup archives of each release stay readable. tests/system/operations/test_old_data.py restores them."""
+"""The backup archives of each release stay readable. tests/releases/test_old_data.py restores them."""
 
 from __future__ import annotations
 

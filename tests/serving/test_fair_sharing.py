@@ -388,8 +388,7 @@ class Trial:
             assert (response.kvs, response.count, response.more) == (expected.kvs, expected.count, expected.more)
 
 
-@pytest.mark.long
-@pytest.mark.sample("0")
+@pytest.mark.soak(except_for=["0"])
 @pytest.mark.parametrize("first", range(0, 160, 16))
 def test_every_request_gets_its_result_once_and_all_memory_is_released(first):
     seen = Counter()

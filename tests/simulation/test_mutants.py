@@ -20,6 +20,8 @@ from tests.simulation import (
 from tests.simulation.__main__ import attempt
 from tests.simulation.mutants import MUTANTS, Mutant
 
+pytestmark = pytest.mark.integration
+
 FIXED = (
     "SkipsTheLogCheck",
     "CountsItselfBeforeTheSync",
@@ -52,10 +54,9 @@ FIXED = (
     "TearsRevisions",
     "ResumesTooLate",
 )
-"""The mutants of `make test`: some for each kind of check, and quick to find. `make soak` runs the others."""
+"""The mutants of `make integration`: quick ones for each kind of check. `make soak` runs the others."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "mutant", [pytest.param(one, id=one.name, marks=() if one.name in FIXED else pytest.mark.soak) for one in MUTANTS]
 )

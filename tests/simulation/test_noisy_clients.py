@@ -109,6 +109,7 @@ class Cluster:
         return self.turns - turns, self.rows - rows
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("connections", ["the polite client's", "one", "many"])
 @pytest.mark.parametrize("noise", NOISE)
 def test_short_requests_overtake_the_noise_and_nothing_starves(noise, connections, monkeypatch):

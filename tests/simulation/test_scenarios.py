@@ -30,6 +30,8 @@ from tests.simulation.run import ELECTION, Probe, Run
 from tests.simulation.world import MILLISECOND, SECOND
 from tests.simulation.wrong_broadcasts import AnswersNoSubscription
 
+pytestmark = pytest.mark.integration
+
 SEEDS = pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (1, 2))])
 
 
@@ -80,7 +82,6 @@ def _others(run: Run, node: Node) -> list[int]:
 
 
 @SEEDS
-@pytest.mark.long
 def test_a_calm_cluster_elects_one_leader_and_keeps_it(seed: int) -> None:
     """Without faults there is no second election in half a minute."""
     with _healthy_cluster(seed) as (run, leader):
@@ -245,7 +246,6 @@ def test_a_removed_member_adds_nobody_behind_the_back_of_the_last_one(seed: int)
 
 
 @SEEDS
-@pytest.mark.long
 def test_a_member_catches_up_after_a_long_absence(seed: int) -> None:
     """Without snapshots: all members keep the log entries that one member has not flushed."""
     with _healthy_cluster(seed) as (run, leader):
@@ -519,7 +519,6 @@ def _uses_broadcasts(seed: int, shells: Shells | None = None) -> bool:
 
 
 @SEEDS
-@pytest.mark.long
 @pytest.mark.soak
 def test_a_watch_uses_broadcasts_at_once_and_stays_there(seed: int) -> None:
     """docs/architecture.md: a subscription is answered. Without the answer no event is lost, but the watch stays on its

@@ -169,7 +169,7 @@ def missing(focus: Focus, reports: list[Report]) -> list[str]:
     return [name for name, enough in reached.items() if not enough]
 
 
-@pytest.mark.long
+@pytest.mark.integration
 @pytest.mark.parametrize("focus", Focus, ids=lambda focus: focus.value)
 def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focus) -> None:
     """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (docs/guarantees.md) and Raft's five properties. The faults:
@@ -184,6 +184,13 @@ def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focu
         if not missing(focus, reports):
             break
     assert missing(focus, reports) == []
+
+
+@pytest.mark.parametrize("focus", Focus, ids=lambda focus: focus.value)
+def test_a_short_run_of_each_focus_keeps_the_promises(focus: Focus) -> None:
+    report = attempt(seeds_of(focus)[0], seconds=8)
+    assert report.wrong == []
+    assert report.answered + report.lease_answers > 0
 
 
 @pytest.mark.soak
@@ -208,7 +215,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
     assert first.digest != other.digest
 
 
-@pytest.mark.long
+@pytest.mark.integration
 def test_a_seed_does_not_depend_on_the_hash_seed() -> None:
     """T5: nothing may depend on the order of a set, neither in the simulator nor in the shipped code."""
     program = (
@@ -230,6 +237,7 @@ def test_a_seed_does_not_depend_on_the_hash_seed() -> None:
     assert output[0] == output[1] == output[2]
 
 
+@pytest.mark.integration
 def test_a_failing_seed_prints_the_command_that_repeats_it(capsys: pytest.CaptureFixture[str]) -> None:
     """The repeated run fails in the same way, at the same microsecond."""
     assert main(["--seeds", "0:2", "--mutant", "HasNoHighWaterMark"]) == 1

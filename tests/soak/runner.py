@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import timing
 from tests.soak import results
 from tests.soak.parts import Part, files_of
 from tests.soak.results import Result
@@ -24,7 +25,7 @@ from tests.soak.results import Result
 PYTEST = [sys.executable, "-m", "pytest"]
 STAGES = {
     "parallel": ["-m", "soak and not alone", "-n", "auto", "--dist", "loadgroup", "--no-loadscope-reorder"],
-    "alone": ["-m", "soak and alone"],
+    "alone": ["-m", "alone and not fuzz"],
 }
 BUILD = """
 import pkgutil, sys, pytest
@@ -110,7 +111,7 @@ class Runner:
             process = subprocess.Popen(
                 command,
                 cwd=self._root,
-                env=environment | {"PYTHONUNBUFFERED": "1"},
+                env=environment | {"PYTHONUNBUFFERED": "1", timing.ENFORCE: "1"},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

@@ -46,7 +46,7 @@ LOGS = {
 """The changes in the log, and the members that are removed in the end."""
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("state", ["uncommitted", "committed", "applied"])
 @pytest.mark.parametrize("name", LOGS)
 def test_survivor_becomes_the_only_member(survivor: Survivor, name: str, state: str) -> None:

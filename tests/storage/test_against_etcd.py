@@ -19,7 +19,8 @@ from tests.support import etcds
 from tests.support.requests_at_random import Dice
 from tests.support.stores import METHOD_OF, Store
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.integration
+
 
 PATHS = {
     Method.RANGE: "kv/range",
@@ -64,7 +65,7 @@ def etcd(tmp_path: Path) -> Iterator[Etcd]:
         yield Etcd(running.port)
 
 
-@pytest.mark.sample("0-500")
+@pytest.mark.soak(except_for=["0-500"])
 @pytest.mark.parametrize(("seed", "requests"), [(0, 500), *((seed, 4000) for seed in range(1, 3))])
 def test_the_store_answers_as_etcd_does(etcd: Etcd, seed: int, requests: int) -> None:
     dice, store = Dice(seed), Store()

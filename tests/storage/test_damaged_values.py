@@ -50,6 +50,7 @@ def history(store: Store, dice: random.Random) -> None:
             store.sweep()
 
 
+@pytest.mark.integration
 def test_a_put_or_deletion_of_a_damaged_value_writes_the_same_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 1)
     seen = Counter()

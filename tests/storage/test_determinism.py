@@ -30,7 +30,7 @@ def few_are_many(seed: int, monkeypatch: pytest.MonkeyPatch, step: int = 1) -> N
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", step + seed % 2)
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("seed", range(4))
 def test_turns_and_sweeps_make_no_difference_to_the_bytes(
     engine: Engine, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -48,7 +48,7 @@ def test_turns_and_sweeps_make_no_difference_to_the_bytes(
     assert contents(one.engine) == contents(other.engine)
 
 
-@pytest.mark.long
+@pytest.mark.integration
 def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
     """The order of a set or a dictionary of bytes must not affect what is stored (docs/architecture.md, T5)."""
     found = {
@@ -65,8 +65,8 @@ def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
     assert len(found) == 1
 
 
-@pytest.mark.long
-@pytest.mark.sample("1-24")
+@pytest.mark.integration
+@pytest.mark.soak(except_for=["1-24"])
 @pytest.mark.parametrize(("seed", "step"), [(1, 24), *((seed, 3) for seed in range(4))])
 def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, step: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever prefix survives, applying the log from the applied index on gives the same answers and the same bytes

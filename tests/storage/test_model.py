@@ -29,8 +29,7 @@ ENGINES: list[Callable[[Path], Engine]] = [
 SEEDS = 32
 
 
-@pytest.mark.long
-@pytest.mark.sample("0-False")
+@pytest.mark.soak(except_for=["0-False"])
 @pytest.mark.parametrize(("group", "all_seeds"), [(0, False), *((group, True) for group in range(3))])
 def test_the_store_answers_as_the_model_does(
     group: int, all_seeds: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -14,6 +14,7 @@ import pytest
 
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from tests.system.harness.cluster import alive, eventually
+from tests.timing import upper_bound
 
 SLEEPER = """
 import os, signal, sys, time
@@ -126,12 +127,13 @@ input()
     eventually(lambda: not alive(pid))
 
 
+@pytest.mark.alone
 def test_a_module_that_cannot_be_imported_fails_the_start(lock: int) -> None:
     forks = Forks(["not_a_module"], dict(os.environ))
     began = time.monotonic()
     with pytest.raises(NoForkServer, match=r"is broken.*No module named 'not_a_module'"):
         start(forks, lock)
-    assert time.monotonic() - began < 30
+    assert time.monotonic() - began < upper_bound(30)
     forks.close()
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.store import open_store
 from tests.conftest import environment
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.commands import kvorumctl_command
 
@@ -22,7 +23,7 @@ def command(endpoint: str, archive: Path, *flags: str) -> list[str]:
 def agent(endpoint: str, archive: Path, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
     """An agent that is killed at the end of the block."""
     archive.mkdir(exist_ok=True)
-    with subprocess.Popen(command(endpoint, archive, *flags), cwd=ROOT, env=environment()) as process:
+    with Child(command(endpoint, archive, *flags), cwd=ROOT, env=environment()) as process:
         try:
             yield process
         finally:

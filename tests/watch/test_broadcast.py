@@ -210,9 +210,8 @@ def run(world: BroadcastWorld, subscribers: list[Subscriber], dice: random.Rando
             subscriber.turn(stream=dice.randint(0, 4), publications=dice.randint(0, 4))
 
 
-@pytest.mark.sample(every=7)
+@pytest.mark.soak(except_every=7)
 @pytest.mark.parametrize("seed", range(60))
-@pytest.mark.long
 def test_a_subscriber_gets_every_change_once_and_in_order_whatever_publications_are_lost(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,7 +45,6 @@ def run(world, ticks):
         sweep(world)
 
 
-@pytest.mark.long
 def test_current_watchers_get_every_event_across_compactions(monkeypatch):
     seen = Counter()
     for seed in range(24):

@@ -172,7 +172,7 @@ def selected(changes: list[Change], selection: list[Selected]) -> Iterator[tuple
             yield change.revision, change.event, change.prev if any(one.prev for one in found) else b""
 
 
-@pytest.mark.sample(every=10)
+@pytest.mark.soak(except_every=10)
 @pytest.mark.parametrize("seed", range(30))
 def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes, compactions and the sweep continue between the slices."""

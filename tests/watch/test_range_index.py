@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -36,6 +37,7 @@ def found(ranges: RangeIndex[int], key: bytes) -> list[int]:
     return [who for interval in ranges.containing(key) for who in interval.values]
 
 
+@pytest.mark.integration
 @settings(deadline=None, max_examples=300)
 @given(st.lists(st.one_of(spans(), st.integers(0, 40)), max_size=60), st.lists(_KEYS, min_size=1, max_size=20))
 def test_a_key_finds_exactly_the_ranges_that_contain_it(steps: list[Span | int], keys: list[bytes]) -> None:
@@ -56,6 +58,7 @@ def test_a_key_finds_exactly_the_ranges_that_contain_it(steps: list[Span | int],
         assert sorted(found(ranges, key)) == [who for who in sorted(wanted) if holds(wanted[who], key)]
 
 
+@pytest.mark.integration
 def test_ten_thousand_ranges_in_the_worst_order_stay_a_shallow_tree() -> None:
     """And a key looks at few of them, whether they came sorted, nested, or at random."""
     number = b"%06d"

@@ -68,7 +68,7 @@ class Client:
         return inside and event.type not in self.filters
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("seed", range(40))
 def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", (5000, 0, 1)[seed % 3])

@@ -21,19 +21,20 @@ from storage.proposal_format import pack_proposal
 from storage.snapshot import damage
 from storage.snapshot.export import CHECKSUM_BYTES
 from tests.storage.blob_support import upgraded
+from tests.support.children import Child
 
 
 def is_complete(store: Path, member: int) -> bool:
     command = [sys.executable, "-m", "cluster.apply.snapshots.exporter", str(store), "1", "1", str(member)]
     pipe, root = subprocess.PIPE, Path(__file__).parents[3]
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe, cwd=root) as process:
+    with Child(command, stdout=pipe, stderr=pipe, cwd=root) as process:
         output = process.stdout.read()
         process.kill()  # as apply does at the end of the pipe
         assert not process.stderr.read()
     return len(output) == SIZE_BYTES + int.from_bytes(output[:SIZE_BYTES], "little") + CHECKSUM_BYTES
 
 
-@pytest.mark.sample(".sst-backup", ".blob-member")
+@pytest.mark.soak(except_for=[".sst-backup", ".blob-member"])
 @pytest.mark.parametrize("member", [0, 2], ids=["backup", "member"])
 @pytest.mark.parametrize("suffix", [".sst", ".blob"])
 def test_an_export_reports_a_damaged_file(tmp_path: Path, member: int, suffix: str) -> None:

@@ -74,7 +74,7 @@ def alarm(action: Any, member: int = 1, **fields: Any) -> pb.AlarmRequest:
     return pb.AlarmRequest(**{"action": action, "memberID": member, "alarm": pb.NOSPACE, **fields})
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("seed", range(6))
 def test_random_loads_against_a_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The model is the size of each revision's obsolete values, and the time of each revision."""

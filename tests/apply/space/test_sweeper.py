@@ -127,6 +127,7 @@ def test_a_compaction_is_answered_when_all_is_deleted() -> None:
     assert len(bench.answered) == 1
 
 
+@pytest.mark.integration
 def test_a_store_does_not_grow_under_large_transactions_and_regular_compactions():
     keyspace = Keyspace(MemoryEngine())
     sweeper, sizes = Sweeper(keyspace, None, StoreHealth(str), lambda: 0.0, lambda began, ended: None), []

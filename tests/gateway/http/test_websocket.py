@@ -220,6 +220,7 @@ def test_a_token_is_a_subprotocol(client: Client) -> None:
     assert b"\r\nSec-WebSocket-Protocol: Bearer" in socket.head
 
 
+@pytest.mark.integration
 @settings(deadline=None, max_examples=300)
 @given(st.lists(st.binary(max_size=40), max_size=8), st.booleans())
 def test_any_bytes_are_answered_or_close_the_socket(pieces: list[bytes], masked: bool) -> None:

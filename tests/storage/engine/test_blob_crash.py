@@ -18,6 +18,7 @@ from storage.engine import rocks_options
 from storage.keyspace import Keyspace
 from storage.snapshot import damage
 from tests.storage.blob_support import scale_down, upgraded, values_in
+from tests.support.children import Child
 from tests.support.stores import entry
 
 
@@ -53,7 +54,7 @@ def run(path: Path, seconds: float | None) -> int:
     """Kill a child after a flush and `seconds`, or else let it crash in a collection. Returns its durable index."""
     environment = os.environ | ({"KVORUM_FAILPOINT": "engine.collecting:panic"} if seconds is None else {})
     command = [sys.executable, "-m", "tests.storage.engine.test_blob_crash", str(path)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=Path(__file__).parents[3], env=environment) as process:
+    with Child(command, stdout=subprocess.PIPE, cwd=Path(__file__).parents[3], env=environment) as process:
         assert process.stdout is not None
         told = b""
         try:
@@ -68,7 +69,8 @@ def run(path: Path, seconds: float | None) -> int:
         return int([b"0", *(told + process.stdout.read()).split()][-1])
 
 
-@pytest.mark.parametrize("kills", [pytest.param(1, marks=pytest.mark.long), pytest.param(30, marks=pytest.mark.soak)])
+@pytest.mark.integration
+@pytest.mark.parametrize("kills", [1, pytest.param(30, marks=pytest.mark.soak)])
 def test_a_kill_leaves_an_exact_prefix(tmp_path: Path, kills: int) -> None:
     store, dice, model, modelled = tmp_path / "store", random.Random(kills), {}, 0
     for seconds in [None, *(dice.uniform(0, 0.4) for _ in range(kills))]:

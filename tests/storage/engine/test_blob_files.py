@@ -65,6 +65,7 @@ def test_a_view_reads_blob_files_that_the_owner_has_deleted(
     assert not [path for path in held if path.startswith(str(owner.path)) and path.endswith(".blob (deleted)")]
 
 
+@pytest.mark.integration
 def test_views_and_snapshots_are_complete_while_the_owner_replaces_its_files(owner: BlobStore, receiver: Path) -> None:
     stop = threading.Event()
 
@@ -150,6 +151,7 @@ def test_a_crash_in_the_last_step_loses_no_blob_file(owner: BlobStore, receiver:
     assert values_at(receiver) == owner.model
 
 
+@pytest.mark.integration
 def test_the_files_of_another_source_make_room(owner: BlobStore, tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", 2 + (replacement.TRANSFER_FREE_BYTES >> 20)) as disk:
         receiver = receiver_in(disk)

@@ -136,6 +136,7 @@ def test_db_size_shows_what_a_defragmentation_returns(store: BlobStore) -> None:
     assert min(files) in store.blob_files(), "the collection is still switched on"
 
 
+@pytest.mark.integration
 def test_a_defragmentation_needs_less_free_space_than_the_live_values(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", 200) as disk, closing(BlobStore(disk / "store")) as store:
         half_dead(store, size=50_000)

@@ -144,7 +144,6 @@ def cycles(path: Path, count: int, seed: int) -> list[int]:
     return found
 
 
-@pytest.mark.long
 @fixed_or_new(range(3))
 def test_kill_leaves_an_exact_prefix(tmp_path: Path, seeds) -> None:
     """Each check reads the whole store, so several short lives cost less than one long one."""

@@ -92,7 +92,7 @@ class SharingTrial(Trial):
         return row[1:] not in self.model.states[self.model.revision]
 
 
-@pytest.mark.long
+@pytest.mark.integration
 @pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_a_store_with_references_answers_as_the_model_does_and_hashes_like_one_without(
     all_seeds, tmp_path, monkeypatch

@@ -69,6 +69,7 @@ def test_a_view_is_of_the_moment_when_it_was_opened_whatever_the_owner_deletes(
         assert number_of(view) == 39
 
 
+@pytest.mark.integration
 def test_views_opened_while_the_owner_writes_are_prefixes_with_all_that_was_flushed(
     owner: RocksEngine, tmp_path: Path
 ) -> None:

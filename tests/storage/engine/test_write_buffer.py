@@ -20,7 +20,7 @@ def put(buffer: WriteBuffer, key: bytes, value: bytes = b"") -> None:
     buffer.write(batch)
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("seed", range(30))
 def test_reads_see_everything_and_a_crash_leaves_a_prefix_with_all_that_was_flushed(seed: int) -> None:
     dice, disk = random.Random(seed), LossyEngine()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import environment
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.disk import compiled
 
@@ -39,7 +40,7 @@ def test_a_stopped_write_ends_with_the_flush(tmp_path: Path, full: bool) -> None
     control = tmp_path / "control"
     variables = environment(LD_PRELOAD=str(compiled(tmp_path)), TEST_DISK=str(control))
     command = [sys.executable, "-c", WRITER, tmp_path / "store", control]
-    with subprocess.Popen(command, cwd=ROOT, env=variables, stdout=subprocess.PIPE) as writer:
+    with Child(command, cwd=ROOT, env=variables, stdout=subprocess.PIPE) as writer:
         try:
             assert [writer.stdout.readline() for _ in range(3)] == [b"0\n", b"1\n", b"2\n"]
             with pytest.raises(subprocess.TimeoutExpired):

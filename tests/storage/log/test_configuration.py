@@ -32,6 +32,7 @@ def test_a_configuration_comes_back_with_its_context(configuration: Configuratio
             decode(data[:length])
 
 
+@pytest.mark.integration
 @settings(derandomize=True, deadline=None, max_examples=500)
 @given(configurations(), st.data())
 def test_broken_bytes_are_refused_or_are_a_configuration(configuration: Configuration, data: st.DataObject) -> None:

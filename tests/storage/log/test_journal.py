@@ -25,6 +25,7 @@ from storage.log.entry import Entry, HardState
 from storage.log.wal import Damaged, Recovered, Released, WriteAheadLog
 from tests.native.disk import SYNC, WRITE, Disk, Op, watched
 from tests.native.logs import Expected, entries, open_journal, random_call, recover, state_of, wait
+from tests.support.children import Child
 from tests.support.memory_folder import in_memory
 
 ROOT = Path(__file__).parents[3]
@@ -333,7 +334,7 @@ while True:
 """
     durable = 0
     for turn in range(5):
-        with subprocess.Popen(
+        with Child(
             [sys.executable, "-c", program, str(disk_path / "wal")], stdout=subprocess.PIPE, text=True, cwd=ROOT
         ) as process:
             assert process.stdout is not None

@@ -123,6 +123,7 @@ def check_level(store: Store, model: Model, random: Random) -> int:
     return client.pages
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 80), marks=pytest.mark.soak)])
 def test_random_stores_agree_with_the_model(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 2)

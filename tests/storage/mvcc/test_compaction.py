@@ -253,10 +253,9 @@ def test_a_crash_between_any_two_steps_makes_no_difference(seed: int, monkeypatc
     assert contents(engine) == contents(calm.engine)
 
 
-@pytest.mark.sample(every=7)
+@pytest.mark.soak(except_every=7)
 @pytest.mark.parametrize("steps", [1, 4, 50])
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.long
 def test_looking_up_what_was_replaced_finds_what_a_scan_would(
     seed: int, steps: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

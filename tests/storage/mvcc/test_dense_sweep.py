@@ -41,7 +41,7 @@ class DenseTrial(Trial):
         return super()._reopened(keyspace)
 
 
-@pytest.mark.long
+@pytest.mark.integration
 @pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_the_store_answers_as_the_model_does(all_seeds, monkeypatch):
     reached = Counter()

@@ -47,7 +47,7 @@ class Store:
                 assert found is not None or not self.keyspace.key_counts.complete
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("seed", range(20))
 def test_counts_are_right_after_every_turn(seed: int) -> None:
     """Also in transactions, when leases end, and after compactions and crashes."""

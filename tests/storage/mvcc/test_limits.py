@@ -221,6 +221,7 @@ def random_entries(seed):
         yield b"".join(wire.encode(method, wire.Kind.CALL, 0, 0, payload) for method, payload in records)
 
 
+@pytest.mark.integration
 def test_members_agree_on_every_cost_and_the_rest_matches_a_store_without_limits(monkeypatch):
     """Three members differ in all that is local: fast path, responses, previous values, batching and background work.
     The model is a store without limits that gets only the requests which they have accepted."""

@@ -29,7 +29,7 @@ def deletion_bytes(keyspace: Keyspace, revision: int) -> int:
     return row_keys.CHANGE_BYTES * (deleted + sum(protobuf.is_range_tombstone(change.event) for change in stored))
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("seed", range(20))
 def test_the_prediction_is_what_the_sweep_frees(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     draw, dice, keyspace = random.Random(seed), mixed(seed), Keyspace(MemoryEngine())

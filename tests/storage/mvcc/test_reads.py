@@ -43,7 +43,7 @@ EVERYTHING = [
 ]
 
 
-@pytest.mark.sample(every=9)
+@pytest.mark.soak(except_every=9)
 @pytest.mark.parametrize("number", range(len(EVERYTHING)))
 @pytest.mark.parametrize("past", [False, True])
 def test_a_big_read_sees_one_moment(store: Store, number: int, past: bool) -> None:

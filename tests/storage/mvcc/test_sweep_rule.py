@@ -69,7 +69,7 @@ def several_changes(dice: Dice) -> pb.TxnRequest:
     return pb.TxnRequest(success=ops)
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("seed", [*range(60), 2269])
 def test_a_sweep_leaves_what_the_rule_says(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """With large deletions of a few keys, and compactions exactly at revisions that change a key several times, while

@@ -51,7 +51,8 @@ def damaged(rng: random.Random, payload: bytes) -> bytes:
     return payload[:at] + rng.choice([b"", rng.randbytes(1) + payload[at + rng.randrange(2) :]])
 
 
-@pytest.mark.sample(every=10)
+@pytest.mark.integration
+@pytest.mark.soak(except_every=10)
 @pytest.mark.parametrize("seed", range(10))
 def test_all_parsers_agree_on_reencoded_and_damaged_requests(seed: int) -> None:
     dice, reached = Dice(seed), Counter[object]()
@@ -67,7 +68,8 @@ def test_all_parsers_agree_on_reencoded_and_damaged_requests(seed: int) -> None:
     assert min(encoder.used[way] for way in WAYS) >= 3, encoder.used
 
 
-@pytest.mark.sample(every=10)
+@pytest.mark.integration
+@pytest.mark.soak(except_every=10)
 @pytest.mark.parametrize("seed", range(10))
 def test_members_with_warm_and_cold_caches_agree_on_reencoded_entries(seed: int) -> None:
     """The entries are not normalized, like those that an earlier release has proposed."""
@@ -98,6 +100,7 @@ def test_members_with_warm_and_cold_caches_agree_on_reencoded_entries(seed: int)
     assert min(reached[each] for each in wanted) >= 5, reached
 
 
+@pytest.mark.integration
 def test_the_verdicts_do_not_depend_on_the_librarys_backend() -> None:
     program = """
 import hashlib

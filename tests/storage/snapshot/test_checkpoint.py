@@ -60,6 +60,7 @@ def test_a_store_takes_the_place_of_another(owner: Owner, store: Path) -> None:
         engine.write(batch)
 
 
+@pytest.mark.integration
 def test_a_copy_is_of_one_moment_and_leaves_nothing_while_its_owner_writes(owner: Owner, store: Path) -> None:
     stop = threading.Event()
 

@@ -205,6 +205,7 @@ def test_a_table_that_is_not_in_the_store_counts_as_being_rewritten(store: Path)
         assert 1 << 20 <= engine.rewriting_bytes() - before < 2 << 20
 
 
+@pytest.mark.integration
 def test_automatic_compactions_wait_for_space(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", 200) as disk, closing(RocksEngine(disk / "store")) as engine:
         ballast = fill(disk)
@@ -217,6 +218,7 @@ def test_automatic_compactions_wait_for_space(tmp_path: Path) -> None:
         wait_for(lambda: len(engine.tables()) < 8)
 
 
+@pytest.mark.integration
 def test_a_defragmentation_without_space_fails_and_succeeds_after_a_deletion_and_reopening(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk", 200) as disk:
         with closing(RocksEngine(disk / "store")) as engine:

@@ -38,7 +38,7 @@ def rows(engine: Engine) -> list[tuple[bytes, bytes]]:
     return history + [row for span in spans for row in engine.scan(*span)]
 
 
-@pytest.mark.sample(every=9)
+@pytest.mark.soak(except_every=9)
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("swept", [False, True])
 def test_a_restored_store_has_the_same_rows(store: Store, seed: int, swept: bool) -> None:
@@ -163,7 +163,7 @@ def test_a_cut_file_is_refused() -> None:
             restore.restore(opened(data[:size]), MemoryEngine())
 
 
-@pytest.mark.long
+@pytest.mark.integration
 @pytest.mark.parametrize("step", [7, pytest.param(1, marks=pytest.mark.soak)])
 def test_a_flipped_bit_is_refused_or_changes_what_it_hit(step: int) -> None:
     """Without the checksum a changed value can't be seen. Only Damaged is raised, and no walk is endless."""

@@ -184,6 +184,7 @@ class Trial:
             self.seen["checkpoint"] += change.lease.remaining_TTL > 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "seeds", [range(10), pytest.param(range(10, 100), marks=pytest.mark.soak)], ids=["few", "many"]
 )

@@ -36,6 +36,7 @@ def run_trials(seeds: range, patch: pytest.MonkeyPatch) -> Counter[str]:
     return seen
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", [SEEDS, *MORE_SEEDS])
 def test_each_write_is_applied_once_and_retries_get_its_result(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = run_trials(seeds, monkeypatch)

@@ -31,7 +31,7 @@ def _record(dice: Dice, id: int) -> tuple[int, int, int, int, bytes]:
     return method, Kind.CALL, 0, id, payload
 
 
-@pytest.mark.sample(every=5)
+@pytest.mark.soak(except_every=5)
 @pytest.mark.parametrize("prev", [False, True])
 @pytest.mark.parametrize("seed", range(12))
 def test_both_ways_lead_to_the_same(seed: int, prev: bool) -> None:

@@ -32,7 +32,7 @@ def member(log: list[bytes], seed: int, *, sweeps: bool) -> Keyspace:
     return keyspace
 
 
-@pytest.mark.sample("0")
+@pytest.mark.soak(except_for=["0"])
 @pytest.mark.parametrize("seed", range(3))
 def test_members_that_applied_the_same_log_agree_at_every_revision(seed: int) -> None:
     """However their turns were cut, and however far they have swept."""

@@ -16,10 +16,9 @@ from tests.support.memory_engine import MemoryEngine
 from tests.support.stores import Store, contents, delete_op, entry, exists, put_op, range_op
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("size", [8, 200, 5000])
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.long
 def test_remembering_changes_nothing_that_is_written_or_answered(seed: int, size: int) -> None:
     """Puts, deletions, transactions and compactions of few keys, in turns of any length, with little to remember, some
     of them dropped and done again."""

@@ -293,7 +293,8 @@ def lived() -> LossyEngine:
 # ---- answers of any size
 
 
-@pytest.mark.sample("rocks")
+@pytest.mark.integration
+@pytest.mark.soak(except_for=["rocks"])
 def test_a_lease_with_many_keys_is_told_in_slices_and_as_it_was(store: Store) -> None:
     """And so are many leases: what is told is what there was when it was asked, whatever happens meanwhile."""
     store.grant(7)

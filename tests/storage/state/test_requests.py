@@ -16,6 +16,7 @@ from storage.state.methods import admit, cost
 from storage.state.requests import Limits, Path
 from tests.support.requests_at_random import Dice
 from tests.support.stores import METHOD_OF, delete_op, put_op, range_op, txn_op
+from tests.timing import upper_bound
 
 LIMITS = Limits()
 
@@ -260,6 +261,8 @@ def test_a_depth_bomb_is_a_clean_error(depth: int) -> None:
             assert depth < 100
 
 
+@pytest.mark.integration
+@pytest.mark.alone
 def test_a_breadth_bomb_takes_no_quadratic_time() -> None:
     """As many puts and deletions as the limits let through must be judged in about the time it takes to read them."""
 
@@ -274,7 +277,7 @@ def test_a_breadth_bomb_takes_no_quadratic_time() -> None:
     assert len(payload) > 1_000_000
     started = time.process_time()
     methods.parse(Method.TXN, payload, 128)
-    assert time.process_time() - started < 5
+    assert time.process_time() - started < upper_bound(5)
 
 
 def test_junk_is_malformed_or_understood_and_nothing_else() -> None:

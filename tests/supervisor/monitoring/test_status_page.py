@@ -151,6 +151,7 @@ eval(script);
 warns in the middle and at the end of each."""
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node")
 def test_the_page_warns_while_its_node_does_not_deliver(members: Members) -> None:
     script = page_of(members).render()[2].decode().rpartition("<script>")[2].partition("</script>")[0]

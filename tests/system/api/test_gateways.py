@@ -82,7 +82,7 @@ def test_watchers_at_all_get_the_writes_of_one(cluster: Cluster) -> None:
     asker.close()
 
 
-@pytest.mark.sample("gateway-2")
+@pytest.mark.soak(except_for=["gateway-2"])
 @pytest.mark.parametrize("name", NAMES)
 def test_one_is_killed_and_the_others_serve(cluster: Cluster, name: str) -> None:
     """Only its own connections break. New connections are served by the others, and the process is restarted."""

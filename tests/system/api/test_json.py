@@ -18,6 +18,7 @@ import etcd3gw  # type: ignore[import-untyped]
 import pytest
 
 from tests import skips
+from tests.support.children import Child
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.json_api import WAIT, Asker, b64, bare, both, get, port_of, put, ready
 
@@ -273,9 +274,7 @@ def test_curl(cluster: Cluster) -> None:
     found = json.loads(curl("-0", f"{url}/kv/range", "-d", json.dumps({"key": b64("curl")})))
     assert found["kvs"][0]["value"] == b64("x" * 100_000)
     create = json.dumps({"create_request": {"key": b64("curled")}})
-    with subprocess.Popen(
-        [skips.program("curl"), "-sSN", f"{url}/watch", "-d", create], stdout=subprocess.PIPE
-    ) as watch:
+    with Child([skips.program("curl"), "-sSN", f"{url}/watch", "-d", create], stdout=subprocess.PIPE) as watch:
         try:
             assert watch.stdout is not None
             assert json.loads(watch.stdout.readline())["result"]["created"]

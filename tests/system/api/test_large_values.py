@@ -15,7 +15,6 @@ OPTIONS = [("grpc.max_send_message_length", -1), ("grpc.max_receive_message_leng
 
 
 @pytest.mark.soak
-@pytest.mark.long
 def test_a_value_of_forty_mebibytes_reaches_all_members(tmp_path: Path) -> None:
     """As in etcd, a request may take 5 s and two election timeouts."""
     timeout = 30 * slowness()

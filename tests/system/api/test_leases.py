@@ -99,7 +99,8 @@ def test_minimum_and_maximum(client: kvorum.Client) -> None:
         client.lease_grant(60, client.lease_grant(60, -77).ID)
 
 
-@pytest.mark.sample("apply", "raft")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["apply", "raft"])
 @pytest.mark.parametrize("process", ["apply", "raft", "all"])
 def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, process: str) -> None:
     """After the death of the leader, or of its apply process, every lease gets its whole time again."""
@@ -125,7 +126,7 @@ def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, proc
             trio.start(leader)
 
 
-@pytest.mark.sample("apply")
+@pytest.mark.soak(except_for=["apply"])
 @pytest.mark.parametrize("process", ["apply", "raft"])
 def test_a_leader_that_sleeps_past_a_lease_ends_nothing_that_others_have_renewed(trio: Cluster, process: str) -> None:
     """L6, etcd #17425: when it continues, it sees expired leases, but its entries have no effect."""

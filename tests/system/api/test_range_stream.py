@@ -98,7 +98,7 @@ def channel(cluster: Cluster) -> Iterator[grpc.Channel]:
         yield channel
 
 
-@pytest.mark.sample("a limit", "nothing")
+@pytest.mark.soak(except_for=["a limit", "nothing"])
 @pytest.mark.parametrize(
     "request_",
     [ALL, pb.RangeRequest(key=b"big/", range_end=b"big0", limit=123), pb.RangeRequest(key=b"none")],
@@ -175,7 +175,7 @@ def test_refusals_are_those_of_etcd_over_both_protocols(
     assert (record.kind, record.status, record.payload.decode()) == (Kind.STREAM_CLOSE, code, text)
 
 
-@pytest.mark.sample("3")
+@pytest.mark.soak(except_for=["3"])
 @pytest.mark.parametrize("readers", [3, 10])
 def test_stalled_readers_use_little_memory_and_can_continue(
     cluster: Cluster, channel: grpc.Channel, native: Native, readers: int
@@ -269,7 +269,7 @@ def test_the_asyncio_client_reads_it_too(cluster: Cluster) -> None:
     asyncio.run(asyncio.wait_for(run(), 60))
 
 
-@pytest.mark.sample("simple")
+@pytest.mark.soak(except_for=["simple"])
 @pytest.mark.parametrize("format", ["simple", "json", "fields", "protobuf"])
 def test_kvorumctl_prints_the_same_with_it_as_without(cluster: Cluster, format: str) -> None:
     words = [f"--endpoints={cluster.endpoint(0)}", "get", "big/00", "big/002", "-w", format, "--command-timeout=60s"]

@@ -133,7 +133,7 @@ def at(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Way]:
     at.close()
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("row", ROWS)
 def test_an_invalid_request_gets_etcds_error_and_changes_nothing(at: Way, row: str) -> None:
     """K10."""
@@ -234,7 +234,7 @@ def fill(at: Way) -> None:
     raise AssertionError("the quota was never reached")
 
 
-@pytest.mark.sample("1")
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(
     tmp_path_factory: pytest.TempPathFactory, nodes: int
@@ -290,7 +290,7 @@ def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(
         elsewhere.close()
 
 
-@pytest.mark.sample("1")
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_etcds_way_out_of_a_full_quota_works(tmp_path_factory: pytest.TempPathFactory, nodes: int) -> None:
     """Compact, defragment each member, disarm: then there is room again, and the sizes say so. The newest value counts

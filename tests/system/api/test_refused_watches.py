@@ -342,7 +342,7 @@ def end_leases(side: Ours | Gate | Etcd) -> None:
         side.ask(pb.LeaseRevokeRequest(ID=lease.ID))
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("row", WATCHES)
 def test_an_invalid_watch_gets_etcds_answer(ours: Ours | Gate, etcd: Etcd, row: str) -> None:
     asked, wanted, of = WATCHES[row]
@@ -424,7 +424,7 @@ LEASES: dict[str, tuple[list[Any], Any]] = {
 }  # fmt: skip
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("row", LEASES)
 def test_an_invalid_lease_request_gets_etcds_answer(ours: Ours | Gate, etcd: Etcd, row: str) -> None:
     asked, wanted = LEASES[row]

@@ -218,7 +218,7 @@ def test_a_client_of_another_version_is_told_so(cluster: Cluster, monkeypatch: p
 # ---- faults
 
 
-@pytest.mark.sample("apply", "raft")
+@pytest.mark.soak(except_for=["apply", "raft"])
 @pytest.mark.parametrize("process", ["apply", "raft", "watch"])
 def test_results_are_right_when_a_process_of_the_node_is_killed(
     cluster: Cluster, client: kvorum.Client, process: str

@@ -32,7 +32,7 @@ def test_every_example_is_run() -> None:
     assert {path.stem for path in (ROOT / "kvorum/examples").glob("[a-z]*.py")} == set(TOLD)
 
 
-@pytest.mark.sample("config", "tasks")
+@pytest.mark.soak(except_for=["config", "tasks"])
 @pytest.mark.parametrize("name", TOLD)
 def test_an_example_prints_what_it_should(endpoints: str, name: str) -> None:
     command = [sys.executable, "-m", f"kvorum.examples.{name}", endpoints]
@@ -40,7 +40,7 @@ def test_an_example_prints_what_it_should(endpoints: str, name: str) -> None:
     assert (done.stdout, done.stderr) == (TOLD[name], "")
 
 
-@pytest.mark.sample("session")
+@pytest.mark.soak(except_for=["session"])
 @pytest.mark.parametrize("name", TOLD)
 def test_an_example_without_a_cluster_says_so_in_one_line(name: str) -> None:
     command = [sys.executable, "-m", f"kvorum.examples.{name}", "127.0.0.1:1"]

@@ -20,6 +20,7 @@ import pytest
 
 from tests.conftest import slowness
 from tests.support import etcds
+from tests.support.children import Child
 from tests.support.ctl import argument
 from tests.system.harness.cluster import ROOT, Cluster
 from tests.system.harness.commands import (
@@ -212,7 +213,7 @@ USERS: list[str | tuple[str, bytes]] = [
 ]
 
 
-@pytest.mark.sample("keys")
+@pytest.mark.soak(except_for=["keys"])
 @pytest.mark.parametrize("session", [SESSION, USERS], ids=["keys", "users"])
 def test_the_same_commands_print_the_same_and_exit_alike(
     cluster: Cluster, etcd: str, session: list[str | tuple[str, bytes]]
@@ -244,7 +245,7 @@ def test_the_same_commands_print_the_same_and_exit_alike(
 def watch(command: list[str], change: Callable[[], None], expected_lines: int) -> str:
     """The first `expected_lines` lines that a watching process prints. It must print something at once. This
     shows that its watch has begun, and then the changes are made."""
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=ROOT) as process:
+    with Child(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=ROOT) as process:
         guard = threading.Timer(20 * slowness(), process.kill)
         guard.start()
         assert process.stdout is not None
@@ -256,7 +257,7 @@ def watch(command: list[str], change: Callable[[], None], expected_lines: int) -
     return normalized(out)
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize(
     ("flags", "lines"),
     [("--prefix", 12), ("--prefix --prev-kv", 16), ("--prefix --hex", 12), ("--prefix -w fields --prev-kv", 56)],
@@ -306,7 +307,7 @@ INTERACTIVE = [
 def typed(command: list[str | Path], steps: list[Typed], **more: str) -> Printed:
     """Type lines into a process and close its input. Returns its output, where the order of lines may differ."""
     pipe, environment = subprocess.PIPE, {**os.environ, **more}
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, cwd=ROOT, env=environment) as process:
+    with Child(command, stdin=pipe, stdout=pipe, stderr=pipe, cwd=ROOT, env=environment) as process:
         guard = threading.Timer(60, process.kill)
         guard.start()
         assert process.stdin is not None
@@ -322,7 +323,7 @@ def typed(command: list[str | Path], steps: list[Typed], **more: str) -> Printed
     return Printed(process.returncode, re.sub(r"notify: \d+", "notify: R", normalized(out + rest)), result)
 
 
-@pytest.mark.sample(every=4)
+@pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("flags", ["", "--hex", "-w fields", "-w json"])
 def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd: str, flags: str) -> None:
     """watch -i: its grammar, its errors, and its end."""
@@ -358,7 +359,7 @@ def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
     return int(found[1])
 
 
-@pytest.mark.sample(every=8)
+@pytest.mark.soak(except_every=8)
 @pytest.mark.parametrize(
     ("words", "stdin"),
     [
@@ -399,7 +400,7 @@ def test_watches_end_as_those_of_etcdctl(cluster: Cluster, etcd: str, words: str
     assert ends[0] == as_in_3_7(ends[1])
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize(
     ("environment", "words"),
     [
@@ -426,7 +427,7 @@ def test_the_environment_names_the_key_as_for_etcdctl(
             done = typed(command, [], **named)
             printed.append(done._replace(err=done.err.replace(prefix, "")))
             continue
-        with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT, env={**os.environ, **named}) as process:
+        with Child(command, stdout=subprocess.PIPE, cwd=ROOT, env={**os.environ, **named}) as process:
             guard = threading.Timer(60, process.kill)
             guard.start()
             assert process.stdout is not None
@@ -553,7 +554,7 @@ HELD = [
 ]
 
 
-@pytest.mark.sample("lock h-2", "elect h ada -w json-1")
+@pytest.mark.soak(except_for=["lock h-2", "elect h ada -w json-1"])
 @pytest.mark.parametrize(("command", "lines"), HELD)
 def test_what_is_held_is_shown_as_etcdctl_shows_it(cluster: Cluster, etcd: str, command: str, lines: int) -> None:
     shown = []
@@ -562,7 +563,7 @@ def test_what_is_held_is_shown_as_etcdctl_shows_it(cluster: Cluster, etcd: str, 
         (etcd, etcdctl_command),
     ):
         words = program(endpoint, *command.split())
-        with subprocess.Popen(words, stdout=subprocess.PIPE, cwd=ROOT) as process:
+        with Child(words, stdout=subprocess.PIPE, cwd=ROOT) as process:
             guard = threading.Timer(60, process.kill)
             guard.start()
             assert process.stdout is not None

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl, kvorumctl_command
 
@@ -23,7 +24,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def spawned(cluster: Cluster, *words: str) -> subprocess.Popen[bytes]:
     command = kvorumctl_command(cluster.endpoint(0), *words)
-    return subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT)
+    return Child(command, stdout=subprocess.PIPE, cwd=ROOT)
 
 
 @pytest.mark.soak
@@ -131,7 +132,7 @@ def test_a_watch_goes_on_when_its_node_is_killed(cluster: Cluster) -> None:
     revision = re.search(r'"revision":(\d+)', kvorumctl(cluster.endpoint(0), "get", "go/0", "-w", "json").out)
     assert revision is not None
     command[-1] = f"--rev={revision[1]}"
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, cwd=ROOT) as process:
+    with Child(command, stdout=subprocess.PIPE, env=environment, cwd=ROOT) as process:
         assert process.stdout is not None
         assert [process.stdout.readline() for _ in range(3)] == [b"PUT\n", b"go/0\n", b"0\n"]
         for node in range(3):

@@ -21,6 +21,7 @@ from kvorum.recipes import aio as aio_recipes
 from tests.conftest import environment, slowness
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import upper_bound
 
 WAIT, TTL = 60.0, 600
 
@@ -191,6 +192,7 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
         assert isinstance(waiting.exception(), errors.LeaseNotFound)
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, silent):
     monkeypatch.setattr("kvorum.recipes.steps.with_grace", lambda timeout: timeout + 0.2)
@@ -221,7 +223,7 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
             for waiting in [threads.submit(wait) for wait in waits]:
                 assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
             assert isinstance(attempt.exception(), errors.KvorumError)
-            assert time.monotonic() - began < 3 * slowness()
+            assert time.monotonic() - began < upper_bound(3 * slowness())
         with client.lock("late").take(WAIT):
             eventually(lambda: len(client.get_prefix("late/")) == 1)
 

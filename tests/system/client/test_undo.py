@@ -22,6 +22,7 @@ from kvorum.undo import Conflict
 from tests.backup.archived import Archived
 from tests.releases import trees
 from tests.support import manual
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
 
@@ -163,7 +164,7 @@ def test_nothing_changes_without_a_terminal(node: Node, state_home: Path) -> Non
 def test_a_change_before_the_answer_stops_the_undo(node: Node) -> None:
     line = f"undo --prefix ask/ --to-revision {node.fill_and_delete('ask/', 3)}"
     keyboard, terminal = pty.openpty()
-    with subprocess.Popen(node.command(line), cwd=ROOT, stdin=terminal, stderr=subprocess.PIPE) as process:
+    with Child(node.command(line), cwd=ROOT, stdin=terminal, stderr=subprocess.PIPE) as process:
         os.close(terminal)
         with open(keyboard, "wb", buffering=0) as keys:
             assert process.stderr is not None
@@ -255,7 +256,7 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
 
 def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path, ports) -> None:
     archive = tmp_path / "archive"
-    with subprocess.Popen(node.command(f"backup run {archive}"), cwd=ROOT) as agent:
+    with Child(node.command(f"backup run {archive}"), cwd=ROOT) as agent:
         try:
             eventually(lambda: list(archive.glob("snapshots/*.json")))
             target = node.fill_and_delete("archived/", 20)
@@ -306,7 +307,7 @@ def test_a_mass_deletion_is_undone_across_kills_and_a_lost_leader(tmp_path: Path
         target = node.fill_and_delete("mass/", 100_000, 128)
         line = f"undo --prefix mass/ --to-revision {target} --yes"
         for count in (10_000, 30_000, 50_000):
-            with subprocess.Popen(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL) as process:
+            with Child(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL) as process:
                 try:
                     eventually(lambda count=count: node.count("mass/") > count, 120)
                     if count == 30_000:
@@ -335,7 +336,7 @@ def test_a_member_of_the_earlier_release(tmp_path: Path) -> None:
 def test_progress_is_shown_and_ctrl_c_leaves_a_resumable_undo(node: Node) -> None:
     line = f"undo --prefix stop/ --to-revision {node.fill_and_delete('stop/', 4000)} --yes"
     screen, terminal = pty.openpty()
-    with subprocess.Popen(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL, stderr=terminal) as process:
+    with Child(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL, stderr=terminal) as process:
         os.close(terminal)  # so that a read fails once the process has ended
         shown = b""
         while b"80 keys" not in shown:

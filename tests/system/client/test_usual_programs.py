@@ -107,7 +107,6 @@ client.close()
 """
 
 
-@pytest.mark.long
 def test_a_client_made_before_the_monkey_patch_blocks_no_green_thread(cluster):
     subprocess.run([sys.executable, "-c", PATCHED_LATE, cluster.endpoint(0)], check=True, timeout=WAIT)
 

@@ -44,6 +44,7 @@ def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> 
             assert client.get("held")[0] == b""
 
 
+@pytest.mark.alone
 def test_steps_of_clocks_harm_nothing(tmp_path: Path) -> None:
     """No election, no failed write, no lease that ends early or never, no watch that misses an event."""
     written, over = itertools.count(1), threading.Event()

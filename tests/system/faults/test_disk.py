@@ -111,7 +111,7 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
 # ---- broken disks: the node ends, and the others continue
 
 
-@pytest.mark.sample("sync-25", "write-90")
+@pytest.mark.soak(except_for=["sync-25", "write-90"])
 @pytest.mark.parametrize(("call", "nth"), [*(("sync", nth) for nth in (1, 2, 3, 6, 25)), ("write", 3), ("write", 90)])
 def test_an_error_of_the_log_s_disk_ends_the_node_and_loses_nothing_acknowledged(
     tmp_path: Path, call: str, nth: int

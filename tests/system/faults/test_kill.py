@@ -25,6 +25,7 @@ from tests.system.harness.kills import kill, kill_cluster
 from tests.system.harness.load import Load
 from tests.system.harness.promises import FAILOVER_ELECTIONS, SPLIT_VOTE_ELECTIONS
 from tests.system.harness.verdict import Judge, head
+from tests.timing import upper_bound
 
 ELECTION_SECONDS = 1.0
 SILENT_SECONDS_MAX = FAILOVER_ELECTIONS * ELECTION_SECONDS
@@ -65,8 +66,8 @@ class Trio:
         others = max(load.served_after(other, since, 30.0) for other in self.others(node))
         splits = max(0, max(self.term(other) for other in self.others(node)) - term - 1)
         stalled = load.stalls.seconds(since, since + others)
-        bound = SILENT_SECONDS_MAX + splits * SPLIT_SECONDS + stalled
-        own = struck - since + load.served_after(node, struck, since + RESTART_SECONDS_MAX - struck)
+        bound = upper_bound(SILENT_SECONDS_MAX + splits * SPLIT_SECONDS + stalled)
+        own = struck - since + load.served_after(node, struck, since + upper_bound(RESTART_SECONDS_MAX) - struck)
         self.note(f"{what}, {splits} split votes" if splits else what, others, own, stalled)
         assert others <= bound, "\n".join([self.silences[-1], *(self.cluster.log(one)[-1000:] for one in range(3))])
 
@@ -102,6 +103,7 @@ def trio(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
         print(f"{trio.judge.judged} calls were judged")
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(
     ("nodes", "pause"), [pytest.param(1, 0.05, id="leader"), pytest.param(3, 0.02, id="all", marks=pytest.mark.soak)]
 )
@@ -119,7 +121,8 @@ def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str, node
             trio.expect_service(load, node, since, f"{process} of a {role} killed", term)
 
 
-@pytest.mark.sample("raft")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["raft"])
 @pytest.mark.parametrize("process", ["raft", "apply", "watch"])
 def test_a_process_is_paused_for_longer_than_an_election(trio: Trio, process: str) -> None:
     """T6: a process that continues must not answer from its old state."""
@@ -158,7 +161,7 @@ def test_the_raft_processes_of_all_nodes_are_killed_at_once(trio: Trio) -> None:
             trio.note("all raft processes killed", silent, silent, load.stalls.seconds(since))
 
 
-@pytest.mark.sample("1")
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("rounds", [1, 3])
 def test_everything_is_killed_at_once_and_nothing_acknowledged_is_lost(trio: Trio, rounds: int) -> None:
     """D1: kill -9 of all processes of all members at any instant."""

@@ -26,6 +26,7 @@ def test_only_a_stall_just_before_an_election_explains_it():
 
 def test_load_scales_times_by_a_bounded_factor(monkeypatch):
     monkeypatch.setattr(os, "getloadavg", lambda: (10_000.0, 0.0, 0.0))
+    monkeypatch.setattr(promises, "upper_bound", float)
     assert conftest.slowness() == conftest.SLOWNESS_MAX
     assert promises.allowed(1.0) == promises.BUSY_FACTOR_MAX
 

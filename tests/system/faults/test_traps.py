@@ -207,6 +207,7 @@ def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -
 # ---- T9: half a node is dead
 
 
+@pytest.mark.alone
 def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluster) -> None:
     """T9, docs/architecture.md: it could replicate, but not answer. Another member leads within the time of D5, and
     clients of the other nodes wait for less than an election timeout."""
@@ -335,7 +336,8 @@ def test_a_process_that_keeps_dying_is_restarted_with_growing_pauses(trio: Failp
 # ---- T14: Python itself
 
 
-@pytest.mark.sample("1")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("seconds", [1, 3])
 def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster, seconds: int) -> None:
     """T14: a large range must not delay heartbeats (raft sends them) or small requests (the range is read in
@@ -405,7 +407,7 @@ def test_an_unexpected_exception_ends_the_process(trio: FailpointCluster, proces
 # ---- T15: processes and descriptors that stay
 
 
-@pytest.mark.sample("2")
+@pytest.mark.soak(except_for=["2"])
 @pytest.mark.parametrize("rounds", [2, 4])
 def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at_once(
     tmp_path: Path, rounds: int

@@ -75,7 +75,7 @@ def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.sample("watch")
+@pytest.mark.soak(except_for=["watch"])
 @pytest.mark.parametrize("process", PROCESSES)
 def test_watchers_get_every_event_once_although_processes_die(shared: SharedCluster, process: str) -> None:
     """W1 to W5, W7, W8. A watcher of each kind begins at each node, at the first revision."""

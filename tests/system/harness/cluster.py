@@ -36,9 +36,10 @@ from cluster.cli import local
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from kvorum import wire
 from kvorum.errors import from_wire
-from tests.conftest import OUTLIVING, PortBlock, slowness
+from tests.conftest import OUTLIVING, SLOWNESS_MAX, PortBlock, slowness
 from tests.conftest import environment as clean_environment
 from tests.system.harness.batches import next_batch
+from tests.timing import HANG_SECONDS
 
 ROOT = Path(__file__).parents[3]
 PROCESSES = ("supervisor", "forkserver", "raft", "apply", "watch", "gateway")
@@ -54,7 +55,7 @@ T = TypeVar("T")
 
 def eventually(attempt: Callable[[], T], seconds: float = 40.0, what: str = "it") -> T:
     """Call `attempt` until its result is true, and return that. OSError and TimeoutError count as false. `seconds` are
-    for an idle machine; a busy one gets more."""
+    for a fast, idle machine, so the limit is a multiple of them."""
     began, last = time.monotonic(), "false"
     while True:
         try:
@@ -65,7 +66,7 @@ def eventually(attempt: Callable[[], T], seconds: float = 40.0, what: str = "it"
             if found:
                 return found
         waited = time.monotonic() - began
-        assert waited < seconds * slowness(), f"{what} never happened in {waited:.0f} s; last: {last}"
+        assert waited < seconds * SLOWNESS_MAX, f"{what} never happened in {waited:.0f} s; last: {last}"
         time.sleep(min(0.02 + waited / 10, 0.1))
 
 
@@ -141,11 +142,23 @@ class Cluster:
 
     def close(self) -> None:
         """Kill all processes and remove the runtime directory."""
+        if "COVERAGE_PROCESS_CONFIG" in os.environ:
+            self._save_coverage()
         for node in range(len(self.places)):
             self.destroy(node)
         self._context.destroy(linger=0)
         self._block.release()
         shutil.rmtree(self._runtime, ignore_errors=True)
+
+    def _save_coverage(self) -> None:
+        """A process saves its coverage when it exits, but not when it is killed."""
+        self.resume()
+        running = [process for process in self._processes if process is not None]
+        for process in running:
+            process.terminate()
+        for process in running:
+            with contextlib.suppress(subprocess.TimeoutExpired):  # a node with an injected fault may never stop
+                process.wait(30)
 
     # ---- nodes
 
@@ -191,13 +204,13 @@ class Cluster:
         """Stop a node by SIGTERM and wait for its end. Returns the exit code."""
         process = self._process(node)
         process.terminate()
-        code = process.wait(30 * slowness())
+        code = process.wait(HANG_SECONDS)
         self._processes[node] = None
         return code
 
     def wait(self, node: int, seconds: float = 30.0) -> int:
         """Wait until the node ends by itself. Returns the exit code."""
-        code = self._process(node).wait(seconds * slowness())
+        code = self._process(node).wait(seconds * SLOWNESS_MAX)
         self._processes[node] = None
         return code
 

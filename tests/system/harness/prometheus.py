@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator, Sequence
@@ -18,6 +17,7 @@ from cluster.cli import local
 from tests import skips
 from tests.conftest import PortBlock
 from tests.monitoring.asked import OPS, RULES, panels
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 
 BINARY = shutil.which("prometheus") or shutil.which(ROOT / ".venv/prometheus/usr/bin/prometheus")
@@ -84,7 +84,7 @@ def prometheus(
     (directory / "prometheus.yml").write_text(json.dumps(settings))
     ports = PortBlock(1)
     flags = [f"--config.file={directory}/prometheus.yml", f"--storage.tsdb.path={directory}/data", "--log.level=warn"]
-    with subprocess.Popen([str(BINARY), *flags, f"--web.listen-address=127.0.0.1:{ports.base}"]) as process:
+    with Child([str(BINARY), *flags, f"--web.listen-address=127.0.0.1:{ports.base}"]) as process:
         try:
             server = Prometheus(ports.base, targets)
             eventually(lambda: len(server.query("up == 1")) == len(targets) + len(agents), what="the first scrapes")

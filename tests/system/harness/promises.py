@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.conftest import slowness
+from tests.timing import upper_bound
 
 FAILOVER_ELECTIONS = 3
 """D5: election timeouts from the loss of a leader until writes are acknowledged again."""
@@ -16,5 +17,5 @@ BUSY_FACTOR_MAX = 2
 
 
 def allowed(seconds: float) -> float:
-    """A promised time, for a check on this machine as busy as it is."""
-    return seconds * min(slowness(), BUSY_FACTOR_MAX)
+    """A promised time, for a check on this machine as busy as it is. See tests/timing.py."""
+    return upper_bound(seconds * min(slowness(), BUSY_FACTOR_MAX))

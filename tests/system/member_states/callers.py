@@ -14,6 +14,7 @@ import kvorum
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from tests.conftest import environment, slowness
+from tests.support.children import Child
 from tests.system.harness.cluster import eventually
 
 DEADLINE = 5.0
@@ -53,7 +54,7 @@ class Clients:
 
     def _call_go(self, endpoints):
         command = [self._program, f"-endpoints={endpoints}", "-prefix=go", "-callers=3", f"-deadline={self._timeout}s"]
-        with subprocess.Popen(command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as go:
+        with Child(command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as go:
             for call in map(json.loads, go.stdout):
                 self.calls["etcd"] += 1
                 if call["response"] is None:

@@ -31,7 +31,6 @@ def program(tmp_path_factory):
     return go_programs.build(go_programs.SOURCE / "history" / "main.go", tmp_path_factory.mktemp("go"))
 
 
-@pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize("role", ["follower", "leader"])
 @pytest.mark.parametrize("state", STATES)
@@ -40,7 +39,7 @@ def test_no_call_fails(program, tmp_path, state, role):
 
 
 def test_no_call_fails_beside_a_full_disk(tmp_path):
-    """One row for `make test`, which has no time to build the Go client."""
+    """One row for `make integration`, which has no time to build the Go client."""
     check(None, tmp_path, states.out_of_space, "follower")
 
 

@@ -29,7 +29,6 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailpointCluste
         yield cluster
 
 
-@pytest.mark.long
 @pytest.mark.soak
 def test_a_member_that_was_away_for_long_gets_a_snapshot(shared: FailpointCluster) -> None:
     """Its watches miss nothing."""
@@ -179,8 +178,7 @@ POINTS = (
 )
 
 
-@pytest.mark.long
-@pytest.mark.sample("fetcher.piece", "journalAfterRestore", "replacement.install")
+@pytest.mark.soak(except_for=["fetcher.piece", "journalAfterRestore", "replacement.install"])
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared

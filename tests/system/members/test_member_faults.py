@@ -25,6 +25,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.conftest import slowness
+from tests.support.children import Child
 from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import HEARTBEAT_MS, ROOT, eventually
 from tests.system.harness.commands import kvorumctl_command
@@ -77,7 +78,7 @@ def removed(cluster: ChangingCluster, node: int, id: int) -> bool:
 VICTIMS = ["leader's raft", "leader's apply", "leader", "own raft", "own apply"]
 
 
-@pytest.mark.sample("1")
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("rounds", [1, 2])
 def test_a_change_survives_the_death_of_a_process(trio: ChangingCluster, rounds: int) -> None:
     """The member that was asked answers, or ends the connection. The change is made once or never."""
@@ -257,7 +258,7 @@ def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
     command = kvorumctl_command(trio.endpoint(0), *words)
     settings = []
     for number, code in ((signal.SIGINT, 130), (signal.SIGKILL, -signal.SIGKILL)):
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
+        with Child(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
             assert process.stdout is not None
             lines = iter(process.stdout.readline, 'KVORUM_INITIAL_CLUSTER_STATE="existing"\n')
             settings.append([line for line in lines if line.startswith("KVORUM_")])

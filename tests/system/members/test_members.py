@@ -18,7 +18,7 @@ from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import Cluster, eventually
 
 
-@pytest.mark.sample("3")
+@pytest.mark.soak(except_for=["3"])
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_a_cluster_grows_and_shrinks_under_load(tmp_path: Path, nodes: int) -> None:
     """From one member to `nodes` and back. The members that are removed are the old ones, the leader among them."""

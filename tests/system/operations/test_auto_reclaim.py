@@ -55,7 +55,8 @@ def is_accepted(put: Callable[[bytes], object], value: bytes) -> bool:
     return True
 
 
-@pytest.mark.sample("1 MiB")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["1 MiB"])
 @pytest.mark.parametrize("quota", [1 << 20, QUOTA], ids=["1 MiB", "4 MiB"])
 def test_one_key_is_overwritten_with_ten_times_the_quota(tmp_path: Path, quota: int) -> None:
     with reclaiming(tmp_path, quota) as cluster:

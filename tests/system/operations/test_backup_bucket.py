@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import random
 import re
-import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -23,10 +22,11 @@ from kvorum.backup.store import open_store
 from tests.backup.s3 import seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy
 from tests.conftest import PortBlock, environment
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command
 
-pytestmark = [pytest.mark.soak, pytest.mark.long]
+pytestmark = pytest.mark.soak
 
 WAIT = 180.0
 
@@ -47,7 +47,7 @@ def test_the_archive_has_every_change_after_faults_and_kills(
         """It must still run at the end of the block, and is then killed."""
         command = kvorumctl_command(cluster.endpoint(0), "backup", "run")
         command += [seaweed.location, f"--age-recipient={recipient}", f"--metrics-listen={metrics_address}"]
-        with subprocess.Popen(command, cwd=ROOT, env=environment(**seaweed.environment)) as process:
+        with Child(command, cwd=ROOT, env=environment(**seaweed.environment)) as process:
             try:
                 yield
                 assert process.poll() is None

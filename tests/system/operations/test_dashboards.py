@@ -26,7 +26,6 @@ SLOW |= {"KvorumSlowDisk", "KvorumSlowNetwork"}
 
 
 @pytest.mark.soak
-@pytest.mark.long
 def test_every_panel_has_data_and_no_alert_fires_while_the_cluster_is_well(tmp_path: Path) -> None:
     try:
         preview.renderer()

@@ -26,6 +26,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.conftest import environment, slowness
+from tests.support.children import Child
 from tests.support.etcds import binary, etcd
 from tests.support.manual import commands
 from tests.support.tls_files import TlsFiles
@@ -51,7 +52,7 @@ class Site:
     def run(self, command: str) -> Iterator[subprocess.Popen[str]]:
         """A running command of the page."""
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        with subprocess.Popen(
+        with Child(
             here(command, self), env=environment(PATH=path), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         ) as process:
             try:

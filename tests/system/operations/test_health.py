@@ -22,6 +22,7 @@ from kvorum.backup_agent.metrics import BackupMetrics
 from tests.monitoring import asked
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl
+from tests.timing import upper_bound
 
 
 @pytest.fixture(scope="module")
@@ -235,6 +236,7 @@ def test_an_endless_header_is_refused(one: Cluster) -> None:
     assert answer.startswith(b"HTTP/1.0 431 ")
 
 
+@pytest.mark.alone
 def test_a_client_that_never_finishes_its_request_is_disconnected(one: Cluster) -> None:
     """cluster/supervisor/monitoring/http_server.py: a request must be complete within 5 seconds."""
     with connect(one) as slow:
@@ -242,7 +244,7 @@ def test_a_client_that_never_finishes_its_request_is_disconnected(one: Cluster) 
         slow.settimeout(8)
         before = time.monotonic()
         assert slow.recv(100) == b""
-        assert 4 < time.monotonic() - before < 7
+        assert 4 < time.monotonic() - before < upper_bound(7)
 
 
 def test_too_many_connections_close_the_oldest(one: Cluster) -> None:

@@ -22,7 +22,7 @@ from kvorum import __version__
 from tests.conftest import PortBlock, environment
 from tests.system.harness.cluster import ROOT, eventually
 
-pytestmark = [pytest.mark.soak, pytest.mark.long, pytest.mark.timeout(1800)]  # the builds share the cores
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # the builds share the cores
 
 USERS_OF_DEPENDENCIES = [
     *("tests/apply/auth/test_jwt_tokens.py", "tests/apply/auth/test_passwords.py", "tests/config/test_discovery.py"),
@@ -161,7 +161,7 @@ def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     setup = runpy.run_path(str(ROOT / "setup.py"))
     needs = [*setup["NEEDS"], *(need for extra in ("compile", "age", "s3") for need in setup["EXTRAS"][extra])]
     lowest = [need.replace(">=", "==") for need in needs if ">=" in need]
-    tools = [need for need in setup["EXTRAS"]["test"] if "ansible-lint" not in need]  # it needs newer libraries
+    tools = setup["EXTRAS"]["test"]
     run(commands / "pip", "install", clone, *tools, *lowest, CFLAGS="-O0")
     check_node(commands)
     run(commands / "python", "-m", "native.build", cwd=clone, CFLAGS="-O0")

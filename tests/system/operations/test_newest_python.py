@@ -18,7 +18,7 @@ from tests.conftest import environment
 from tests.support import pythons
 from tests.system.harness.cluster import ROOT, Cluster
 
-pytestmark = [pytest.mark.soak, pytest.mark.long]
+pytestmark = pytest.mark.soak
 
 SAMPLE = [
     *(
@@ -28,6 +28,7 @@ SAMPLE = [
         "tests/startup",
         "tests/supervisor",
         "tests/cli",
+        "tests/releases/test_interface.py",
         "tests/migration/test_tls.py",
     ),
     *(f"tests/client/test_{name}.py" for name in ("aio", "ctl", "sync")),
@@ -97,7 +98,7 @@ with kvorum.client(sys.argv[1]) as client:
 def test_a_sample_of_the_tests_passes(installation: Installation, request: pytest.FixtureRequest) -> None:
     """A deprecation in kvorum's own code is an error: it is what the next version of Python will break."""
     own_code = r"error::DeprecationWarning:(kvorum|cluster|storage|native)\b"
-    command = [installation.bin / "python", "-m", "pytest", "-m", "not soak and not fuzz and not long"]
+    command = [installation.bin / "python", "-m", "pytest"]
     command += ["-o", f"filterwarnings={own_code}"]
     passed = 0
     for arguments in (SAMPLE, ["-p", "tests.compiled", *COMPILED_SAMPLE]):

@@ -148,7 +148,7 @@ def assert_same(ours: Client, theirs: Client, compacted: int) -> None:
         assert 4500 < mine.TTL <= mine.grantedTTL
 
 
-@pytest.mark.sample("snapshot save")
+@pytest.mark.soak(except_for=["snapshot save"])
 @pytest.mark.parametrize("copied", [False, True], ids=["snapshot save", "member/snap/db"])
 def test_kvorum_goes_on_where_an_etcd_was(tmp_path: Path, copied: bool) -> None:
     with (

@@ -21,6 +21,7 @@ import pytest
 import kvorum
 from tests.conftest import environment, slowness
 from tests.support import manual
+from tests.support.children import Child
 from tests.support.etcds import etcd
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import eventually
@@ -129,9 +130,7 @@ class Members:
     def replace_working(self, name: str) -> None:
         """Start the new member as soon as the command has printed its settings."""
         command = self.one.here(self.replace.replace("ID", self.id(name)))
-        with subprocess.Popen(
-            command, shell=True, env=environment(PATH=PROGRAMS), stdout=subprocess.PIPE, text=True
-        ) as process:
+        with Child(command, shell=True, env=environment(PATH=PROGRAMS), stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             printed = "".join(iter(process.stdout.readline, 'KVORUM_INITIAL_CLUSTER_STATE="existing"\n'))
             self.begin(f'{printed}KVORUM_INITIAL_CLUSTER_STATE="existing"\n')

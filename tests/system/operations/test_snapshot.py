@@ -109,7 +109,7 @@ def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.sample("1")
+@pytest.mark.soak(except_for=["1"])
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path, nodes: int) -> None:
     """Every key at every revision that is not compacted, and every lease, from any node."""
@@ -150,7 +150,7 @@ def test_etcd_continues_with_the_data_of_a_running_cluster(tmp_path: Path, nodes
                 assert etcdctl_json(etcd, "put", "after", "v")["header"]["revision"] == head + 1
 
 
-@pytest.mark.sample("1-0.02")
+@pytest.mark.soak(except_for=["1-0.02"])
 @pytest.mark.parametrize(("nodes", "pause"), [(1, 0.02), (3, 0)])
 def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(
     tmp_path: Path, nodes: int, pause: float
@@ -401,7 +401,7 @@ def test_an_export_that_cannot_open_the_store_says_why(tmp_path: Path) -> None:
         )
 
 
-@pytest.mark.sample("apply")
+@pytest.mark.soak(except_for=["apply"])
 @pytest.mark.parametrize("process", ["apply", "gateway"])
 def test_a_dead_process_leaves_no_files_and_the_next_snapshot_is_complete(
     slow: Cluster, tmp_path: Path, process: str

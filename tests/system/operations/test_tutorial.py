@@ -13,6 +13,7 @@ import sys
 import pytest
 
 from tests.conftest import environment
+from tests.support.children import Child
 from tests.system.harness.cluster import ROOT
 
 STEP = re.compile(r"(.*?)```sh\n(.*?)```\n(?:\n```text\n(.*?)```\n)?", re.S)
@@ -51,7 +52,7 @@ def test_the_tutorial(tmp_path, ports):
     (tmp_path / ".venv").symlink_to(sys.prefix)
     commands, outputs = script((ROOT / "docs/tutorial.md").read_text(), ports.base)
     variables = environment(PYTHONPATH=str(ROOT))
-    with subprocess.Popen(["bash", "-exc", commands], cwd=tmp_path, env=variables, start_new_session=True) as shell:
+    with Child(["bash", "-exc", commands], cwd=tmp_path, env=variables, start_new_session=True) as shell:
         try:
             assert shell.wait(300) == 0
         finally:

@@ -57,8 +57,7 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
             assert writer.last > 10
 
 
-@pytest.mark.long
-@pytest.mark.sample("newest")
+@pytest.mark.soak(except_for=["newest"])
 @pytest.mark.parametrize(
     "release",
     [trees.NEWEST, trees.BEFORE_ARCHIVE, trees.BEFORE_FORMAT_6, trees.BEFORE_SESSIONS],

@@ -423,7 +423,7 @@ WRONG_IN_3_5_1 = {
 }
 
 
-@pytest.mark.sample(every=8)  # test_refusals.py checks kvorum against the table
+@pytest.mark.soak(except_every=8)  # test_refusals.py checks kvorum against the table
 @pytest.mark.parametrize("row", [row for row in ROWS if row not in WRONG_IN_3_5_1])
 def test_etcd_refuses_what_the_table_of_refusals_says(sides: tuple[Side, Side], row: str) -> None:
     """This shows that the table in test_refusals.py has etcd's errors. Afterwards both have the same revision."""

@@ -268,7 +268,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
             assert bool(real.code) == step.refused, real
 
 
-@pytest.mark.sample("3.5-keys", "3.5-leases", "3.5-compaction")  # they share a cluster
+@pytest.mark.soak(except_for=["3.5-keys", "3.5-leases", "3.5-compaction"])  # they share a cluster
 @pytest.mark.parametrize(
     "steps", [KEYS, LEASES, CLUSTER, AUTH, COMPACTION], ids=["keys", "leases", "cluster", "auth", "compaction"]
 )
@@ -276,7 +276,7 @@ def test_commands(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
     play(ctls, steps)
 
 
-@pytest.mark.sample("3.5-simple")
+@pytest.mark.soak(except_for=["3.5-simple"])
 @pytest.mark.parametrize("form", ["simple", "fields"])
 def test_members(ctls: tuple[Ctl, Ctl], form: str) -> None:
     """All members, in the order of their ids."""

@@ -21,7 +21,6 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.mark.soak
-@pytest.mark.long
 def test_the_go_client_gets_the_same_results(program: str, both: Pair) -> None:
     """`program` comes first, so that the clusters do not run during its build."""
 

@@ -27,6 +27,7 @@ from kvorum import etcd_pb2 as pb
 from tests import skips
 from tests.checkers.history import Answer, Operation, Request, values_put
 from tests.conftest import environment, slowness
+from tests.support.children import Child
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.harness.verdict import Judge
@@ -80,7 +81,7 @@ def calling(program: str, cluster: PartitionedCluster, *flags: str) -> Iterator[
     history: list[Operation] = []
     lines: list[bytes] = []
     command = [program, f"-endpoints={','.join(endpoints)}", *flags]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment()) as process:
+    with Child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment()) as process:
         assert process.stdin is not None
 
         def read() -> None:

@@ -13,6 +13,7 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
 from tests.conftest import OUTLIVING, PortBlock, environment, slowness
+from tests.support.children import Child
 from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl
@@ -95,7 +96,7 @@ def test_a_gateway_passes_connections_on(cluster: Cluster, ports: PortBlock) -> 
     address = f"127.0.0.1:{ports.base}"
     gateways = ",".join(cluster.gateway(node) for node in range(3))
     command = [binary("etcd"), "gateway", "start", f"--endpoints={gateways}", f"--listen-addr={address}"]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment()) as process:
+    with Child(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment()) as process:
         try:
             eventually(lambda: not etcdctl(address, "put", "g", "1").code, what="the gateway")
             assert etcdctl(address, "get", "g").out == "g\n1\n"

@@ -21,6 +21,7 @@ import pytest
 from kvorum import etcd_pb2 as pb
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.realclients.pairs import NODES, etcd
+from tests.timing import upper_bound
 
 REQUIRE = (("hasleader", "true"),)
 NO_LEADER = (grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")
@@ -76,7 +77,8 @@ def told(channel: grpc.Channel, path: str, request: bytes, require: str = "true"
     return None
 
 
-@pytest.mark.sample("kvorum")
+@pytest.mark.alone
+@pytest.mark.soak(except_for=["kvorum"])
 @pytest.mark.parametrize("which", [kvorum, real])
 def test_without_a_quorum(
     tmp_path: Path, which: Callable[[Path], contextmanager[tuple[str, Callable[[], None]]]]
@@ -113,8 +115,8 @@ def test_without_a_quorum(
             name: NO_LEADER for kind, _, _ in kinds for name in (kind, f"new {kind}")
         }
         for kind, _, _ in kinds:
-            elections = (streams.ended[kind][2] - stopped) * 1000 / ELECTION_MS
-            assert 2 < elections < 14, "three to five; later on a machine that is busy"
+            seconds, election = streams.ended[kind][2] - stopped, ELECTION_MS / 1000
+            assert 2 * election < seconds < upper_bound(14 * election), "three to five; later on a machine that is busy"
         assert json_told(endpoint, "kv/range", {"key": "aw==", "serializable": True})["message"] == NO_LEADER[1]
         error = json_told(endpoint, "watch", {"create_request": {"key": "aw=="}})["error"]
         assert (error["message"], error["http_code"]) == (NO_LEADER[1], 503)

@@ -110,7 +110,6 @@ def run(suite: tuple[str, Path], directory: Path, endpoint: str, pids: list[int]
     return Run(outcomes, ran.stdout + ran.stderr)
 
 
-@pytest.mark.long
 @pytest.mark.soak
 def test_its_tests_pass_as_on_etcd(tmp_path: Path, suite: tuple[str, Path]) -> None:
     cluster = Cluster(tmp_path / "kvorum", NODES)

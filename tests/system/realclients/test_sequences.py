@@ -235,8 +235,7 @@ def chosen(otherwise: Iterable[int]) -> Iterable[int]:
     return range(*map(int, CHOSEN.split(":"))) if CHOSEN else otherwise
 
 
-@pytest.mark.long
-@pytest.mark.sample("first")
+@pytest.mark.soak(except_for=["first"])
 @pytest.mark.parametrize("seeds", [range(50), range(50, 200)], ids=["first", "further"])
 def test_sequences(tmp_path: Path, seeds: range) -> None:
     play_all(chosen(seeds), [tmp_path])

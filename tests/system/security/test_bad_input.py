@@ -33,6 +33,8 @@ from tests.support import zmtp
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import undisturbed
 
+pytestmark = pytest.mark.alone
+
 PORTS = {
     "peer": local.STEP_PEER,
     "native": local.STEP_NATIVE,

@@ -76,7 +76,7 @@ CALLS: dict[str, Message] = {
 }
 
 
-@pytest.mark.sample("last is ada", "last is root", "no name", "NUL")
+@pytest.mark.soak(except_for=["last is ada", "last is root", "no name", "NUL"])
 @pytest.mark.parametrize(
     "names",
     [("ada",), ("root", "ada"), ("ada", "root"), ("eve",), (), ("root\0",), ("root\0ada",), ("Ada",), (" ada",)],

@@ -23,6 +23,7 @@ from tests.support.etcds import binary, etcd
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.tls import WAIT, connect, http, mutual
+from tests.timing import upper_bound
 
 HEALTHY = (200, {"health": "true", "reason": ""})
 
@@ -188,6 +189,7 @@ def test_auto_tls_and_a_client_port_without(tmp_path: Path, ports: PortBlock) ->
         assert http(ports.base, ssl.create_default_context(cafile=str(made)), "/health") == HEALTHY
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("place", ["kvorum"], indirect=True)
 def test_an_incomplete_handshake_ends_and_disturbs_no_other_client(place: Place) -> None:
     """Handshake and header together have 5 seconds."""
@@ -196,7 +198,7 @@ def test_an_incomplete_handshake_ends_and_disturbs_no_other_client(place: Place)
         before = time.monotonic()
         assert http(place.tls, certified(place.files), "/health") == HEALTHY
         assert crowd[-1].recv(1) == b""
-        assert 4 < time.monotonic() - before < 8
+        assert 4 < time.monotonic() - before < upper_bound(8)
     finally:
         for connection in crowd:
             connection.close()

@@ -60,19 +60,19 @@ def is_denied(at: tuple[Cluster, str], request: Message) -> bool:
     return said.pop()
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("request_", writing.ALLOWED.values(), ids=writing.ALLOWED)
 def test_what_a_user_may_write(writer: tuple[Cluster, str], request_: Message) -> None:
     assert not is_denied(writer, request_)
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize("request_", writing.REFUSED.values(), ids=writing.REFUSED)
 def test_what_a_user_may_not_write(writer: tuple[Cluster, str], request_: Message) -> None:
     assert is_denied(writer, request_)
 
 
-@pytest.mark.sample(every=3)
+@pytest.mark.soak(except_every=3)
 @pytest.mark.parametrize(("request_", "allowed"), asking.ADA.values(), ids=asking.ADA)
 def test_what_a_user_may_ask(asker: tuple[Cluster, str], request_: Message, allowed: bool) -> None:
     assert is_denied(asker, request_) != allowed

@@ -20,6 +20,7 @@ import pytest
 from cluster.runtime.exits import Exit
 from tests import skips
 from tests.conftest import environment
+from tests.support.children import Child
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
@@ -98,7 +99,7 @@ def test_etcdctl_is_refused(place: Place, tmp_path: Path) -> None:
 
 def test_watch_over_tls(place: Place) -> None:
     command = etcdctl_command(*over_tls(place, place.client), "watch", "w", "--rev=1")
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment(ETCDCTL_API="3")) as watching:
+    with Child(command, stdout=subprocess.PIPE, text=True, env=environment(ETCDCTL_API="3")) as watching:
         try:
             assert etcdctl(*over_tls(place, place.client), "put", "w", "1").code == 0
             assert watching.stdout is not None
@@ -125,7 +126,7 @@ def test_json(place: Place) -> None:
     assert (json.loads(body)["kvs"][0]["value"], last) == ("b24=", "2 200")
 
 
-@pytest.mark.sample("kvorum---http2")
+@pytest.mark.soak(except_for=["kvorum---http2"])
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 def test_timeouts_of_json_are_the_same_over_both_versions_of_http(place: Place, version: str) -> None:
     files = ["--cacert", place.files.ca_file, "--cert", place.client[0], "--key", place.client[1]]
@@ -254,7 +255,7 @@ def _no_crl(files: TlsFiles) -> tuple[dict[str, str], str]:
     return mutual(files) | {"client-crl-file": files.ca_file}, f"CRL {files.ca_file}: "
 
 
-@pytest.mark.sample("_another_key")
+@pytest.mark.soak(except_for=["_another_key"])
 @pytest.mark.parametrize("wrong", [_missing, _another_key, _no_certificate, _no_ca, _no_crl])
 def test_a_node_with_wrong_files_does_not_start(
     tmp_path: Path, wrong: Callable[[TlsFiles], tuple[dict[str, str], str]]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ from tests.conftest import PortBlock
 from tests.native import tls_cases
 from tests.native.tls_cases import cases
 from tests.support import tls_files
+from tests.support.children import Child
 from tests.system.harness.cluster import eventually
 
 pytestmark = pytest.mark.soak
@@ -59,7 +59,7 @@ def check_verdict(name: str, tmp_path: Path, ports: PortBlock) -> None:
     else:
         more = {"client-crl-file": fields.get("crl"), "client-cert-allowed-hostname": case.hosts}
         flags = [f"--{key}={value}" for key, value in (settings | security | more).items() if value]
-    with subprocess.Popen([etcd_build.program("etcd"), *flags]) as etcd:
+    with Child([etcd_build.program("etcd"), *flags]) as etcd:
         try:
             eventually(lambda: responds(http.client.HTTPConnection(metrics, timeout=30)), what="etcd")
             secure = http.client.HTTPSConnection(client, timeout=30, context=case.context(tmp_path))

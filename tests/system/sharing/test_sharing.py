@@ -78,18 +78,19 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.long
-@pytest.mark.sample(
-    "import-beside-3-kb-native",
-    "sorting-beside-range-grpc",
-    "untaken-branch-json",
-    "past-revision-native",
-    "call-behind-slow-list-grpc",
-    "many-listers-native",
-    "cancelled-reads-grpc",
-    "slow-list-grpc",
-    "unread-lists-native",
-    "unread-events-native",
+@pytest.mark.soak(
+    except_for=[
+        "import-beside-3-kb-native",
+        "sorting-beside-range-grpc",
+        "untaken-branch-json",
+        "past-revision-native",
+        "call-behind-slow-list-grpc",
+        "many-listers-native",
+        "cancelled-reads-grpc",
+        "slow-list-grpc",
+        "unread-lists-native",
+        "unread-events-native",
+    ]
 )
 @pytest.mark.parametrize(
     ("name", "transport"), [(name, each) for name, row in TABLE.items() for each in row.transports]

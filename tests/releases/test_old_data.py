@@ -55,8 +55,8 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
         assert format_5.read(cluster, node, expected["references"]) == expected["format 5"]
 
 
-@pytest.mark.long
-@pytest.mark.sample(trees.NEWEST[:7])
+@pytest.mark.integration
+@pytest.mark.soak(except_for=[trees.NEWEST[:7]])
 @pytest.mark.parametrize("release", RELEASES)
 def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
     with recorded(release, "killed", tmp_path) as cluster, cluster:
@@ -77,6 +77,7 @@ def test_stopped_member_with_a_separate_wal_and_store_keeps_its_data(tmp_path: P
             assert ("the WAL from format 1 to" in cluster.log(0)) == (release == FIRST)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("release", RELEASES)
 def test_snapshot_restores(tmp_path: Path, release: str) -> None:
     archives.unpack(release, "stopped", tmp_path / "old", whole_segments=False)
@@ -92,6 +93,7 @@ def test_snapshot_restores(tmp_path: Path, release: str) -> None:
             assert contents.data(cluster, 0) == archives.expected(release, "stopped")["data"] | left_out
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("release", WITH_SESSIONS)
 @pytest.mark.parametrize(
     ("kind", "point"),
@@ -108,6 +110,7 @@ def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point:
             assert contents.data(cluster, 0) == expected
 
 
+@pytest.mark.integration
 def test_long_migration_extends_the_start_timeout_and_can_be_stopped(tmp_path: Path) -> None:
     with recorded(FIRST, "stopped", tmp_path) as cluster, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind("")
@@ -119,7 +122,8 @@ def test_long_migration_extends_the_start_timeout_and_can_be_stopped(tmp_path: P
         assert cluster.stop(0) == 0
 
 
-@pytest.mark.sample("full")
+@pytest.mark.integration
+@pytest.mark.soak(except_for=["full"])
 @pytest.mark.parametrize(
     ("failpoint", "code", "text"),
     [
