@@ -19,6 +19,7 @@ from cluster.ipc.origins import Origin
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
 from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS
 
 ADA = Origin("10.0.0.7", "grpc")
 SECRET = "s3cret"
@@ -99,7 +100,7 @@ def test_a_malformed_request_has_a_line_too() -> None:
 
 
 def written(path: Path, count: int) -> list[str]:
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + HANG_SECONDS
     while path.read_text().count("\n") < count if path.exists() else True:
         assert time.monotonic() < deadline
         time.sleep(0.01)

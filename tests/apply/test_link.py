@@ -11,6 +11,7 @@ from cluster.config.node import resolve
 from cluster.ipc import messages
 from cluster.ipc.message_types import Rules, WatchAck
 from cluster.runtime.metrics import ApplyMetrics
+from tests.timing import HANG_SECONDS
 
 MESSAGES = 160
 
@@ -23,7 +24,7 @@ def ends(tmp_path, ports):
     metrics.open(None)
     link = ApplyLink(node, metrics)
     with zmq.Context() as context, context.socket(zmq.DEALER) as watch:
-        watch.linger, watch.rcvhwm, watch.rcvtimeo = 0, 1, 20_000
+        watch.linger, watch.rcvhwm, watch.rcvtimeo = 0, 1, int(HANG_SECONDS * 1000)
         watch.connect(f"ipc://{node.ipc('watch')}")
         acknowledge(watch, 0)
         while not acknowledgements(link):

@@ -11,6 +11,7 @@ from cluster.certificates import issuing, reading
 from cluster.certificates.issuing import DAY
 from cluster.certificates.reading import CertificateError
 from cluster.cli.main import _parser
+from tests.timing import HANG_SECONDS
 
 PARSER = _parser()
 
@@ -21,7 +22,7 @@ def cert(line):
 
 
 def openssl(line):
-    return subprocess.run(["openssl", *line.split()], capture_output=True, timeout=30).returncode == 0
+    return subprocess.run(["openssl", *line.split()], capture_output=True, timeout=HANG_SECONDS).returncode == 0
 
 
 def first(path):

@@ -15,8 +15,15 @@ import kvorum.aio
 from kvorum import errors
 from kvorum.txn import get, put, value
 from tests.client.fake import FakeNode, Store
+from tests.timing import HANG_SECONDS, upper_bound
 
 Start = Callable[..., FakeNode]
+
+
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(HANG_SECONDS):
+        while not holds():
+            await asyncio.sleep(0.005)
 
 
 def test_the_methods_are_those_of_the_synchronous_client(node: FakeNode) -> None:
@@ -65,9 +72,17 @@ def test_errors_are_raised_where_the_call_is_awaited(start: Start) -> None:
                 await client.put("k", "v", lease=5)
             with pytest.raises(ValueError, match="positive"):
                 await client.get("k", timeout=-1)
+
+    asyncio.run(main())
+
+
+@pytest.mark.integration
+def test_timeouts_are_raised_where_the_call_is_awaited(start: Start) -> None:
+    async def main() -> None:
         async with kvorum.aio.client(start(lambda _: None).address) as client:
+            await client.hello()
             with pytest.raises(errors.DeadlineExceeded):
-                await client.put("k", "v", timeout=0.5)  # long enough to connect on a busy machine
+                await client.put("k", "v", timeout=0.5)
         async with kvorum.aio.client("127.0.0.1:1", timeout=0.2) as client:
             with pytest.raises(errors.Unreachable, match="refused"):
                 await client.put("k", "v")
@@ -83,8 +98,7 @@ def test_a_client_switches_to_another_node(start: Start) -> None:
         async with kvorum.aio.client([first.address, second.address], spread=False) as client:
             write = asyncio.create_task(client.put("k", "v"))
             read = asyncio.create_task(client.get("k"))
-            while sum(len(batch) for batch in first.batches) < 2:
-                await asyncio.sleep(0.005)
+            await until(lambda: sum(map(len, first.batches)) >= 2)
             first.close()
             with pytest.raises(errors.ConnectionLost):
                 await write
@@ -94,12 +108,15 @@ def test_a_client_switches_to_another_node(start: Start) -> None:
 
 
 def test_a_cancelled_task_leaves_the_client_usable(start: Start) -> None:
-    node = start(lambda _: None)
+    ignored: list[object] = []
+    node = start(ignored.append)
 
     async def main() -> None:
         async with kvorum.aio.client(node.address) as client:
+            write = asyncio.create_task(client.put("k", "v"))
+            await until(lambda: ignored)
             with pytest.raises(TimeoutError):
-                await asyncio.wait_for(client.put("k", "v"), 0.05)
+                await asyncio.wait_for(write, 0.01)
             node.handle = node.store
             assert await client.get("k") == (None, None)
 
@@ -114,8 +131,9 @@ def test_an_idle_client_notices_a_lost_connection(start: Start) -> None:
     async def main() -> None:
         async with kvorum.aio.client([first.address, second.address], spread=False) as client:
             await client.put("k", "1")
+            connection = client._channel.current
             first.close()
-            await asyncio.sleep(0.05)
+            await until(lambda: client._channel.current is not connection)
             await client.put("k", "2")
         assert len(second.batches) == 1
 
@@ -154,6 +172,7 @@ def test_a_watch_outlives_its_connection(node: FakeNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.alone
 def test_hello_is_sent_again_when_no_watch_endpoint_answers(start: Start) -> None:
     """Nodes that have moved to other ports are found through the endpoint for calls."""
     node = start()
@@ -169,7 +188,7 @@ def test_hello_is_sent_again_when_no_watch_endpoint_answers(start: Start) -> Non
     node.hello = hello
 
     async def main() -> None:
-        async with kvorum.aio.client(node.address, timeout=5) as client, client.watch("k") as events:
+        async with kvorum.aio.client(node.address, timeout=upper_bound(5)) as client, client.watch("k") as events:
             await client.put("k", "v")
             assert (await anext(events)).value == b"v"
 
@@ -194,7 +213,7 @@ def test_a_watch_ends_with_an_error_or_with_its_client(node: FakeNode) -> None:
         reader = asyncio.create_task(read())
         await asyncio.sleep(0)
         await client.close()
-        assert await asyncio.wait_for(reader, 5) == []
+        assert await asyncio.wait_for(reader, HANG_SECONDS) == []
 
     asyncio.run(main())
 
@@ -237,7 +256,7 @@ def test_clients_leave_no_file_descriptor_behind(node: FakeNode) -> None:
     for _ in range(10):
         asyncio.run(use())
     gc.collect()
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + HANG_SECONDS
     while len(os.listdir("/proc/self/fd")) > before and time.monotonic() < deadline:
         time.sleep(0.01)  # ZeroMQ closes in its own thread
     assert len(os.listdir("/proc/self/fd")) <= before

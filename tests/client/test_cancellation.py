@@ -18,6 +18,7 @@ from kvorum.core.range_stream import Stream
 from kvorum.wire import Kind, Method, Record
 from tests.client.fake import FakeNode
 from tests.client.harness import A, B, Harness
+from tests.timing import HANG_SECONDS
 
 
 def cancellation(record: Record) -> Record:
@@ -110,13 +111,14 @@ def silent(start: Callable[..., FakeNode]) -> FakeNode:
 
 def assert_cancelled(node: FakeNode, count: int = 1) -> None:
     """Blocks, so an event loop must have sent the records already."""
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + HANG_SECONDS
     while sum(map(len, node.batches)) < 2 * count and time.monotonic() < deadline:
         time.sleep(0.002)
     records = [record for batch in node.batches for record in batch]
     assert records[count:] == [cancellation(read) for read in records[:count]] != []
 
 
+@pytest.mark.integration
 def test_the_synchronous_client_cancels_at_the_deadline(silent: FakeNode) -> None:
     with kvorum.client(silent.address) as client:
         client.hello()

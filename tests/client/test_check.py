@@ -36,12 +36,14 @@ def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: py
     assert b"There is no leader" in ctl(*command)[1]
 
 
+@pytest.mark.integration
 def test_health_of_a_cluster_that_cannot_be_reached() -> None:
     code, out, err = ctl("--endpoints=127.0.0.1:1", "--command-timeout=100ms", "check", "health")
     assert (code, out) == (2, b"")
     assert b"no endpoint answers: tcp://127.0.0.1:1: connection refused\nCheck that a member runs at" in err
 
 
+@pytest.mark.integration
 def test_perf_writes_at_the_rate_of_its_load_and_cleans_up(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load, "PERF_SECONDS", 0.4)
     monkeypatch.setitem(load.PERF, "s", load.Load(500, 20))
@@ -56,6 +58,7 @@ def test_perf_writes_at_the_rate_of_its_load_and_cleans_up(node: FakeNode, monke
     assert list(node.store.kvs) == [b"other"]
 
 
+@pytest.mark.integration
 def test_perf_fails_on_errors_and_on_a_low_rate(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load, "PERF_SECONDS", 0.1)
     store = Store()

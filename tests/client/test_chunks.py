@@ -10,6 +10,7 @@ import zmq
 from kvorum import transport, wire
 from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.wire import Kind, Method
+from tests.timing import HANG_SECONDS
 
 BATCH = wire.encode(Method.RANGE, Kind.REPLY, 0, 7, b"0123456789")
 
@@ -70,7 +71,7 @@ def test_a_broken_part_is_rejected(batch: bytes) -> None:
 @pytest.fixture
 def node() -> Iterator[zmq.Socket[bytes]]:
     with zmq.Context() as context, context.socket(zmq.DEALER) as made:
-        made.linger, made.sndtimeo = 0, 20_000
+        made.linger, made.sndtimeo = 0, int(HANG_SECONDS * 1000)
         made.bind("tcp://127.0.0.1:*")
         yield made
 
@@ -81,7 +82,7 @@ def test_a_socket_delivers_nothing_after_a_violation(node: zmq.Socket[bytes]) ->
         node.send(frame)
     received = []
     for _ in range(5):
-        assert socket.socket.poll(20_000)
+        assert socket.socket.poll(int(HANG_SECONDS * 1000))
         received.append(socket.receive())
     socket.close()
     assert received == [b"", BATCH, b"", None, None]

@@ -29,6 +29,7 @@ from tests.client.fake import FakeNode
 from tests.support.children import Child
 from tests.support.ctl import Start, argument, ctl
 from tests.system.harness.cluster import ROOT
+from tests.timing import HANG_SECONDS
 
 SCRIPTS = sorted((Path(__file__).parent / "ctl").glob("*.txt"))
 ENDPOINT = "127.0.0.1:PORT0"
@@ -83,6 +84,8 @@ def steady_node(path: Path) -> Iterator[str]:
         cluster.perf_counter_ns, targets.STARTING_SECONDS = before
 
 
+# The commands for port 1 must learn of the refusal before their short timeouts expire.
+@pytest.mark.integration(except_for=[path.stem for path in SCRIPTS if "127.0.0.1:1 " not in path.read_text()])
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
 def test_a_script_prints_the_recorded_output(path: Path) -> None:
     script = path.read_text()
@@ -127,6 +130,7 @@ def test_an_error_of_the_cluster_is_printed_with_its_text(start: Start) -> None:
     assert (code, out, err) == (1, b"", b"Error: etcdserver: mvcc: required revision has been compacted\n")
 
 
+@pytest.mark.integration
 def test_an_ambiguous_write_has_a_hint_and_a_read_has_none(start: Start) -> None:
     node = start(lambda _: None)
     code, _, err = ctl(f"--endpoints={node.address}", "--command-timeout=50ms", "put", "k", "v")
@@ -210,7 +214,7 @@ def test_watch_prints_events_as_they_come_until_it_is_interrupted(node: FakeNode
         ctl(f"--endpoints={node.address}", "del", "w1")
         assert lines(process, 5) == ["DELETE", "w1", "b", "w1", ""]
         process.send_signal(signal.SIGINT)
-        assert process.wait(10) == 130
+        assert process.wait(HANG_SECONDS) == 130
         assert process.stderr is not None
         assert process.stderr.read() == b""
 
@@ -235,7 +239,7 @@ def test_watch_runs_a_command_for_each_event(node: FakeNode) -> None:
         assert lines(process, 4) == ["PUT", "k", "v", '2 "PUT" "k" "v"']
         process.kill()
     with run(f"--endpoints={node.address}", "watch", "k", "--rev=2", "--", "false") as process:
-        assert process.wait(10) == 1
+        assert process.wait(HANG_SECONDS) == 1
         assert process.stderr is not None
         assert b"exit status 1" in process.stderr.read()
 

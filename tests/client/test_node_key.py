@@ -13,6 +13,7 @@ from cluster.config import curve
 from kvorum import errors
 from kvorum.keys import NODE_KEY_NAME, Referral, read_node_key
 from tests.client.fake import FakeNode
+from tests.system.harness.cluster import eventually
 
 
 class KeyedNode(FakeNode):
@@ -48,9 +49,13 @@ def test_client_that_has_used_the_key_refuses_a_port_without_it(node: FakeNode, 
             client.put("k", "v")
             assert keyed.logins == 1
         node.hello = None
-        with pytest.raises(errors.KvorumError):
-            client.get("k", timeout=0.3)
-        assert "does not have the node's key" in client._channel.endpoints.reasons()
+
+        def has_refused_the_port() -> bool:
+            with pytest.raises(errors.KvorumError):
+                client.get("k", timeout=0.3)
+            return "does not have the node's key" in client._channel.endpoints.reasons()
+
+        eventually(has_refused_the_port)
         assert node.batches == []
         key_file.unlink()  # as a node does that no longer requires it
         assert client.get("k") == (None, None)

@@ -16,6 +16,7 @@ from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
 from kvorum.wire import Kind, Method
 from tests.client.fake import FakeNode
+from tests.timing import HANG_SECONDS
 
 PAGE = (Path(__file__).parents[2] / "docs/protocol.md").read_text()
 
@@ -30,7 +31,11 @@ def block(name: str) -> str:
 def test_the_client_on_the_page_works(node: FakeNode) -> None:
     """The client is complete: it needs only pyzmq."""
     done = subprocess.run(
-        [sys.executable, "-c", block("client"), node.address], capture_output=True, text=True, check=False, timeout=30
+        [sys.executable, "-c", block("client"), node.address],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=HANG_SECONDS,
     )
     assert done.stderr == ""
     assert done.stdout == "put at revision 2\nget greeting = hello\nwatch saw greeting = hello\n"

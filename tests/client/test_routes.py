@@ -25,6 +25,7 @@ from kvorum.wire import Kind, Method
 from tests.client import harness as calls
 from tests.client.fake import FakeNode
 from tests.client.watch_harness import CLUSTER, Harness, events, header
+from tests.timing import HANG_SECONDS
 
 Start = Callable[..., FakeNode]
 
@@ -104,6 +105,7 @@ def test_dials_start_at_a_random_address_and_then_take_turns(monkeypatch: pytest
     assert "".join(first_address(resolver) for _ in range(6)) == "abcabc"
 
 
+@pytest.mark.integration
 def test_a_silent_name_server_blocks_nothing_and_costs_one_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     asked, release = [], threading.Event()
 
@@ -255,7 +257,7 @@ def test_watches_fail_when_the_cluster_has_gone_back(node: FakeNode) -> None:
                 with pytest.raises(errors.Refused, match="gone back from 2 to 1"):
                     next(responses)
 
-    asyncio.run(asyncio.wait_for(main(), 30))
+    asyncio.run(asyncio.wait_for(main(), HANG_SECONDS))
 
 
 def test_an_iteration_after_a_failed_start_does_not_wait_for_ever() -> None:
@@ -266,7 +268,7 @@ def test_an_iteration_after_a_failed_start_does_not_wait_for_ever() -> None:
                 with pytest.raises(errors.Unreachable):
                     await anext(watch)
 
-    asyncio.run(asyncio.wait_for(main(), 30))
+    asyncio.run(asyncio.wait_for(main(), HANG_SECONDS))
 
 
 def test_a_blocked_callback_holds_up_no_iterator(node: FakeNode) -> None:
@@ -279,8 +281,8 @@ def test_a_blocked_callback_holds_up_no_iterator(node: FakeNode) -> None:
     with kvorum.client(node.address) as client:
         client.add_watch_callback("k", block)
         client.put("k", "v")
-        assert blocked.wait(30)
-        assert client.watch_once("k", 30, start_revision=1).value == b"v"
+        assert blocked.wait(HANG_SECONDS)
+        assert client.watch_once("k", HANG_SECONDS, start_revision=1).value == b"v"
         release.set()
 
 

@@ -17,6 +17,7 @@ from kvorum.core.session import UNSUPPORTED_SECONDS
 from kvorum.wire import BATCH_BYTES_MAX, Kind, Method, Record
 from tests.client.harness import A, B, C, Harness
 from tests.client.session_store import SessionStore, opened, session_node
+from tests.timing import HANG_SECONDS
 
 
 def open_session(harness: Harness, session: bytes = b"s1") -> None:
@@ -226,7 +227,7 @@ def test_the_synchronous_client_retries_and_closes_its_session() -> None:
         with kvorum.client(node.address) as client, client.pipeline() as pipe:
             assert client.put("k", "v").header.revision == 2
             assert [pending.result().header.revision for pending in [pipe.put("k", "v"), pipe.put("k", "v")]] == [3, 4]
-        assert store.closed.get(timeout=30) == b"s1"
+        assert store.closed.get(timeout=HANG_SECONDS) == b"s1"
         store.results.clear()
         with kvorum.client(node.address, exactly_once=False) as client, pytest.raises(errors.TimedOut):
             client.put("k", "v")
@@ -236,7 +237,7 @@ def test_the_asyncio_client_retries_and_closes_its_session() -> None:
     async def main() -> None:
         async with kvorum.aio.client(node.address) as client:
             assert (await client.put("k", "v")).header.revision == 2
-        assert store.closed.get(timeout=30) == b"s1"
+        assert store.closed.get(timeout=HANG_SECONDS) == b"s1"
         async with kvorum.aio.client(node.address, exactly_once=False) as client:
             store.results.clear()
             with pytest.raises(errors.TimedOut):

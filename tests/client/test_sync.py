@@ -23,7 +23,8 @@ from kvorum.txn import get, put, value, version
 from kvorum.wire import Kind, Method, Record
 from tests.client.fake import FakeNode, Store
 from tests.support.children import Child
-from tests.timing import upper_bound
+from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS, upper_bound
 
 Start = Callable[..., FakeNode]
 
@@ -155,11 +156,13 @@ def test_a_client_skips_an_unreachable_endpoint(node: FakeNode) -> None:
         client.put("k", "v")
 
 
+@pytest.mark.integration
 def test_without_a_node_the_error_has_the_reason() -> None:
     with kvorum.client("127.0.0.1:1", timeout=0.2) as client, pytest.raises(errors.Unreachable, match="refused"):
         client.put("k", "v")
 
 
+@pytest.mark.integration
 def test_a_port_with_another_protocol_is_reported() -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -209,10 +212,10 @@ def test_a_client_discovers_the_other_nodes(start: Start) -> None:
 def test_when_a_node_goes_a_pending_write_is_ambiguous_and_a_pending_read_is_retried(start: Start) -> None:
     store = Store()
     first, second = start(silent), start(store)
-    with kvorum.client([first.address, second.address], spread=False, timeout=5) as client:
+    with kvorum.client([first.address, second.address], spread=False, timeout=HANG_SECONDS) as client:
         with client.pipeline() as pipe:
             write, read = pipe.put("k", "v"), pipe.get("k")
-            client.drive(0.2)
+            eventually(lambda: client.drive(0.01) or sum(map(len, first.batches)) >= 2)
             assert sum(len(batch) for batch in first.batches) == 2
             first.close()
             with pytest.raises(errors.ConnectionLost):
@@ -224,7 +227,7 @@ def test_when_a_node_goes_a_pending_write_is_ambiguous_and_a_pending_read_is_ret
 def test_a_node_comes_back_on_its_port(start: Start) -> None:
     store = Store()
     node = start(store)
-    with kvorum.client(node.address, timeout=5) as client:
+    with kvorum.client(node.address, timeout=HANG_SECONDS) as client:
         client.put("k", "1")
         node.close()
         start(store, address=node.address)
@@ -237,6 +240,7 @@ def test_a_node_comes_back_on_its_port(start: Start) -> None:
         assert client.get("k")[0] == b"2"
 
 
+@pytest.mark.alone
 def test_a_client_leaves_a_stopped_node() -> None:
     """SIGSTOP closes no connection. ZeroMQ's heartbeats detect it early enough for a read to be retried elsewhere."""
     script = "from tests.client.fake import *; n = FakeNode(); print(n.address, flush=True); input()"
@@ -245,7 +249,10 @@ def test_a_client_leaves_a_stopped_node() -> None:
         try:
             assert process.stdout is not None
             address = process.stdout.readline().strip()
-            with FakeNode() as other, kvorum.client([address, other.address], spread=False, timeout=20) as client:
+            with (
+                FakeNode() as other,
+                kvorum.client([address, other.address], spread=False, timeout=upper_bound(20)) as client,
+            ):
                 client.put("k", "v")
                 process.send_signal(signal.SIGSTOP)
                 os.waitpid(process.pid, os.WUNTRACED)  # each of its threads runs on until it notices
@@ -257,22 +264,26 @@ def test_a_client_leaves_a_stopped_node() -> None:
 # ---- time
 
 
+@pytest.mark.integration
 @pytest.mark.alone
 def test_a_write_without_an_answer_is_ambiguous_after_its_timeout(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address, timeout=30) as client:
+        client.hello()
         begun = time.monotonic()
         with pytest.raises(errors.DeadlineExceeded):
             client.put("k", "v", timeout=0.1)
         assert 0.1 <= time.monotonic() - begun < upper_bound(10), "the call's own timeout counts, not the client's"
 
 
+@pytest.mark.integration
 def test_an_answer_after_the_deadline_is_ignored(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address) as client:
+        client.hello()
         with pytest.raises(errors.DeadlineExceeded):
             client.put("k", "v", timeout=0.05)
-        ((late,),) = node.batches
+        ((late,),) = eventually(lambda: node.batches)
         node.handle = node.store
         node.push(wire.encode(late.method, Kind.REPLY, 0, late.id, b""))
         assert client.get("k") == (None, None)
@@ -288,7 +299,7 @@ def test_an_answer_after_the_deadline_is_ignored(start: Start) -> None:
 )
 def test_after_garbage_the_client_reconnects(node: FakeNode, message: list[bytes]) -> None:
     node.raw.append(message)
-    with kvorum.client(node.address, timeout=5) as client:
+    with kvorum.client(node.address, timeout=HANG_SECONDS) as client:
         with pytest.raises(errors.ConnectionLost):
             client.put("k", "v")
         assert client.get("k") == (None, None)
@@ -366,7 +377,7 @@ def test_drive_returns_when_its_time_is_up(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address) as client:
         assert client.drive() == 0
-        client.submit(Method.PUT, b"", timeout=9)
+        client.submit(Method.PUT, b"", timeout=HANG_SECONDS)
         begun = time.monotonic()
         assert client.drive(0.1) == 0
         assert 0.1 <= time.monotonic() - begun < upper_bound(5), "not when the call's time is up"
@@ -401,7 +412,7 @@ def test_a_callback_that_waits_for_a_call_is_an_error(node: FakeNode) -> None:
     with kvorum.client(node.address) as client:
         client.submit(Method.PUT, api.put("a", "1").payload, lambda _: client.put("b", "2") and None)
         with pytest.raises(RuntimeError, match="wait forever"):
-            client.drive(5.0)
+            client.drive(HANG_SECONDS)
 
 
 # ---- threads
@@ -413,7 +424,7 @@ def test_calls_of_several_threads_are_sent_as_one_batch(start: Start) -> None:
     store = Store()
 
     def slow(record: Record) -> object:
-        gate.wait(5)
+        gate.wait(HANG_SECONDS)
         return store(record)
 
     node = start(slow)
@@ -432,10 +443,10 @@ def test_calls_of_several_threads_are_sent_as_one_batch(start: Start) -> None:
         threads = [threading.Thread(target=work, args=(f"t{n}",)) for n in range(16)]
         for thread in threads:
             thread.start()
-        time.sleep(0.1)
+        eventually(lambda: client.inflight == len(threads))
         gate.set()
         for thread in threads:
-            thread.join(20)
+            thread.join(HANG_SECONDS)
         assert failures == []
         assert len(node.peers) == 1
         assert len(client.get_all()) == 16 * 20
@@ -444,6 +455,7 @@ def test_calls_of_several_threads_are_sent_as_one_batch(start: Start) -> None:
         assert max(sizes) > 4, "nothing was coalesced"
 
 
+@pytest.mark.alone
 def test_another_thread_takes_over_the_io_when_a_call_is_done(start: Start) -> None:
     """The first answer comes at once and the others later, so another thread must go on reading."""
     store = Store()
@@ -468,10 +480,11 @@ def test_another_thread_takes_over_the_io_when_a_call_is_done(start: Start) -> N
         for record in held:
             node.push(wire.encode(record.method, Kind.REPLY, 0, record.id, b""))
         for thread in slow:
-            thread.join(5)
+            thread.join(upper_bound(5))
         assert results == [(None, None)] * 5
 
 
+@pytest.mark.integration
 def test_each_thread_has_its_own_deadline(start: Start) -> None:
     node = start(silent)
     with kvorum.client(node.address) as client:
@@ -488,14 +501,14 @@ def test_each_thread_has_its_own_deadline(start: Start) -> None:
         for thread in threads:
             thread.start()
         for thread in threads:
-            thread.join(5)
+            thread.join(HANG_SECONDS)
         assert all(timeout <= spent for timeout, spent in took.items()), took
         assert list(took) == [0.1, 0.3, 0.5], "they ended in the order of their deadlines"
 
 
 def test_closing_in_another_thread_ends_the_calls_under_way(start: Start) -> None:
     node = start(silent)
-    client = kvorum.client(node.address, timeout=30)
+    client = kvorum.client(node.address, timeout=HANG_SECONDS)
     ended: list[BaseException] = []
 
     def wait() -> None:
@@ -511,7 +524,7 @@ def test_closing_in_another_thread_ends_the_calls_under_way(start: Start) -> Non
         time.sleep(0.005)
     client.close()
     for thread in threads:
-        thread.join(5)
+        thread.join(HANG_SECONDS)
     assert [type(error) for error in ended] == [errors.ConnectionLost] * 3
 
 
@@ -542,7 +555,7 @@ def test_clients_leave_no_file_descriptor_behind(node: FakeNode) -> None:
     for _ in range(10):
         use()
     gc.collect()
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + HANG_SECONDS
     while len(os.listdir("/proc/self/fd")) > before and time.monotonic() < deadline:
         time.sleep(0.01)  # ZeroMQ closes in its own thread
     assert len(os.listdir("/proc/self/fd")) <= before
@@ -555,7 +568,7 @@ def test_an_unreferenced_client_is_collected(node: FakeNode) -> None:
     before = len(os.listdir("/proc/self/fd"))
     del client
     gc.collect()
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + HANG_SECONDS
     while len(os.listdir("/proc/self/fd")) >= before and time.monotonic() < deadline:
         time.sleep(0.01)
     assert len(os.listdir("/proc/self/fd")) < before

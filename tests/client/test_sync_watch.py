@@ -17,6 +17,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.errors import WatchTimedOut
 from kvorum.results import DeleteEvent, PutEvent, WatchResponse
 from tests.client.fake import FakeNode, Store
+from tests.timing import HANG_SECONDS, upper_bound
 
 Start = Callable[..., FakeNode]
 
@@ -56,7 +57,7 @@ def test_watch_once_waits_for_one_event(node: FakeNode) -> None:
     with kvorum.client(node.address) as client:
         client.put("k", "1")
         assert client.watch_once("k", start_revision=1).value == b"1"
-        assert client.watch_prefix_once("", timeout=5, start_revision=1).key == b"k"
+        assert client.watch_prefix_once("", timeout=HANG_SECONDS, start_revision=1).key == b"k"
         with pytest.raises(WatchTimedOut):
             client.watch_once("k", timeout=0.05)
         while node.streams:
@@ -74,7 +75,7 @@ def test_callbacks_get_responses_until_they_are_cancelled(node: FakeNode) -> Non
         assert one != two
         client.put("k", "1")
         for _ in range(2):
-            response = got.get(timeout=5)
+            response = got.get(timeout=HANG_SECONDS)
             assert isinstance(response, WatchResponse)
             assert response.events[0].value == b"1"
         client.cancel_watch(two)
@@ -82,7 +83,7 @@ def test_callbacks_get_responses_until_they_are_cancelled(node: FakeNode) -> Non
         client.put("k", "2")
         client.put("kk", "3")
         client.put("k", "4")
-        values = [got.get(timeout=5) for _ in range(2)]
+        values = [got.get(timeout=HANG_SECONDS) for _ in range(2)]
         assert [response.events[0].value for response in values if isinstance(response, WatchResponse)] == [b"2", b"4"]
 
 
@@ -97,7 +98,7 @@ def test_a_callback_may_use_the_client(node: FakeNode) -> None:
 
         client.add_watch_callback("k", copy)
         client.put("k", "v")
-        assert done.wait(5)
+        assert done.wait(HANG_SECONDS)
         assert client.get("copy")[0] == b"v"
 
 
@@ -112,9 +113,9 @@ def test_an_exception_in_a_callback_ends_its_watch_and_is_reported(
         client.add_watch_callback("k", got.put)
         client.put("k", "1")
         client.put("k", "2")
-        assert heard.get(timeout=5) is ZeroDivisionError
-        got.get(timeout=5)
-        got.get(timeout=5)
+        assert heard.get(timeout=HANG_SECONDS) is ZeroDivisionError
+        got.get(timeout=HANG_SECONDS)
+        got.get(timeout=HANG_SECONDS)
         assert heard.empty()
 
 
@@ -166,9 +167,10 @@ def test_compaction_past_a_watch_ends_it_with_the_compact_revision(node: FakeNod
         assert raised.value.compact_revision == 4
         got: queue.SimpleQueue[object] = queue.SimpleQueue()
         client.add_watch_callback("k", got.put, start_revision=2)
-        assert isinstance(got.get(timeout=5), errors.Compacted)
+        assert isinstance(got.get(timeout=HANG_SECONDS), errors.Compacted)
 
 
+@pytest.mark.integration
 def test_a_watch_that_no_node_creates_is_an_error_after_the_timeout(start: Start) -> None:
     node = start()
     node.hello = lambda _: pb.HelloResponse(
@@ -196,6 +198,7 @@ def test_a_slow_reader_takes_bounded_memory_and_misses_nothing(node: FakeNode, m
         cancel()
 
 
+@pytest.mark.alone
 def test_a_watch_with_a_slow_callback_resumes_when_it_has_caught_up(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -206,7 +209,7 @@ def test_a_watch_with_a_slow_callback_resumes_when_it_has_caught_up(
         held = threading.Event()
 
         def slow(response: WatchResponse | errors.KvorumError) -> None:
-            held.wait(10.0)
+            held.wait(HANG_SECONDS)
             got.put(response)
 
         number = client.add_watch_callback("k", slow)
@@ -215,7 +218,7 @@ def test_a_watch_with_a_slow_callback_resumes_when_it_has_caught_up(
         held.set()
         seen: list[int] = []
         while len(seen) < 200:
-            response = got.get(timeout=10.0)
+            response = got.get(timeout=upper_bound(10))
             assert isinstance(response, WatchResponse)
             seen += [event.mod_revision for event in response.events]
         assert seen == list(range(2, 202))
@@ -238,7 +241,7 @@ def test_closing_the_client_ends_its_watches(node: FakeNode) -> None:
     reader = threading.Thread(target=read)
     reader.start()
     client.close()
-    assert ended.wait(5)
+    assert ended.wait(HANG_SECONDS)
     reader.join()
     assert got == []
     assert not any(thread.name == "kvorum-watch" for thread in threading.enumerate())
@@ -256,7 +259,7 @@ def test_cancelling_wakes_a_thread_that_waits_for_the_next_event(node: FakeNode)
         reader = threading.Thread(target=read)
         reader.start()
         cancel()
-        assert ended.wait(5)
+        assert ended.wait(HANG_SECONDS)
         reader.join()
 
 

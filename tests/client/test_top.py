@@ -21,6 +21,7 @@ from tests.client.fake import FakeNode
 from tests.support.children import Child
 from tests.support.ctl import ctl
 from tests.support.surveys import seen
+from tests.timing import HANG_SECONDS
 
 FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 
@@ -149,6 +150,7 @@ def test_numbers_are_short(value: float | None, text: str) -> None:
 
 def test_without_a_terminal_it_prints_once(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(top, "ONCE_SECONDS", 0.01)
+    monkeypatch.setattr(top, "ANSWER_SECONDS_MAX", HANG_SECONDS)
     code, out, err = ctl(f"--endpoints={node.address}", "top")
     assert (code, err) == (1, b""), "one member has never started"
     assert b"\x1b" not in out

@@ -28,7 +28,7 @@ def cancellation(call: wire.Record) -> wire.Record:
 
 
 @pytest.mark.parametrize("metadata", [{}, {"hasleader": "true"}])
-@pytest.mark.parametrize("end", ["reset", "deadline", "disconnect"])
+@pytest.mark.parametrize("end", ["reset", pytest.param("deadline", marks=pytest.mark.integration), "disconnect"])
 @pytest.mark.parametrize("begun", [False, True])
 def test_a_grpc_read_is_cancelled(metadata: dict[str, str], end: str, begun: bool) -> None:
     with real_edge.running() as node, closing(real_edge.Client(node)) as client:

@@ -176,6 +176,7 @@ def without_goaway(receive: Callable[[bytes], list[h2.events.Event]]) -> Callabl
     return lambda data: receive(data.replace(notice, b""))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["Put", "DeleteRange", "Txn", "MemberAdd"])
 def test_a_write_that_times_out_has_etcds_error(node: Node, client: Client, name: str) -> None:
     stream = client.call(b"", PATHS[name], grpc_timeout="200m")

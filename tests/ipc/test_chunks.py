@@ -17,6 +17,7 @@ from kvorum import wire
 from kvorum.core.chunks import Chunks
 from kvorum.wire import Kind, Method
 from tests.conftest import PortBlock
+from tests.timing import HANG_SECONDS
 
 ASKS = pb.HelloRequest(protocol=wire.PROTOCOL, chunks=True).SerializeToString()
 SILENT = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
@@ -46,7 +47,7 @@ def test_who_gets_chunks(tmp_path: Path, ports: PortBlock, hello: bytes, is_gate
         client.linger = 0
         client.connect(f"ipc://{node.ipc('calls')}" if is_gateway else node.listen_native)
         client.send(call(Method.HELLO, hello))
-        received, deadline = list[bytes](), time.monotonic() + 20
+        received, deadline = list[bytes](), time.monotonic() + HANG_SECONDS
         while len(received) < frames:
             assert time.monotonic() < deadline
             link.wait(idle=True, retry=True)

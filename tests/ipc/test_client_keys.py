@@ -20,6 +20,7 @@ from cluster.ipc.client_keys import ClientKeys, SubscriberKeys
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.runtime.metrics import WatchMetrics
 from tests.conftest import PortBlock
+from tests.timing import HANG_SECONDS
 
 
 class Directory:
@@ -183,7 +184,7 @@ def test_who_may_not_subscribe_is_logged_and_counted(
 
     def until(done: Callable[[], object]) -> None:
         nonlocal told
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + HANG_SECONDS
         while not done():
             assert time.monotonic() < deadline, told
             guard.tick(limit.tick())

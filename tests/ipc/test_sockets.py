@@ -15,6 +15,7 @@ from cluster.ipc import sockets
 from native.poller import Dealer, Poller
 from tests.conftest import PortBlock
 from tests.support.tls_files import TlsFiles
+from tests.timing import HANG_SECONDS
 
 NO_TLS = resolve({}).peer_tls
 
@@ -61,7 +62,7 @@ def test_a_peer_may_have_a_name_from_dns(ports: PortBlock) -> None:
     listener = ends.add(sockets.peer_listener(f"tcp://127.0.0.1:{ports.base}", NO_TLS))
     caller = ends.add(sockets.peer_dealer(f"tcp://localhost:{ports.base}", NO_TLS))
     messages: list[list[bytes]] = []
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + HANG_SECONDS
     while not messages and time.monotonic() < deadline:
         ends.send(caller, b"hello")
         if ends.wait(1 << listener | 1 << caller, 50) >> listener & 1:

@@ -19,6 +19,7 @@ from native._wal import ffi, lib
 from storage.log import wal as journal_module
 from storage.log.entry import Entry, HardState
 from storage.log.wal import Recovered, WriteAheadLog
+from tests.timing import HANG_SECONDS
 
 CLUSTER, MEMBER = 0xC1, 0xA2
 SMALL = 4096
@@ -94,7 +95,7 @@ def entries(first: int, count: int, *, term: int = 1, size: int = 100) -> list[E
 def wait(journal: WriteAheadLog, position: int) -> None:
     """As the raft process does: sleep on the descriptor, then ask."""
     while journal.durable() < position:
-        assert select.select([journal.fileno()], [], [], 30)[0], "the journal says nothing"
+        assert select.select([journal.fileno()], [], [], HANG_SECONDS)[0], "the journal says nothing"
 
 
 def state_of(journal: WriteAheadLog, found: Recovered) -> State:

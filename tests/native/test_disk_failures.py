@@ -17,6 +17,7 @@ import pytest
 from native._wal import lib
 from storage.log.entry import HardState
 from storage.log.wal import CALL_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, NoSpace, WalFailed, WriteAheadLog
+from tests.timing import HANG_SECONDS
 
 from .disk import ALLOCATE, CREATE, RENAME, SYNC, SYNC_DIR, WRITE, Disk, Nth, Op, watched
 from .logs import entries, open_journal, recover, wait
@@ -261,6 +262,6 @@ def test_the_disk_that_was_full_is_asked_again_without_being_told(tmp_path: Path
         journal.wait_idle()
         policy.full = True
         journal.append(None, entries(1, 20, size=200))
-        assert refused.wait(30)
-        assert asked_again.wait(30)
+        assert refused.wait(HANG_SECONDS)
+        assert asked_again.wait(HANG_SECONDS)
         journal.close()

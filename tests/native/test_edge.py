@@ -158,8 +158,10 @@ def test_a_version_that_is_no_text_is_told_to_python(raw: str, fine: bool) -> No
         peer.close()
 
 
+@pytest.mark.integration
 def test_a_deadline_that_passes_is_answered_by_the_edge(channel: grpc.Channel, running: Service) -> None:
     """By edge and client at once: whoever is first, the client hears DEADLINE_EXCEEDED, and nothing is left."""
+    assert channel.unary_unary("/test.Echo/Echo")(b"x", timeout=WAIT) == b"x"  # connects
     code, _ = failure(channel.unary_unary("/test.Echo/Silent"), b"x", timeout=0.05)
     assert code == grpc.StatusCode.DEADLINE_EXCEEDED
     chat = channel.stream_stream("/test.Echo/Chat")
@@ -464,6 +466,7 @@ def test_it_listens_on_ipv6_too() -> None:
     to.close()
 
 
+@pytest.mark.integration
 def test_the_descriptor_of_the_edge_wakes_a_poller(running: Service) -> None:
     """zmq.Poller takes it; a poller sees new bytes, and what a delivery has left to tell, and no more."""
     to = Edge(METHODS, Limits(handshake_ms=50))

@@ -31,6 +31,7 @@ IDLE_SECONDS = 1.1
 """Longer than EDGE_IDLE_MS: a connection without a call counts as idle then."""
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("said", [b"", b"PRI * HTTP/2.0\r\n\r\nSM\r\n"], ids=["silent", "half a preface"])
 def test_half_open_connections_have_a_deadline(said: bytes) -> None:
     """1000 connections that send nothing: all are closed without an event, and others are served meanwhile."""
@@ -49,6 +50,7 @@ def test_half_open_connections_have_a_deadline(said: bytes) -> None:
         assert len(closed_for(answering)) == 1  # the one that was served
 
 
+@pytest.mark.integration
 def test_over_the_limit_an_idle_connection_makes_room() -> None:
     """Otherwise a stranger could keep everybody out by opening connections. Those in use stay, wherever they are in the
     list."""
@@ -271,7 +273,7 @@ def test_running_out_of_descriptors_refuses_and_does_not_spin(stepping: tuple[Ed
             os.close(descriptor)
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     assert to.stats()["refused"] == 1
-    client.settimeout(30)
+    client.settimeout(WAIT)
     assert client.recv(1) == b""
     client.close()
     others_are_served(stepping)

@@ -149,6 +149,7 @@ def test_a_message_that_never_ends_has_a_deadline() -> None:
         peer.close()
 
 
+@pytest.mark.integration
 def test_each_message_of_a_stream_has_a_deadline_of_its_own() -> None:
     """A frame completes one message and begins the next, so the stream always has an incomplete one."""
     with stepped(Limits(assembly_ms=500)) as (to, answering):

@@ -14,9 +14,9 @@ import pytest
 import zmq
 
 from native.poller import MESSAGES_MAX, Poller, Router
-from tests.timing import upper_bound
+from tests.timing import HANG_SECONDS, upper_bound
 
-LONG = 20_000
+LONG = int(HANG_SECONDS * 1000)
 """Milliseconds that no wait of these tests takes, unless it misses something."""
 
 
@@ -119,7 +119,7 @@ def test_a_wait_takes_its_time_and_no_longer(context: zmq.Context[zmq.Socket[byt
     end = ends.add(router)
     began = time.monotonic()
     assert ends.wait(1 << end, 80) == 0
-    assert 0.079 <= time.monotonic() - began < upper_bound(LONG / 1000)
+    assert 0.079 <= time.monotonic() - began < upper_bound(20)
 
 
 def test_a_signal_ends_a_wait_and_is_handled(context: zmq.Context[zmq.Socket[bytes]]) -> None:

@@ -18,6 +18,7 @@ from native.poller import Dealer, Poller, Router
 from tests.conftest import PortBlock
 from tests.support.talks import LONG, Context, Lone, Place, heard, is_cut_off, libzmq, until
 from tests.support.zmtp import GREETING, MORE, frame, ready
+from tests.timing import upper_bound
 
 SIZES = (0, 1, 255, 256, 65_535, 65_536, 1 << 20, 8 << 20)
 
@@ -134,11 +135,12 @@ def test_other_kinds_of_sockets_are_heard(context: Context, place: Place) -> Non
     assert router.recv_multipart() == [b"you", b"hello, too"]
 
 
+@pytest.mark.alone
 def test_pings_may_come_amid_a_message(context: Context, place: Place) -> None:
     """libzmq sends its heartbeats between any two parts, and who gets no answer to them leaves."""
     listener, dealer = place.listener(), libzmq(context, zmq.DEALER)
     dealer.setsockopt(zmq.HEARTBEAT_IVL, 1)
-    dealer.setsockopt(zmq.HEARTBEAT_TIMEOUT, 2000)
+    dealer.setsockopt(zmq.HEARTBEAT_TIMEOUT, int(1000 * upper_bound(2)))
     dealer.connect(place.url)
     for i in range(100):
         dealer.send_multipart([b"%d" % i, b"x" * 10_000] + [b"y" * 10_000] * 30)

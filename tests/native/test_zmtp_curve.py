@@ -41,6 +41,7 @@ def test_messages_of_every_size_go_there_and_back(context: Context, place: Place
         assert client.take(1, end) == [[sent, b"another"]]
 
 
+@pytest.mark.integration
 def test_pings_are_answered_also_between_the_parts_of_a_message(context: Context, place: Place) -> None:
     """libzmq ends a connection without an answer to its pings."""
     end = listener(place)

@@ -43,6 +43,7 @@ def test_a_waiting_owner_wakes_up_to_drop_a_client(port: Place) -> None:
         until(lambda: end.turn(700) or is_closed(silent))
 
 
+@pytest.mark.integration
 def test_each_byte_of_an_unfinished_message_is_a_sign_of_life_and_is_answered(port: Place) -> None:
     end = port.listener()
     with pinging(port, end, 1) as slow, pinging(port, end) as without_heartbeats:
@@ -67,6 +68,7 @@ def test_a_client_with_chunks_gets_signs_of_life_before_its_first_ping(port: Pla
         assert slow.recv(len(PONG)) == PONG
 
 
+@pytest.mark.integration
 def test_a_client_is_kept_while_its_messages_wait_for_the_owner(port: Place) -> None:
     end = port.listener()
     with pinging(port, end, 1) as client:
@@ -77,6 +79,7 @@ def test_a_client_is_kept_while_its_messages_wait_for_the_owner(port: Place) -> 
         assert is_cut_off(client, end)
 
 
+@pytest.mark.integration
 def test_a_pause_of_the_owner_does_not_count(port: Place) -> None:
     """If the whole machine pauses, a client's PINGs arrive only afterwards."""
     end = port.listener()
@@ -88,6 +91,7 @@ def test_a_pause_of_the_owner_does_not_count(port: Place) -> None:
         assert not is_closed(client)
 
 
+@pytest.mark.integration
 def test_an_owner_that_computes_gives_signs_of_life_and_one_that_is_blocked_does_not(port: Place) -> None:
     end = Lone(Router([port.listen().detach()], pongs_while_busy=True))
     with pinging(port, end, 6000) as client:

@@ -89,6 +89,7 @@ def test_whoever_reads_no_answers_to_his_pings_gets_few(path: Place) -> None:
         assert heard(flooder, listener, 64)[:1] == b"\xff", "and the connection stands"
 
 
+@pytest.mark.integration
 def test_a_flood_of_connections_without_a_handshake_keeps_nobody_out(path: Place) -> None:
     """The oldest make room for the newest, who need only a moment."""
     listener = path.listener(message_max=1 << 20)

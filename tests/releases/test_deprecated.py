@@ -16,6 +16,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.wire import Method
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")  # the present names must not warn
 
@@ -72,7 +73,9 @@ def test_ask_sends_a_verb(client, verbs) -> None:
 def test_ask_has_its_field_names(client, verbs) -> None:
     get = verbs.get("key")
     assert isinstance(get, verbs.Ask)
-    own = verbs.Ask(method=Method.RANGE, request=get.request, read=pb.RangeResponse.FromString, again=True, timeout=5)
+    own = verbs.Ask(
+        method=Method.RANGE, request=get.request, read=pb.RangeResponse.FromString, again=True, timeout=HANG_SECONDS
+    )
     assert client.call(own).kvs[0].value == b"value"
 
 
@@ -156,7 +159,7 @@ def test_sync_client_is_a_module_and_makes_a_client(client, endpoint) -> None:
     from kvorum.sync import client as connect
 
     assert connect.Client is kvorum.Client
-    with deprecated("connect(", "kvorum.client()"), connect(endpoint, timeout=30) as other:
+    with deprecated("connect(", "kvorum.client()"), connect(endpoint, timeout=HANG_SECONDS) as other:
         assert other.get("key")[0] == b"value"
 
 

@@ -11,6 +11,7 @@ from cluster.ipc.transport import Sockets, Ticker
 from cluster.replica.peer_connections import PROBATION_SECONDS, STALLED_TIMEOUTS, PeerConnections
 from native.poller import Dealer, Poller
 from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS
 
 
 class Link:
@@ -34,7 +35,7 @@ class Link:
 @pytest.fixture
 def link() -> Iterator[Link]:
     with zmq.Context() as context, context.socket(zmq.ROUTER) as peer:
-        peer.linger, peer.rcvtimeo = 0, 10_000
+        peer.linger, peer.rcvtimeo = 0, int(HANG_SECONDS * 1000)
         made = Link(peer)
         yield made
         made.connections.close()

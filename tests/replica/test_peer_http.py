@@ -13,6 +13,7 @@ from cluster.config.node import resolve
 from cluster.ipc import sockets
 from native.poller import Poller
 from tests.support.tls_files import TlsFiles
+from tests.timing import HANG_SECONDS
 
 NO_TLS = resolve({}).peer_tls
 BODY = b'{"etcdserver":"3.7.0"}'
@@ -36,7 +37,7 @@ class Port:
         return call.result()
 
     def _call(self, pieces):
-        connection, received = socket.create_connection(("127.0.0.1", self.number), timeout=30), b""
+        connection, received = socket.create_connection(("127.0.0.1", self.number), timeout=HANG_SECONDS), b""
         if self.files:
             context = ssl.create_default_context(cafile=self.files.ca_file)
             connection = context.wrap_socket(connection, server_hostname="127.0.0.1", suppress_ragged_eofs=False)

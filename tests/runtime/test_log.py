@@ -13,6 +13,7 @@ import pytest
 
 from cluster.replica.cluster_log import ClusterLog
 from cluster.runtime import log
+from tests.timing import HANG_SECONDS
 
 ROOT = Path(__file__).parents[2]
 TALKER = """
@@ -44,7 +45,7 @@ def test_a_log_line_never_waits_for_the_reader() -> None:
             talker.stdin.write(b"\n")
             talker.stdin.flush()
             late = talker.stderr.read()
-            assert talker.wait(20) == 0
+            assert talker.wait(HANG_SECONDS) == 0
         finally:
             talker.kill()
     lines = early.decode().splitlines()

@@ -15,6 +15,7 @@ import pytest
 from cluster.runtime.usage import usage_of
 from cluster.supervisor.forks import Forks
 from tests.system.harness.cluster import alive, eventually
+from tests.timing import HANG_SECONDS
 
 ROOT = Path(__file__).parents[2]
 OPTIONAL = re.compile(
@@ -30,7 +31,7 @@ import os, signal, time
 def main(arguments):
     if arguments == ["signals"]:
         return 7 if (signal.getsignal(signal.SIGCHLD), signal.set_wakeup_fd(-1)) == (signal.SIG_DFL, -1) else 1
-    time.sleep(60)
+    time.sleep(600)
 """
 PRELUDES = {
     "no pidfd_open": "vars(os).pop('pidfd_open', None)",
@@ -57,14 +58,14 @@ def test_the_fork_server_reports_every_fork_that_ends(tmp_path: Path, case: str)
     forks = Forks(["child"], {**os.environ, "PYTHONPATH": str(tmp_path)})
     try:
         with open(tmp_path / "lock", "w") as lock:
-            assert forks.start("child", "child", ["signals"], lock.fileno()).wait(30) == 7
+            assert forks.start("child", "child", ["signals"], lock.fileno()).wait(HANG_SECONDS) == 7
             survivor, *killed = (forks.start("child", "child", [], lock.fileno()) for _ in range(4))
         os.kill(forks.pid, signal.SIGSTOP)  # the server gets one SIGCHLD for three forks
         for fork in killed:
             fork.kill()
         eventually(lambda: not any(alive(fork.pid) for fork in killed))
         os.kill(forks.pid, signal.SIGCONT)
-        assert [fork.wait(30) for fork in killed] == [-signal.SIGKILL] * 3
+        assert [fork.wait(HANG_SECONDS) for fork in killed] == [-signal.SIGKILL] * 3
         assert survivor.poll() is None
     finally:
         forks.close()

@@ -14,7 +14,7 @@ import pytest
 
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from tests.system.harness.cluster import alive, eventually
-from tests.timing import upper_bound
+from tests.timing import HANG_SECONDS, upper_bound
 
 SLEEPER = """
 import os, signal, sys, time
@@ -23,7 +23,7 @@ def main(arguments):
     if arguments[0] == "files":
         open(arguments[1], "w").write(" ".join(sorted(os.listdir("/proc/self/fd"), key=int)))
         return 7
-    time.sleep(60)
+    time.sleep(600)
 """
 
 
@@ -53,7 +53,7 @@ def test_a_fork_has_its_title_and_runs_until_it_is_told_to_end(forks: Forks, loc
     with pytest.raises(subprocess.TimeoutExpired):
         fork.wait(0.05)
     fork.terminate()
-    assert fork.wait(10) == -signal.SIGTERM
+    assert fork.wait(HANG_SECONDS) == -signal.SIGTERM
     fork.kill()  # harmless now
 
 
@@ -66,7 +66,7 @@ def test_the_server_ends_without_a_word_when_its_supervisor_has_ended(
     assert server is not None
     forks._control.close()
     forks._theirs.close()
-    assert server.wait(10) == 0
+    assert server.wait(HANG_SECONDS) == 0
     eventually(lambda: not alive(fork.pid))
     assert capfd.readouterr().err == ""
 
@@ -74,7 +74,7 @@ def test_the_server_ends_without_a_word_when_its_supervisor_has_ended(
 def test_a_fork_inherits_the_lock_and_no_other_file(forks: Forks, lock: int, tmp_path: Path) -> None:
     others = [start(forks, lock, "sleep") for _ in range(3)]
     fork = start(forks, lock, "files", str(tmp_path / "found"))
-    assert fork.wait(10) == 7
+    assert fork.wait(HANG_SECONDS) == 7
     standard, rest = (tmp_path / "found").read_text().split()[:3], (tmp_path / "found").read_text().split()[3:]
     assert standard == ["0", "1", "2"]
     assert len(rest) == 3  # the lock, the file `found`, and the directory that is listed

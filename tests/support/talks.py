@@ -13,10 +13,11 @@ import zmq
 
 from native.poller import Dealer, Poller, Router
 from tests.support.zmtp import GREETING, ready
+from tests.timing import HANG_SECONDS
 
 Context = zmq.Context[zmq.Socket[bytes]]
 
-LONG = 20_000
+LONG = int(HANG_SECONDS * 1000)
 """Milliseconds that no wait of these tests takes, unless it misses something."""
 
 

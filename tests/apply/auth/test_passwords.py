@@ -21,6 +21,7 @@ from kvorum.errors import Code
 from kvorum.wire import METHODS, Kind, Method
 from tests.apply.auth.slow_worker import Slow
 from tests.apply.harness import ApplydHarness, attached, get, proposals
+from tests.timing import HANG_SECONDS
 
 ADD = pb.AuthUserAddRequest(name="ada", password="secret")
 WAITING_MAX = 100
@@ -155,7 +156,7 @@ def test_few_large_requests_wait() -> None:
 def results(thread: Thread, woken_by: list[int], count: int) -> list[bytes]:
     found: list[bytes] = []
     while len(found) < count:
-        assert select(woken_by, [], [], 10)[0], "the process is woken"
+        assert select(woken_by, [], [], HANG_SECONDS)[0], "the process is woken"
         found += thread.drain()
     return found
 
@@ -164,7 +165,7 @@ def test_the_thread_wakes_the_process_and_keeps_the_order() -> None:
     descriptors: list[int] = []
     thread = Thread(lambda fd, wanted: descriptors.append(fd))
     begin = threading.Event()
-    thread.begin(lambda: (begin.wait(10) and b"first") or b"late")
+    thread.begin(lambda: (begin.wait(HANG_SECONDS) and b"first") or b"late")
     thread.begin(lambda: b"second")
     assert thread.drain() == []
     begin.set()

@@ -19,6 +19,7 @@ from native import edge
 from native.edge import Batch
 from tests.gateway.harness import World
 from tests.gateway.http.jsonclient import CONNECTION, OTHER, Client, said
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture
@@ -203,7 +204,7 @@ def test_probes(world: World, client: Client) -> None:
 
 def test_metrics_fail_without_a_supervisor(world: World, client: Client) -> None:
     client.get("/metrics")
-    answer, deadline = b"", time.monotonic() + 20
+    answer, deadline = b"", time.monotonic() + HANG_SECONDS
     while not answer and time.monotonic() < deadline:  # a thread fetches them
         world.arrives(Tick())
         answer = client.got()
@@ -215,7 +216,7 @@ def test_concurrent_scrapes_share_a_fetch(world: World, monkeypatch: pytest.Monk
     release, fetches = threading.Event(), []
 
     def page(_):
-        fetches.append(release.wait(20))
+        fetches.append(release.wait(HANG_SECONDS))
         return 200, "text/plain", b"page"
 
     monkeypatch.setattr(client_pages.MetricsFetcher, "_page", page)
@@ -228,7 +229,7 @@ def test_concurrent_scrapes_share_a_fetch(world: World, monkeypatch: pytest.Monk
             client.get("/metrics")
         assert said(clients.pop().got()) == (503, b"too many pending metrics requests\n")
         release.set()
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + HANG_SECONDS
         for client in clients:
             while not (answer := client.got()) and time.monotonic() < deadline:
                 world.arrives(Tick())
