@@ -99,6 +99,11 @@ def test_a_malformed_request_has_a_line_too() -> None:
     assert json.loads(lines[0])["request"] == {}
 
 
+@pytest.fixture(autouse=True)
+def patient_close(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "CLOSE_SECONDS", HANG_SECONDS)
+
+
 def written(path: Path, count: int) -> list[str]:
     deadline = time.monotonic() + HANG_SECONDS
     while path.read_text().count("\n") < count if path.exists() else True:
@@ -155,7 +160,7 @@ def test_a_full_disk_costs_lines_and_tears_none(
 
 def test_what_the_thread_cannot_take_is_dropped_and_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "WAITING_BYTES_MAX", 10)
-    monkeypatch.setattr(audit, "PAUSE_SECONDS", 60)
+    monkeypatch.setattr(audit, "PAUSE_SECONDS", 2 * HANG_SECONDS)
     lost: list[int] = []
     files = AuditFile(str(tmp_path / "audit.log"), lost.append)
     for line in ("12345678\n", "2\n3\n", "\n"):

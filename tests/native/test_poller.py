@@ -128,13 +128,23 @@ def test_a_signal_ends_a_wait_and_is_handled(context: zmq.Context[zmq.Socket[byt
     end = ends.add(router)
     heard: list[int] = []
     before = signal.signal(signal.SIGUSR1, lambda number, frame: heard.append(number))
+    waiter, ended = threading.get_ident(), threading.Event()
+
+    def interrupt() -> None:
+        while not ended.wait(0.05):  # a single signal may come before the wait
+            signal.pthread_kill(waiter, signal.SIGUSR1)
+
+    sender, began = threading.Thread(target=interrupt), time.monotonic()
+    sender.start()
     try:
-        threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGUSR1)).start()
         while not heard:
             assert ends.wait(1 << end, LONG) == 0
+        assert time.monotonic() - began < HANG_SECONDS, "the wait ran into its timeout"
     finally:
+        ended.set()
+        sender.join()
         signal.signal(signal.SIGUSR1, before)
-    assert heard == [signal.SIGUSR1]
+    assert set(heard) == {signal.SIGUSR1}
 
 
 def test_a_full_queue_and_a_stranger_are_told_apart(context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path) -> None:
