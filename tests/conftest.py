@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import random
+import resource
 import signal
 import socket
 import sys
@@ -31,6 +32,14 @@ sys.dont_write_bytecode = False
 os.environ["TEST_KVORUM_QUICK_BUILD"] = "1"  # see native/compile.py
 # With the real size, each new node writes 128 MiB of WAL files. `make soak` sets the variable to "".
 os.environ.setdefault("TEST_KVORUM_SEGMENT_BYTES", str(4 << 20))
+
+# These are for the contributor's own cluster: the tutorial exports one.
+for _name in [name for name in os.environ if name.startswith(("KVORUMCTL_", "ETCDCTL_"))]:
+    del os.environ[_name]
+
+# The usual soft limit of 1024 descriptors is too low for the floods of connections.
+_soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (max(_soft, min(_hard, 16_384)), _hard))
 
 # An HTTP proxy cannot reach the tests' servers, but pip, npm and Go need it.
 urllib.request.install_opener(urllib.request.build_opener(urllib.request.ProxyHandler({})))

@@ -53,10 +53,10 @@ def test_the_installer_obeys_its_restart_variable(tmp_path: Path, value: str, re
             r"/(etc|run|var/lib|opt)/kvorum", rf"{tmp_path}\g<0>", (ROOT / "ops/installer/restart").read_text()
         ),
         "etc/kvorum/kvorum.toml": f'data-dir = "{tmp_path}/var/lib/kvorum/data"',
-        "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec {sys.executable} -m cluster.cli.main "$@"',
+        "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
         "systemctl": f"""#!/bin/sh
             case $1 in
-                cat) cat {ROOT}/ops/systemd/kvorum.service ;;
+                cat) cat "{ROOT}/ops/systemd/kvorum.service" ;;
                 show) echo {os.getpid()} ;;
                 is-active) echo active ;;
                 restart) touch {tmp_path}/restarted ;;
