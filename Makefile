@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # ops/develop.sh puts Go there if the machine's is missing or too old.
 export PATH := $(CURDIR)/.venv/go/bin:$(PATH)
 
-.PHONY: help up compile down dashboards dashboards-down check test integration coverage lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
+.PHONY: help up compile down dashboards dashboards-down check test tests integration coverage lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
 .PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools lint-python lint-ansible
 
 help:
@@ -24,7 +24,7 @@ help:
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
 	@echo "make test    lint, types, unit tests and a real cluster (5 minutes, no root); make check is the same"
 	@echo "make integration      system tests, Node and Java, the compiled build and sanitizers (15 minutes, as root)"
-	@echo "make coverage         the branch coverage of both, into build/coverage/; TESTS=... selects files"
+	@echo "make coverage         the branch coverage of both, into build/coverage/; for all three, TESTS=... selects files"
 	@echo "make soak    the long tests, in the parts that have not passed on this commit; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
 	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
@@ -33,7 +33,7 @@ help:
 	@echo "make image   the same as a container image"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs"
 	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; ARGS=--check shows the plan"
-	@echo "make lint    only ruff, mypy and ansible-lint"
+	@echo "make lint    only ruff, mypy and ansible-lint; make lint-python omits the last"
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
@@ -62,16 +62,16 @@ dashboards-down:
 down: dashboards-down
 	@if [ -x $(PYTHON) ]; then $(PYTHON) ops/up.py down; else echo "nothing is installed, so nothing runs"; fi
 
-check: test
+check tests: test
 
 test: test-tools
 	@$(MAKE) --no-print-directory -j lint-python collect-test
-	$(PYTEST) --tier=test
+	$(PYTEST) --tier=test $(TESTS)
 
 # These tools come first, because only one apt-get can run at a time.
 integration: binding-tools
 	@$(MAKE) --no-print-directory -j quick-build lint-ansible available-bindings collect-integration
-	$(PYTEST) --tier=integration
+	$(PYTEST) --tier=integration $(TESTS)
 
 # Nodes run interpreted, and the tests that repeat others on another build are omitted. A failure still gets its report.
 coverage: binding-tools

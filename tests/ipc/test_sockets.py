@@ -83,6 +83,7 @@ def test_the_error_names_an_invalid_or_used_address(ports: PortBlock, tmp_path: 
     ends.add(sockets.local_listener(str(tmp_path / "s")))
 
 
+@pytest.mark.integration  # needs IPv6
 @pytest.mark.parametrize("host", ["*", "0.0.0.0", "[::]", "[::1]"])
 def test_a_client_can_connect_to_a_wildcard_listener(host: str, ports: PortBlock) -> None:
     ends = Poller()
@@ -115,6 +116,7 @@ def test_peers_may_call_one_address_with_tls_and_another_without(ports: PortBloc
         assert not ends.wait(1 << listener | 1 << intruder, 10) >> listener & 1
 
 
+@pytest.mark.integration  # needs IPv6
 def test_the_broadcasts_of_a_wildcard_serve_both_families(ports: PortBlock) -> None:
     with zmq.Context() as context, sockets.broadcaster(context, f"tcp://0.0.0.0:{ports.base}"):
         for host in ("127.0.0.1", "::1"):
