@@ -73,12 +73,13 @@ integration: binding-tools
 	@$(MAKE) --no-print-directory -j quick-build lint-ansible available-bindings collect-integration
 	$(PYTEST) --tier=integration $(TESTS)
 
-# Nodes run interpreted, and the tests that repeat others on another build are omitted. A failure still gets its report.
+# Nodes run interpreted, and the tests that need another build are omitted. A failure still gets its report.
 coverage: binding-tools
 	@$(MAKE) --no-print-directory -j integration-tools available-bindings
 	rm -rf build/coverage
 	@status=0; INTERPRET_KVORUM=1 $(PYTHON) -m coverage run -m pytest $(PARALLEL) \
-		--ignore=tests/test_compiled.py --ignore=tests/native/test_sanitizers.py $(TESTS) || status=1; \
+		--ignore=tests/test_compiled.py --ignore=tests/native/test_sanitizers.py \
+		--ignore=tests/system/operations/test_up.py $(TESTS) || status=1; \
 	$(PYTHON) -m coverage combine --quiet && $(PYTHON) -m coverage report && $(PYTHON) -m coverage html && exit $$status
 
 quick-build: integration-tools

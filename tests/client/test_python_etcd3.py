@@ -82,8 +82,9 @@ def test_help_shows_the_parameters_of_every_method(owner: str) -> None:
             expected = inspect.signature(builders[name]).parameters
             assert inspect.signature(getattr(instance, name)).parameters == expected, name
         shown = pydoc.plain(pydoc.render_doc(instance.put))  # type: ignore[attr-defined]
-        assert re.search(r"put\(\s*key: 'Key',\s+value: 'Key'", shown)
-        assert ("-> 'Pending[pb.PutResponse]'" if owner == "pipeline" else "-> 'pb.PutResponse'") in shown
+        shown = shown.replace("'", "")  # before Python 3.14, annotations are quoted
+        assert re.search(r"put\(\s*key: Key,\s+value: Key", shown)
+        assert ("-> Pending[pb.PutResponse]" if owner == "pipeline" else "-> pb.PutResponse") in shown
 
 
 def test_lock_returns_the_recipe_of_each_client() -> None:
