@@ -160,8 +160,3 @@ def covers(chain: bytes, host: str) -> bool:
     """Whether the first certificate is valid for this name or address. Raises CertificateError."""
     hosts, name = certificates(chain)[0].hosts, normal_host(host)
     return name in hosts or (not name.replace(".", "").isdigit() and f"*.{name.partition('.')[2]}" in hosts)
-
-
-def bundle(*pems: bytes) -> bytes:
-    """All certificates of these files, each once. Empty files are skipped. Raises CertificateError."""
-    return b"".join(dict.fromkeys(one.pem for pem in pems if pem.strip() for one in certificates(pem)))

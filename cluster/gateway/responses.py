@@ -18,12 +18,6 @@ from native import edge
 
 INTERNAL: Final = 1 << 31
 """The bit in the lower half of a call id that marks calls made in this process. No HTTP/2 stream id has it set."""
-KIND_OFFSET: Final = 5
-"""Offset of the kind in a record header (kvorum.wire.HEADER)."""
-INTERNAL_OFFSET: Final = 11
-INTERNAL_MASK: Final = 0x80
-"""The byte of a record header, and the bit in that byte, that hold INTERNAL. They let the gateway route a frame without
-unpacking the header."""
 
 Handler = Callable[[int, int, bytes], None]
 """Called for each response to a JSON call with the kind (edge.REPLY, SEND or END), the status, and the message or error

@@ -102,11 +102,6 @@ class WatchSpec(NamedTuple):
         """The range is [key, stop). None: no end."""
         return self.key + b"\0" if self.end is None else self.end or None
 
-    def in_range(self, key: bytes) -> bool:
-        if self.end is None:
-            return key == self.key
-        return key >= self.key and (not self.end or key < self.end)
-
     def overlaps(self, start: bytes, end: bytes | None) -> bool:
         """Whether a key in [start, end) can be in the range. `end` None means unbounded."""
         if end is not None and self.key >= end:

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
 from cluster.gateway.http.json_gateway import PATHS, json_paths
-from cluster.gateway.responses import INTERNAL, INTERNAL_MASK, INTERNAL_OFFSET, KIND_OFFSET
+from cluster.gateway.responses import INTERNAL
 from kvorum import wire
 from kvorum.wire import Kind, Method
 
 
 def test_header_offsets_match_the_encoder() -> None:
+    source = (Path(__file__).parents[2] / "native/src/edge/relay.c").read_text()
+    relay = {name: int(value, 0) for name, value in re.findall(r"\b(AT_\w+|INTERNAL) = (\w+)", source)}
     for kind in Kind:
-        assert wire.encode(Method.WATCH, kind, 0, 0, b"")[KIND_OFFSET] == kind
+        assert wire.encode(Method.WATCH, kind, 0, 0, b"")[relay["AT_KIND"]] == kind
     for bit in range(64):
         record = wire.encode(255, 255, 0xFFFF, 1 << bit, b"")
-        assert bool(record[INTERNAL_OFFSET] & INTERNAL_MASK) == (1 << bit == INTERNAL)
+        assert bool(record[relay["AT_INTERNAL"]] & relay["INTERNAL"]) == (1 << bit == INTERNAL)
 
 
 def test_only_an_unlisted_method_gets_a_default_path() -> None:

@@ -37,6 +37,12 @@ def matching(all: Groups, key: bytes) -> list[Group]:
     return [group for interval in all._ranges.containing(key) for group in interval.values]
 
 
+def in_range(one: WatchSpec, key: bytes) -> bool:
+    if one.end is None:
+        return key == one.key
+    return key >= one.key and (not one.end or key < one.end)
+
+
 def groups() -> Groups:
     numbers = itertools.count(1)
     return Groups(lambda: next(numbers).to_bytes(16, "big"))
@@ -159,7 +165,7 @@ def test_the_index_finds_the_same_groups_as_a_loop_over_all() -> None:
     for one in gone:
         all._forget(all._by_spec[one])
     for key in keys:
-        expected = {one for one in specs - gone if one.in_range(key)}
+        expected = {one for one in specs - gone if in_range(one, key)}
         found = [group.spec for group in matching(all, key)]
         assert (set(found), len(found)) == (expected, len(expected))
 
