@@ -142,7 +142,7 @@ class DataDir:
     def _last_epoch(self) -> int:
         path = os.path.join(self.path, "epoch")
         try:
-            with open(path, encoding="ascii") as file:
+            with open(path, encoding="ascii", errors="replace") as file:
                 text = file.read()
         except FileNotFoundError:
             raise UnusableDataDir(
@@ -491,7 +491,9 @@ def replace_file(directory: str, name: str, text: str, *, durable: bool = True) 
     path = os.path.join(directory, name)
     fd = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
-        os.write(fd, text.encode())
+        rest = text.encode()
+        while rest:  # on a disk that fills up, a write is short, and only the next one fails
+            rest = rest[os.write(fd, rest) :]
         if durable:
             os.fsync(fd)
     finally:

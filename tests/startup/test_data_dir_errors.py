@@ -1,0 +1,90 @@
+"""Damaged small files of the data directory, and a disk that fails while they are written."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from cluster.config.node import NodeConfig, resolve
+from cluster.runtime.exits import Exit
+from cluster.startup import data_dir, etcd_data
+from cluster.startup.data_dir import DataDir, UnusableDataDir
+from tests.support.os_errors import failing
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> NodeConfig:
+    return resolve({"data-dir": str(tmp_path)})
+
+
+def test_a_short_write_does_not_truncate_a_replaced_file(tmp_path: Path, monkeypatch) -> None:
+    write = os.write
+    monkeypatch.setattr(os, "write", lambda fd, data: write(fd, data[:1]))
+    data_dir.replace_file(str(tmp_path), "epoch", "123\n")
+    assert (tmp_path / "epoch").read_text() == "123\n"
+
+
+def test_an_epoch_that_is_not_ascii_is_damage(config: NodeConfig, tmp_path: Path) -> None:
+    with closing(DataDir.open(config)) as data:
+        (tmp_path / "epoch").write_bytes(b"1\xb2\n")
+        with pytest.raises(UnusableDataDir, match="epoch is damaged") as caught:
+            data.next_epoch()
+    assert caught.value.code == Exit.DAMAGED
+
+
+@pytest.mark.parametrize(
+    "change", [{"member_id": "x"}, {"cluster_id": 5}, {"member_id": "1"}, {"members": [[]]}, {"snapshot_id": "x"}]
+)
+def test_a_damaged_field_of_the_member_file_is_refused(config: NodeConfig, tmp_path: Path, change: dict) -> None:
+    DataDir.open(config).close()
+    path = tmp_path / "member.json"
+    path.write_text(text := json.dumps(json.loads(path.read_text()) | change))
+    with pytest.raises(UnusableDataDir, match=r"member\.json is damaged") as caught:
+        DataDir.open(config)
+    assert (caught.value.code, path.read_text()) == (Exit.DAMAGED, text)
+
+
+@pytest.mark.parametrize("fields", [{}, {"format": 1, "name": "a", "cluster_id": "x", "member_id": "1"}])
+def test_damaged_ids_are_not_returned(tmp_path: Path, fields: dict) -> None:
+    (tmp_path / "member.json").write_text(json.dumps(fields))
+    with pytest.raises(UnusableDataDir, match=r"member\.json is damaged"):
+        data_dir.recorded_ids(str(tmp_path))
+
+
+def test_unreadable_files_of_etcd_stop_only_the_first_start(config: NodeConfig, monkeypatch, capfd) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(etcd_data, "restored", failing(errno.EACCES))
+        with pytest.raises(UnusableDataDir, match=r"cannot use .*: Permission denied"):
+            data_dir.due_import(config)
+    DataDir.open(config).close()
+    monkeypatch.setattr(etcd_data, "restored", failing(errno.EACCES))
+    DataDir.open(config).close()
+    assert "are ignored: cannot read" in capfd.readouterr().err
+
+
+def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(config: NodeConfig, monkeypatch) -> None:
+    monkeypatch.setattr(data_dir, "entries", failing(errno.EACCES))
+    with pytest.raises(UnusableDataDir, match=r"cannot use .*: Permission denied"):
+        DataDir.open(config)
+    assert not data_dir.has_member(config.data_dir)
+
+
+def test_a_mode_that_cannot_be_changed_is_a_warning(config: NodeConfig, monkeypatch, capfd) -> None:
+    os.chmod(config.data_dir, 0o755)
+    monkeypatch.setattr(os, "chmod", failing(errno.EPERM))
+    DataDir.open(config).close()
+    assert "cannot change its mode" in capfd.readouterr().err
+
+
+def test_the_reserve_is_released_once(config: NodeConfig, tmp_path: Path, capfd) -> None:
+    with closing(DataDir.open(config)) as data:
+        (tmp_path / "reserve").touch()
+        data.release_reserve()
+        data.release_reserve()
+    assert not (tmp_path / "reserve").exists()
+    assert capfd.readouterr().err.count("the disk is full") == 1
