@@ -177,12 +177,13 @@ def _is_same_file(one: Path, other: Path) -> bool:
 
 
 def ready(store: Path) -> Contents | None:
-    """The snapshot that waits in store.ready."""
+    """The snapshot that waits in store.ready. One without a valid CONTENTS does not count, and the next transfer
+    replaces it."""
     try:
         index, term, row = json.loads((auxiliary(store, "ready") / "CONTENTS").read_text())
-    except FileNotFoundError:
+        return Contents(index, term, bytes.fromhex(row))
+    except (FileNotFoundError, ValueError, TypeError):
         return None
-    return Contents(index, term, bytes.fromhex(row))
 
 
 def install(store: Path) -> None:
