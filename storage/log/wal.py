@@ -54,8 +54,6 @@ TEST_VARIABLE = "TEST_KVORUM_SEGMENT_BYTES"
 The largest entry and the thresholds of a full disk assume SEGMENT_BYTES, so their tests leave the variable empty."""
 ENTRY_OVERHEAD_BYTES = 56
 """At most this much is written for an entry besides its data. An entry is never split over two segments."""
-CALL_OVERHEAD_BYTES = 128
-"""The maximum overhead of one call of `append`, in addition to that of its entries."""
 _ROWS = 64
 _BYTES: Final = ffi.typeof("uint8_t[]")
 _DATA_AT: Final[int] = lib.WAL_RECORD_BYTES + HEAD.size
@@ -424,7 +422,7 @@ class WriteAheadLog:
         return self._positions.last_index
 
     def free_bytes(self) -> int:
-        """Bytes that can be appended even if the disk is full, overheads (see the constants above) included.
+        """Bytes that can be appended even if the disk is full, the records' overheads included.
 
         That is the space left in the current segment, or in a spare if that is more. Their sum is not guaranteed, since
         an entry is not split. Raises WalFailed: a caller that mistook a failed log for a full one would append nothing

@@ -16,11 +16,14 @@ import pytest
 
 from native._wal import lib
 from storage.log.entry import HardState
-from storage.log.wal import CALL_OVERHEAD_BYTES, ENTRY_OVERHEAD_BYTES, NoSpace, WalFailed, WriteAheadLog
+from storage.log.wal import ENTRY_OVERHEAD_BYTES, NoSpace, WalFailed, WriteAheadLog
 from tests.timing import HANG_SECONDS
 
 from .disk import ALLOCATE, CREATE, RENAME, SYNC, SYNC_DIR, WRITE, Disk, Nth, Op, watched
 from .logs import entries, open_journal, recover, wait
+
+CALL_OVERHEAD_BYTES = 128
+"""The maximum overhead of one call of `append`, in addition to that of its entries."""
 
 
 def live(directory: Path, durable: Callable[[int], None]) -> None:
