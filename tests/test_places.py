@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from cluster.gateway.http.json_gateway import PATHS
-from cluster.gateway.methods import NATIVE_ONLY
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.exits import FINAL
 from kvorum import etcd_pb2 as pb
@@ -46,8 +45,8 @@ def test_the_apply_process_handles_it(method: Method) -> None:
 
 @calls
 def test_json_has_a_path_for_it(method: Method) -> None:
-    """cluster/gateway/http/json_gateway.py. RangeStream has no path in etcd either, and the others are only native."""
-    if method not in (Method.HELLO, Method.RANGE_STREAM, *NATIVE_ONLY):
+    """cluster/gateway/http/json_gateway.py. RangeStream has no path in etcd either, and kvorum's own need none."""
+    if method is not Method.RANGE_STREAM and wire.METHODS[method].path.startswith("/etcdserverpb."):
         assert wire.METHODS[method].path in PATHS.values()
 
 

@@ -18,18 +18,14 @@ TYPES: dict[int, str] = {
 
 STREAMS = [number for number, type in TYPES.items() if type != "unary"]
 
-NATIVE_ONLY = tuple(
-    method
-    for method, shape in wire.METHODS.items()
-    if shape.path.startswith("/kvorum.Node/") and method is not Method.HELLO
-)
-"""kvorum's own methods, which the gateway does not serve. Hello has a JSON path."""
+NATIVE_ONLY = (Method.SESSION_OPEN, Method.SESSION_CLOSE)
 
 _READS = frozenset(
     {
         *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
         *("Status", "Hash", "HashKV", "Snapshot", "Defragment", "Leader", "Observe", "Check", "List"),
         *("AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList"),
+        *("Hello", "Changes", "RevisionTime", "KeyHistory", "Usage", "Callers"),
     }
 )
 """The methods that a client can safely retry. All others are treated as writes."""
@@ -51,7 +47,7 @@ def methods() -> list[edge.Method]:
             table.append(edge.Method(shape.path, method, edge.UNARY))
         elif method in (Method.RANGE, Method.PUT, Method.DELETE_RANGE, Method.TXN):
             table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
-        elif method not in (Method.HELLO, Method.SNAPSHOT, *NATIVE_ONLY):
+        elif method not in (Method.SNAPSHOT, *NATIVE_ONLY):
             table.append(edge.Method(shape.path, method, edge.PIPE))
     table += [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
     return [one._replace(shape=one.shape | _write_flags(one.path)) for one in table]

@@ -42,6 +42,7 @@ READS = {
     *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status"),
     *("Hash", "HashKV", "Snapshot", "Defragment", "AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet"),
     *("RoleList", "Leader", "Observe", "Check", "List", "Hello"),
+    *("Changes", "RevisionTime", "KeyHistory", "Usage", "Callers"),
 }
 """Calls that may be repeated. A new method counts as a write until it is listed here."""
 WRITES = sorted(PATHS.keys() - READS - {wire.METHODS[method].path.rpartition("/")[2] for method in NATIVE_ONLY})

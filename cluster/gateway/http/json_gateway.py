@@ -18,7 +18,6 @@ from cluster.gateway.http.handlers import AfterBody, Headers, RawConnection, Req
 from cluster.gateway.http.http1 import Connections
 from cluster.gateway.http.json_exchange import NUMBERS, Context, Stream, Unary, error_text
 from cluster.gateway.http.json_headers import DEADLINE_EXCEEDED, BadTimeout, metadata_of
-from cluster.gateway.methods import NATIVE_ONLY
 from cluster.gateway.responses import Responses
 from cluster.serving import pages
 from cluster.serving.pages import JSON, TEXT
@@ -109,7 +108,7 @@ def json_paths(grpc_paths: Iterable[str]) -> dict[str, str]:
     return paths
 
 
-_WITHOUT_PATH = (Method.RANGE_STREAM, *NATIVE_ONLY)
+_WITHOUT_PATH = (Method.RANGE_STREAM, *(method for method in wire.METHODS if method >= Method.SESSION_OPEN))
 PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method not in _WITHOUT_PATH)
 """The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either."""
 
