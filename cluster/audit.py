@@ -33,7 +33,7 @@ from google.protobuf.message import DecodeError, Message
 from cluster.ipc.origins import Origin
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import METHODS, Method
+from kvorum.wire import DEFINITIONS
 
 FILE_BYTES_MAX, FILES_MAX = 100 << 20, 10
 WAITING_BYTES_MAX = 16 << 20
@@ -43,14 +43,6 @@ TEXT_MAX = 1024
 """Maximum recorded length of a key or name; the rest is truncated."""
 ITEMS_MAX = 128
 """Maximum number of recorded operations of a transaction, at each nesting level."""
-READS = frozenset(
-    (
-        *(Method.HELLO, Method.RANGE, Method.RANGE_STREAM, Method.WATCH, Method.LEASE_KEEP_ALIVE, Method.AUTH_STATUS),
-        *(Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES, Method.MEMBER_LIST, Method.STATUS),
-        *(Method.SESSION_OPEN, Method.SESSION_CLOSE, Method.CALLERS, Method.CHANGES, Method.REVISION_TIME),
-        *(Method.KEY_HISTORY, Method.LIST, Method.USAGE),
-    )
-)
 _RECORDED = frozenset(
     (
         "prefix",
@@ -107,9 +99,10 @@ class Audit:
 
     def add(self, origin: Origin, user: str, method: int, request: bytes | Message, error: str) -> None:
         """Record a completed call. `error` is "" if it succeeded."""
-        if method not in METHODS or (not error and method in READS and not self._reads):
+        definition = DEFINITIONS.get(method)
+        if definition is None or not (error or definition.audited or self._reads):
             return
-        shape = METHODS[Method(method)]
+        shape = definition.shape
         try:
             message = shape.request.FromString(request) if isinstance(request, bytes) else request
         except DecodeError:

@@ -154,78 +154,326 @@ class Shape(NamedTuple):
     response: type[Message]
 
 
-METHODS: dict[Method, Shape] = {
-    Method.HELLO: Shape("/kvorum.Node/Hello", pb.HelloRequest, pb.HelloResponse),
-    Method.RANGE: Shape("/etcdserverpb.KV/Range", pb.RangeRequest, pb.RangeResponse),
-    Method.PUT: Shape("/etcdserverpb.KV/Put", pb.PutRequest, pb.PutResponse),
-    Method.DELETE_RANGE: Shape("/etcdserverpb.KV/DeleteRange", pb.DeleteRangeRequest, pb.DeleteRangeResponse),
-    Method.TXN: Shape("/etcdserverpb.KV/Txn", pb.TxnRequest, pb.TxnResponse),
-    Method.COMPACT: Shape("/etcdserverpb.KV/Compact", pb.CompactionRequest, pb.CompactionResponse),
-    Method.WATCH: Shape("/etcdserverpb.Watch/Watch", pb.WatchRequest, pb.WatchResponse),
-    Method.LEASE_GRANT: Shape("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest, pb.LeaseGrantResponse),
-    Method.LEASE_REVOKE: Shape("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest, pb.LeaseRevokeResponse),
-    Method.LEASE_KEEP_ALIVE: Shape(
-        "/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse
+class Access(IntEnum):
+    """Who may call a method while auth is enabled."""
+
+    ANYONE = 0
+    """No user is required."""
+    USER = 1
+    """Any authenticated user."""
+    KEYS = 2
+    """The user's permissions must cover what the request touches (storage/state/permissions.py)."""
+    SELF = 3
+    """Like KEYS, and the user must exist."""
+    ROOT = 4
+    MEMBER = 5
+    """Only members propose it; clients cannot call it."""
+
+
+class Effect(IntEnum):
+    """Whether a call may be sent twice. The gateway ends a write so that no client library resends it."""
+
+    READ = 0
+    """Repeating it is harmless. That includes keep-alives, logins and defragmentation."""
+    WRITE = 1
+    RETRIED_WRITE = 2
+    """A write that must not fail with UNAVAILABLE, because clientv3 or jetcd would then resend it."""
+
+
+class Served(IntEnum):
+    """The protocols that have a method. Each value includes those before it."""
+
+    NATIVE = 0
+    GRPC = 1
+    JSON = 2
+
+
+class Definition(NamedTuple):
+    """What a method is. No field has a default, so that none can be forgotten for a new method."""
+
+    shape: Shape
+    access: Access
+    effect: Effect
+    served: Served
+    audited: bool
+    """The audit log records a successful call even without --audit-log-reads."""
+    namespaced: bool
+    """A client's namespace rewrites the keys in its messages. Watches get their namespace before they are encoded."""
+    in_session: bool
+    """A session applies it exactly once."""
+    cancellable: bool
+    """It can be a long read, so the gateway cancels it when its client stops waiting. A write is never cancelled."""
+    slow: bool
+    """It takes time in proportion to the store, so it is not logged as a slow request."""
+
+
+# fmt: off
+DEFINITIONS: Final[dict[int, Definition]] = {
+    Method.HELLO: Definition(
+        Shape("/kvorum.Node/Hello", pb.HelloRequest, pb.HelloResponse),
+        Access.ANYONE, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
     ),
-    Method.LEASE_TIME_TO_LIVE: Shape(
-        "/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest, pb.LeaseTimeToLiveResponse
+    Method.RANGE: Definition(
+        Shape("/etcdserverpb.KV/Range", pb.RangeRequest, pb.RangeResponse),
+        Access.KEYS, Effect.READ, Served.JSON,
+        audited=False, namespaced=True, in_session=False, cancellable=True, slow=False,
     ),
-    Method.LEASE_LEASES: Shape("/etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest, pb.LeaseLeasesResponse),
-    Method.MEMBER_LIST: Shape("/etcdserverpb.Cluster/MemberList", pb.MemberListRequest, pb.MemberListResponse),
-    Method.MEMBER_ADD: Shape("/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse),
-    Method.MEMBER_REMOVE: Shape("/etcdserverpb.Cluster/MemberRemove", pb.MemberRemoveRequest, pb.MemberRemoveResponse),
-    Method.MEMBER_UPDATE: Shape("/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MemberUpdateResponse),
-    Method.MEMBER_PROMOTE: Shape(
-        "/etcdserverpb.Cluster/MemberPromote", pb.MemberPromoteRequest, pb.MemberPromoteResponse
+    Method.PUT: Definition(
+        Shape("/etcdserverpb.KV/Put", pb.PutRequest, pb.PutResponse),
+        Access.KEYS, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=True, in_session=True, cancellable=False, slow=False,
     ),
-    Method.STATUS: Shape("/etcdserverpb.Maintenance/Status", pb.StatusRequest, pb.StatusResponse),
-    Method.DEFRAGMENT: Shape("/etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest, pb.DefragmentResponse),
-    Method.HASH: Shape("/etcdserverpb.Maintenance/Hash", pb.HashRequest, pb.HashResponse),
-    Method.HASH_KV: Shape("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest, pb.HashKVResponse),
-    Method.SNAPSHOT: Shape("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, pb.SnapshotResponse),
-    Method.MOVE_LEADER: Shape("/etcdserverpb.Maintenance/MoveLeader", pb.MoveLeaderRequest, pb.MoveLeaderResponse),
-    Method.DOWNGRADE: Shape("/etcdserverpb.Maintenance/Downgrade", pb.DowngradeRequest, pb.DowngradeResponse),
-    Method.RANGE_STREAM: Shape("/etcdserverpb.KV/RangeStream", pb.RangeRequest, pb.RangeStreamResponse),
-    Method.ALARM: Shape("/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest, pb.AlarmResponse),
-    Method.AUTH_ENABLE: Shape("/etcdserverpb.Auth/AuthEnable", pb.AuthEnableRequest, pb.AuthEnableResponse),
-    Method.AUTH_DISABLE: Shape("/etcdserverpb.Auth/AuthDisable", pb.AuthDisableRequest, pb.AuthDisableResponse),
-    Method.AUTH_STATUS: Shape("/etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest, pb.AuthStatusResponse),
-    Method.AUTHENTICATE: Shape("/etcdserverpb.Auth/Authenticate", pb.AuthenticateRequest, pb.AuthenticateResponse),
-    Method.USER_ADD: Shape("/etcdserverpb.Auth/UserAdd", pb.AuthUserAddRequest, pb.AuthUserAddResponse),
-    Method.USER_GET: Shape("/etcdserverpb.Auth/UserGet", pb.AuthUserGetRequest, pb.AuthUserGetResponse),
-    Method.USER_LIST: Shape("/etcdserverpb.Auth/UserList", pb.AuthUserListRequest, pb.AuthUserListResponse),
-    Method.USER_DELETE: Shape("/etcdserverpb.Auth/UserDelete", pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse),
-    Method.USER_CHANGE_PASSWORD: Shape(
-        "/etcdserverpb.Auth/UserChangePassword", pb.AuthUserChangePasswordRequest, pb.AuthUserChangePasswordResponse
+    Method.DELETE_RANGE: Definition(
+        Shape("/etcdserverpb.KV/DeleteRange", pb.DeleteRangeRequest, pb.DeleteRangeResponse),
+        Access.KEYS, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=True, in_session=True, cancellable=False, slow=False,
     ),
-    Method.USER_GRANT_ROLE: Shape(
-        "/etcdserverpb.Auth/UserGrantRole", pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse
+    Method.TXN: Definition(
+        Shape("/etcdserverpb.KV/Txn", pb.TxnRequest, pb.TxnResponse),
+        Access.KEYS, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=True, in_session=True, cancellable=True, slow=False,
     ),
-    Method.USER_REVOKE_ROLE: Shape(
-        "/etcdserverpb.Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse
+    Method.COMPACT: Definition(
+        Shape("/etcdserverpb.KV/Compact", pb.CompactionRequest, pb.CompactionResponse),
+        Access.ROOT, Effect.RETRIED_WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=True,
     ),
-    Method.ROLE_ADD: Shape("/etcdserverpb.Auth/RoleAdd", pb.AuthRoleAddRequest, pb.AuthRoleAddResponse),
-    Method.ROLE_GET: Shape("/etcdserverpb.Auth/RoleGet", pb.AuthRoleGetRequest, pb.AuthRoleGetResponse),
-    Method.ROLE_LIST: Shape("/etcdserverpb.Auth/RoleList", pb.AuthRoleListRequest, pb.AuthRoleListResponse),
-    Method.ROLE_DELETE: Shape("/etcdserverpb.Auth/RoleDelete", pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse),
-    Method.ROLE_GRANT_PERMISSION: Shape(
-        "/etcdserverpb.Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest, pb.AuthRoleGrantPermissionResponse
+    Method.WATCH: Definition(
+        Shape("/etcdserverpb.Watch/Watch", pb.WatchRequest, pb.WatchResponse),
+        Access.KEYS, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
     ),
-    Method.ROLE_REVOKE_PERMISSION: Shape(
-        "/etcdserverpb.Auth/RoleRevokePermission",
-        pb.AuthRoleRevokePermissionRequest,
-        pb.AuthRoleRevokePermissionResponse,
+    Method.LEASE_GRANT: Definition(
+        Shape("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest, pb.LeaseGrantResponse),
+        Access.USER, Effect.RETRIED_WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=True, cancellable=False, slow=False,
     ),
-    Method.SESSION_OPEN: Shape("/kvorum.Node/SessionOpen", pb.SessionOpenRequest, pb.SessionOpenResponse),
-    Method.SESSION_CLOSE: Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
-    Method.CHANGES: Shape("/kvorum.Node/Changes", pb.ChangesRequest, pb.ChangesResponse),
-    Method.REVISION_TIME: Shape("/kvorum.Node/RevisionTime", pb.RevisionTimeRequest, pb.RevisionTimeResponse),
-    Method.KEY_HISTORY: Shape("/kvorum.Node/KeyHistory", pb.KeyHistoryRequest, pb.KeyHistoryResponse),
-    Method.LIST: Shape("/kvorum.Node/List", pb.ListRequest, pb.ListResponse),
-    Method.USAGE: Shape("/kvorum.Node/Usage", pb.UsageRequest, pb.UsageResponse),
-    Method.CALLERS: Shape("/kvorum.Node/Callers", pb.CallersRequest, pb.CallersResponse),
+    Method.LEASE_REVOKE: Definition(
+        Shape("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest, pb.LeaseRevokeResponse),
+        Access.KEYS, Effect.RETRIED_WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=True, cancellable=False, slow=False,
+    ),
+    Method.LEASE_KEEP_ALIVE: Definition(
+        Shape("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse),
+        Access.KEYS, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.LEASE_TIME_TO_LIVE: Definition(
+        Shape("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest, pb.LeaseTimeToLiveResponse),
+        Access.KEYS, Effect.READ, Served.JSON,
+        audited=False, namespaced=True, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.LEASE_LEASES: Definition(
+        Shape("/etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest, pb.LeaseLeasesResponse),
+        Access.KEYS, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.MEMBER_LIST: Definition(
+        Shape("/etcdserverpb.Cluster/MemberList", pb.MemberListRequest, pb.MemberListResponse),
+        Access.USER, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.MEMBER_ADD: Definition(
+        Shape("/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.MEMBER_REMOVE: Definition(
+        Shape("/etcdserverpb.Cluster/MemberRemove", pb.MemberRemoveRequest, pb.MemberRemoveResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.MEMBER_UPDATE: Definition(
+        Shape("/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MemberUpdateResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.MEMBER_PROMOTE: Definition(
+        Shape("/etcdserverpb.Cluster/MemberPromote", pb.MemberPromoteRequest, pb.MemberPromoteResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.STATUS: Definition(
+        Shape("/etcdserverpb.Maintenance/Status", pb.StatusRequest, pb.StatusResponse),
+        Access.USER, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.DEFRAGMENT: Definition(
+        Shape("/etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest, pb.DefragmentResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=True,
+    ),
+    Method.HASH: Definition(
+        Shape("/etcdserverpb.Maintenance/Hash", pb.HashRequest, pb.HashResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=True, slow=True,
+    ),
+    Method.HASH_KV: Definition(
+        Shape("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest, pb.HashKVResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=True, slow=True,
+    ),
+    Method.SNAPSHOT: Definition(
+        Shape("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, pb.SnapshotResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=True,
+    ),
+    Method.MOVE_LEADER: Definition(
+        Shape("/etcdserverpb.Maintenance/MoveLeader", pb.MoveLeaderRequest, pb.MoveLeaderResponse),
+        Access.ROOT, Effect.RETRIED_WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.DOWNGRADE: Definition(
+        Shape("/etcdserverpb.Maintenance/Downgrade", pb.DowngradeRequest, pb.DowngradeResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.RANGE_STREAM: Definition(
+        Shape("/etcdserverpb.KV/RangeStream", pb.RangeRequest, pb.RangeStreamResponse),
+        Access.KEYS, Effect.READ, Served.GRPC,
+        audited=False, namespaced=True, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ALARM: Definition(
+        Shape("/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest, pb.AlarmResponse),
+        Access.KEYS, Effect.RETRIED_WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.AUTH_ENABLE: Definition(
+        Shape("/etcdserverpb.Auth/AuthEnable", pb.AuthEnableRequest, pb.AuthEnableResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.AUTH_DISABLE: Definition(
+        Shape("/etcdserverpb.Auth/AuthDisable", pb.AuthDisableRequest, pb.AuthDisableResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.AUTH_STATUS: Definition(
+        Shape("/etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest, pb.AuthStatusResponse),
+        Access.ANYONE, Effect.READ, Served.JSON,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.AUTHENTICATE: Definition(
+        Shape("/etcdserverpb.Auth/Authenticate", pb.AuthenticateRequest, pb.AuthenticateResponse),
+        Access.ANYONE, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_ADD: Definition(
+        Shape("/etcdserverpb.Auth/UserAdd", pb.AuthUserAddRequest, pb.AuthUserAddResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_GET: Definition(
+        Shape("/etcdserverpb.Auth/UserGet", pb.AuthUserGetRequest, pb.AuthUserGetResponse),
+        Access.SELF, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_LIST: Definition(
+        Shape("/etcdserverpb.Auth/UserList", pb.AuthUserListRequest, pb.AuthUserListResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_DELETE: Definition(
+        Shape("/etcdserverpb.Auth/UserDelete", pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_CHANGE_PASSWORD: Definition(
+        Shape("/etcdserverpb.Auth/UserChangePassword",
+              pb.AuthUserChangePasswordRequest, pb.AuthUserChangePasswordResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_GRANT_ROLE: Definition(
+        Shape("/etcdserverpb.Auth/UserGrantRole", pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.USER_REVOKE_ROLE: Definition(
+        Shape("/etcdserverpb.Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_ADD: Definition(
+        Shape("/etcdserverpb.Auth/RoleAdd", pb.AuthRoleAddRequest, pb.AuthRoleAddResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_GET: Definition(
+        Shape("/etcdserverpb.Auth/RoleGet", pb.AuthRoleGetRequest, pb.AuthRoleGetResponse),
+        Access.SELF, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_LIST: Definition(
+        Shape("/etcdserverpb.Auth/RoleList", pb.AuthRoleListRequest, pb.AuthRoleListResponse),
+        Access.ROOT, Effect.READ, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_DELETE: Definition(
+        Shape("/etcdserverpb.Auth/RoleDelete", pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_GRANT_PERMISSION: Definition(
+        Shape("/etcdserverpb.Auth/RoleGrantPermission",
+              pb.AuthRoleGrantPermissionRequest, pb.AuthRoleGrantPermissionResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.ROLE_REVOKE_PERMISSION: Definition(
+        Shape("/etcdserverpb.Auth/RoleRevokePermission",
+              pb.AuthRoleRevokePermissionRequest, pb.AuthRoleRevokePermissionResponse),
+        Access.ROOT, Effect.WRITE, Served.JSON,
+        audited=True, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.SESSION_OPEN: Definition(
+        Shape("/kvorum.Node/SessionOpen", pb.SessionOpenRequest, pb.SessionOpenResponse),
+        Access.USER, Effect.WRITE, Served.NATIVE,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.SESSION_CLOSE: Definition(
+        Shape("/kvorum.Node/SessionClose", pb.SessionCloseRequest, pb.SessionCloseResponse),
+        Access.USER, Effect.WRITE, Served.NATIVE,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
+    Method.CHANGES: Definition(
+        Shape("/kvorum.Node/Changes", pb.ChangesRequest, pb.ChangesResponse),
+        Access.ROOT, Effect.READ, Served.GRPC,
+        audited=False, namespaced=False, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.REVISION_TIME: Definition(
+        Shape("/kvorum.Node/RevisionTime", pb.RevisionTimeRequest, pb.RevisionTimeResponse),
+        Access.USER, Effect.READ, Served.GRPC,
+        audited=False, namespaced=False, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.KEY_HISTORY: Definition(
+        Shape("/kvorum.Node/KeyHistory", pb.KeyHistoryRequest, pb.KeyHistoryResponse),
+        Access.USER, Effect.READ, Served.GRPC,
+        audited=False, namespaced=True, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.LIST: Definition(
+        Shape("/kvorum.Node/List", pb.ListRequest, pb.ListResponse),
+        Access.USER, Effect.READ, Served.GRPC,
+        audited=False, namespaced=True, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.USAGE: Definition(
+        Shape("/kvorum.Node/Usage", pb.UsageRequest, pb.UsageResponse),
+        Access.USER, Effect.READ, Served.GRPC,
+        audited=False, namespaced=True, in_session=False, cancellable=True, slow=False,
+    ),
+    Method.CALLERS: Definition(
+        Shape("/kvorum.Node/Callers", pb.CallersRequest, pb.CallersResponse),
+        Access.ROOT, Effect.READ, Served.GRPC,
+        audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
+    ),
 }
-"""The methods that a client may call."""
+"""The methods that a client may call. Members apply log entries by `access` and `in_session`, so changing these for a
+released write needs a feature level."""
+# fmt: on
+
+METHODS: dict[Method, Shape] = {Method(method): definition.shape for method, definition in DEFINITIONS.items()}
+"""The path and the messages of each method that a client may call."""
 
 
 class MalformedBatch(ValueError):

@@ -17,11 +17,11 @@ from cluster.runtime.exits import FINAL
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
-from kvorum.wire import Kind, Method
+from kvorum.wire import Access, Kind, Method
 from native import segments
 from storage.keyspace import Result
 from storage.proposal_format import pack_proposal
-from storage.state.methods import BY_REQUEST_TYPE, STORE_METHODS, Access, StoreMethod, cost
+from storage.state.methods import BY_REQUEST_TYPE, STORE_METHODS, StoreMethod, cost
 from tests.apply.harness import attached, proposals
 from tests.support.stores import Store
 
@@ -56,6 +56,18 @@ def test_the_client_library_can_send_it(method: Method) -> None:
     assert f"Method.{method.name}" in CLIENT
 
 
+def test_a_definition_has_no_optional_field() -> None:
+    assert not wire.Definition._field_defaults
+    assert set(wire.DEFINITIONS) == {method for method in Method if method < 64}
+
+
+@calls
+def test_a_request_with_a_key_is_namespaced(method: Method) -> None:
+    definition = wire.DEFINITIONS[method]
+    has_key = bool({"key", "prefix", "compare", "keys"} & set(definition.shape.request.DESCRIPTOR.fields_by_name))
+    assert definition.namespaced == (has_key and method is not Method.ROLE_REVOKE_PERMISSION)
+
+
 def test_every_method_of_a_log_entry_has_a_row() -> None:
     """Methods from 64 up exist only in log entries, never on a client's connection. LIMITED and TIME are marks."""
     internal = {method for method, row in STORE_METHODS.items() if row.access is Access.MEMBER}
@@ -71,13 +83,13 @@ def test_every_row_has_the_handlers_and_checks_that_its_access_needs() -> None:
             assert STORE_METHODS[method].request is wire.METHODS[Method(method)].request
         else:
             assert route.call or route.stream, f"{method!r} has no handler"
-            if route.access in (Access.KEYS, Access.SELF):
+            if wire.DEFINITIONS[method].access in (Access.KEYS, Access.SELF):
                 assert route.check_call or route.check_read, f"{method!r} has no permission check"
 
 
 def test_one_row_in_the_store_table_is_enough_for_a_method(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replaces the row of LeaseRevoke. Admission, the proposal and the apply all follow the new one."""
-    row = StoreMethod(pb.AlarmRequest, Access.ROOT, write=lambda txn, request: b"member %d" % request.memberID)
+    row = StoreMethod(Method.ALARM, write=lambda txn, request: b"member %d" % request.memberID)
     monkeypatch.setitem(STORE_METHODS, Method.LEASE_REVOKE, row)
     monkeypatch.setitem(BY_REQUEST_TYPE, pb.AlarmRequest, row)
     harness = attached()

@@ -24,11 +24,6 @@ from storage.state.requests import Limits
 
 _now: Final = time.monotonic
 WATCH_BACKLOG_BYTES = 512 << 10
-SLOW_BY_DESIGN: Final = (
-    *(wire.Method.SNAPSHOT, wire.Method.DEFRAGMENT, wire.Method.COMPACT),
-    *(wire.Method.HASH, wire.Method.HASH_KV),
-)
-"""These calls take time in proportion to the data, so they are not logged as slow."""
 
 
 def _count_records(batch: bytes) -> int:
@@ -61,7 +56,7 @@ class ApplyLink:
         self._visible = VisibleRevision(node.run_dir)
         self._shared_status = SharedStatus(node.run_dir)
         self._refusals = sockets.Refusals(metrics.refused_connections)
-        logged = [int(method) for method in wire.METHODS if method not in SLOW_BY_DESIGN]
+        logged = [int(method) for method, definition in wire.DEFINITIONS.items() if not definition.slow]
         self.tracker = CallTracker(node.warning_request_ms / 1000, logged, self.user)
         rows = native_calls.open_rows(metrics.path)
         self._meter = CallMeter(rows, native_calls.BOUNDS_SECONDS, self.address, self.tracker)

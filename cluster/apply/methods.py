@@ -1,4 +1,4 @@
-"""The method table of the client API: who may call each method, and what handles it.
+"""The method table of the client API: what handles each method of kvorum.wire.DEFINITIONS.
 
 A new RPC needs one row:
 
@@ -28,7 +28,7 @@ from cluster.apply.space.quota import operators_alarm
 from cluster.apply.writes.client_sessions import ClientSessions
 from kvorum import wire
 from kvorum.wire import Method
-from storage.state.methods import STORE_METHODS, Access
+from storage.state.methods import STORE_METHODS
 
 
 def method_table(
@@ -47,9 +47,7 @@ def method_table(
     guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
     browser = Browser(reads.keyspace, guard.readable)
     store: Routes = {
-        method: Route(row.access, reads_data=row.reads_data)
-        for method, row in STORE_METHODS.items()
-        if method in wire.METHODS
+        method: Route(reads_data=row.reads_data) for method, row in STORE_METHODS.items() if method in wire.METHODS
     }
 
     def hello(caller: Caller, payload: bytes) -> None:
@@ -58,22 +56,21 @@ def method_table(
 
     table: Routes = {
         # Methods that the member serves itself.
-        Method.HELLO: Route(Access.ANYONE, call=hello),
-        Method.STATUS: Route(Access.USER, call=maintenance.status, check_call=guard.check_status),
-        Method.CALLERS: Route(Access.ROOT, call=activity.callers, needs_current_store=True),
-        Method.DEFRAGMENT: Route(Access.ROOT, call=space.defragmenter.defragment, needs_current_store=True),
-        Method.MOVE_LEADER: Route(Access.ROOT, call=maintenance.move_leader, needs_current_store=True),
-        Method.DOWNGRADE: Route(Access.ROOT, call=maintenance.downgrade),
-        Method.SNAPSHOT: Route(Access.ROOT, call=reader.snapshot, read=snapshots.read, reads_data=True),
-        Method.MEMBER_ADD: Route(Access.ROOT, call=membership.request, read=membership.begin),
-        Method.MEMBER_REMOVE: Route(Access.ROOT, call=membership.request, read=membership.begin),
-        Method.MEMBER_UPDATE: Route(Access.ROOT, call=membership.request, read=membership.begin),
-        Method.MEMBER_PROMOTE: Route(Access.ROOT, call=membership.request, read=membership.begin),
+        Method.HELLO: Route(call=hello),
+        Method.STATUS: Route(call=maintenance.status, check_call=guard.check_status),
+        Method.CALLERS: Route(call=activity.callers, needs_current_store=True),
+        Method.DEFRAGMENT: Route(call=space.defragmenter.defragment, needs_current_store=True),
+        Method.MOVE_LEADER: Route(call=maintenance.move_leader, needs_current_store=True),
+        Method.DOWNGRADE: Route(call=maintenance.downgrade),
+        Method.SNAPSHOT: Route(call=reader.snapshot, read=snapshots.read, reads_data=True),
+        Method.MEMBER_ADD: Route(call=membership.request, read=membership.begin),
+        Method.MEMBER_REMOVE: Route(call=membership.request, read=membership.begin),
+        Method.MEMBER_UPDATE: Route(call=membership.request, read=membership.begin),
+        Method.MEMBER_PROMOTE: Route(call=membership.request, read=membership.begin),
         Method.MEMBER_LIST: Route(
-            Access.USER, call=maintenance.member_list, read=maintenance.read_members, needs_current_store=True
+            call=maintenance.member_list, read=maintenance.read_members, needs_current_store=True
         ),
         Method.RANGE_STREAM: Route(
-            Access.KEYS,
             stream=ranges.handle_record,
             read=ranges.read_part,
             respond=ranges.send_part,
@@ -81,25 +78,22 @@ def method_table(
             reads_data=True,
         ),
         Method.LEASE_KEEP_ALIVE: Route(
-            Access.KEYS, call=lessor.keep_alive, check_call=guard.check_keep_alive, needs_current_store=True
+            call=lessor.keep_alive, check_call=guard.check_keep_alive, needs_current_store=True
         ),
         Method.LEASE_TIME_TO_LIVE: Route(
-            Access.KEYS,
             call=lessor.time_to_live,
             read=lessor.read_keys,
             check_read=guard.check_lease_keys,
             needs_current_store=True,
         ),
-        Method.LEASE_LEASES: Route(
-            Access.KEYS, call=lessor.list_leases, read=lessor.read_leases, check_read=guard.check_all_leases
-        ),
-        Method.SESSION_OPEN: Route(Access.USER, call=sessions.open),
-        Method.CHANGES: Route(Access.ROOT, call=changes.request, read=changes.read_changes, reads_data=True),
-        Method.REVISION_TIME: Route(Access.USER, call=changes.request, read=changes.read_times),
+        Method.LEASE_LEASES: Route(call=lessor.list_leases, read=lessor.read_leases, check_read=guard.check_all_leases),
+        Method.SESSION_OPEN: Route(call=sessions.open),
+        Method.CHANGES: Route(call=changes.request, read=changes.read_changes, reads_data=True),
+        Method.REVISION_TIME: Route(call=changes.request, read=changes.read_times),
         # These three check permissions while they read.
-        Method.KEY_HISTORY: Route(Access.USER, call=reader.add, read=browser.key_history, reads_data=True),
-        Method.LIST: Route(Access.USER, call=reader.add, read=browser.list_names, reads_data=True),
-        Method.USAGE: Route(Access.USER, call=reader.add, read=browser.usage, reads_data=True),
+        Method.KEY_HISTORY: Route(call=reader.add, read=browser.key_history, reads_data=True),
+        Method.LIST: Route(call=reader.add, read=browser.list_names, reads_data=True),
+        Method.USAGE: Route(call=reader.add, read=browser.usage, reads_data=True),
         # Methods of the store to which the member adds a step.
         Method.SESSION_CLOSE: store[Method.SESSION_CLOSE]._replace(call=sessions.close),
         Method.RANGE: store[Method.RANGE]._replace(check_read=guard.check_range),

@@ -24,11 +24,6 @@ CONNECTION_LOST = errors.Ambiguous("etcdserver: request timed out, possibly due 
 """The error for all calls in flight in a process that has exited. etcd's clients understand this text to mean that a
 write may have been applied."""
 
-CANCELLABLE = frozenset(
-    map(int, (Method.RANGE, Method.TXN, Method.HASH, Method.HASH_KV, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES))
-)
-"""The calls that can be long reads. Apply ignores the cancellation of a transaction that writes."""
-
 Callback = Callable[[int, bytes], None]
 """Called with the status of a response, and its payload or error text."""
 
@@ -82,7 +77,7 @@ class InternalCalls:
         """No one waits for this call any more, be it a client's or an internal one. Its `callback` is not called. Apply
         drops it without a response if it is a read."""
         self._forget(id)
-        if method in CANCELLABLE:
+        if method in wire.DEFINITIONS and wire.DEFINITIONS[method].cancellable:
             self._on_abandoned()
             self._outgoing.to_apply.append(wire.encode(method, Kind.STREAM_CLOSE, 0, id, b""))
 

@@ -14,6 +14,7 @@ from cluster.gateway.snapshot_streams import SnapshotStreams
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
+from kvorum.wire import Effect
 
 
 class LocalServices(NamedTuple):
@@ -31,6 +32,7 @@ LocalHandler = Callable[[LocalServices, int, Any, bytes], None]
 class LocalMethod(NamedTuple):
     path: str
     request: type[Message]
+    effect: Effect
     handler: LocalHandler
 
     @property
@@ -68,19 +70,20 @@ def _concurrency(operation: Callable[[Any], concurrency.Steps[None]]) -> LocalHa
     return lambda services, id, request, token: services.concurrency.begin(id, operation(request), token)
 
 
-_TABLE: list[tuple[str, type[Message], LocalHandler]] = [
-    ("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, _snapshot),
-    ("/v3lockpb.Lock/Lock", pb.LockRequest, _concurrency(concurrency.lock)),
-    ("/v3lockpb.Lock/Unlock", pb.UnlockRequest, _concurrency(concurrency.unlock)),
-    ("/v3electionpb.Election/Campaign", pb.CampaignRequest, _concurrency(concurrency.campaign)),
-    ("/v3electionpb.Election/Proclaim", pb.ProclaimRequest, _concurrency(concurrency.proclaim)),
-    ("/v3electionpb.Election/Leader", pb.LeaderRequest, _concurrency(concurrency.leader)),
-    ("/v3electionpb.Election/Observe", pb.LeaderRequest, _concurrency(concurrency.observe)),
-    ("/v3electionpb.Election/Resign", pb.ResignRequest, _concurrency(concurrency.resign)),
-    ("/grpc.health.v1.Health/Check", pb.HealthCheckRequest, _health_check),
-    ("/grpc.health.v1.Health/Watch", pb.HealthCheckRequest, _health_watch),
-    ("/grpc.health.v1.Health/List", pb.HealthListRequest, _health_list),
+_TABLE: list[tuple[str, type[Message], Effect, LocalHandler]] = [
+    ("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, Effect.READ, _snapshot),
+    ("/v3lockpb.Lock/Lock", pb.LockRequest, Effect.RETRIED_WRITE, _concurrency(concurrency.lock)),
+    ("/v3lockpb.Lock/Unlock", pb.UnlockRequest, Effect.RETRIED_WRITE, _concurrency(concurrency.unlock)),
+    ("/v3electionpb.Election/Campaign", pb.CampaignRequest, Effect.RETRIED_WRITE, _concurrency(concurrency.campaign)),
+    ("/v3electionpb.Election/Proclaim", pb.ProclaimRequest, Effect.RETRIED_WRITE, _concurrency(concurrency.proclaim)),
+    ("/v3electionpb.Election/Leader", pb.LeaderRequest, Effect.READ, _concurrency(concurrency.leader)),
+    ("/v3electionpb.Election/Observe", pb.LeaderRequest, Effect.READ, _concurrency(concurrency.observe)),
+    ("/v3electionpb.Election/Resign", pb.ResignRequest, Effect.RETRIED_WRITE, _concurrency(concurrency.resign)),
+    ("/grpc.health.v1.Health/Check", pb.HealthCheckRequest, Effect.READ, _health_check),
+    ("/grpc.health.v1.Health/Watch", pb.HealthCheckRequest, Effect.READ, _health_watch),
+    ("/grpc.health.v1.Health/List", pb.HealthListRequest, Effect.READ, _health_list),
 ]
+"""The writes of elections count as retried, because their errors are UNKNOWN in etcd."""
 
 STREAMS = frozenset(
     {"/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe", "/grpc.health.v1.Health/Watch"}

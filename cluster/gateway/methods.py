@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.gateway.local_calls import LOCAL
 from kvorum import wire
-from kvorum.wire import Method
+from kvorum.wire import Access, Effect, Method, Served
 from native import edge
 
 TYPES: dict[int, str] = {
@@ -18,48 +18,31 @@ TYPES: dict[int, str] = {
 
 STREAMS = [number for number, type in TYPES.items() if type != "unary"]
 
-NATIVE_ONLY = (Method.SESSION_OPEN, Method.SESSION_CLOSE)
-
-_READS = frozenset(
-    {
-        *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList"),
-        *("Status", "Hash", "HashKV", "Snapshot", "Defragment", "Leader", "Observe", "Check", "List"),
-        *("AuthStatus", "Authenticate", "UserGet", "UserList", "RoleGet", "RoleList"),
-        *("Hello", "Changes", "RevisionTime", "KeyHistory", "Usage", "Callers"),
-    }
-)
-"""The methods that a client can safely retry. All others are treated as writes."""
-_RETRIED = frozenset(
-    {"LeaseGrant", "LeaseRevoke", "Compact", "Alarm", "MoveLeader", "Lock", "Unlock", "Campaign", "Proclaim", "Resign"}
-)
-"""The writes that clientv3 or jetcd retry after UNAVAILABLE, plus election calls, whose errors are UNKNOWN in etcd."""
+_STREAM_FLAGS: dict[int, int] = {
+    Method.WATCH: edge.STREAM,
+    Method.LEASE_KEEP_ALIVE: edge.STREAM | edge.CALLS,
+    Method.RANGE_STREAM: edge.UNARY,
+}
+_EFFECT_FLAGS = {Effect.READ: 0, Effect.WRITE: edge.MUTATES, Effect.RETRIED_WRITE: edge.MUTATES | edge.RETRIED}
+"""They make the edge prevent clients from retrying a write (native/src/edge/edge.h)."""
 
 
 def methods() -> list[edge.Method]:
     """The edge's method table: each path's number, and whether its calls go directly to apply or to the gateway."""
-    table = []
-    for method, shape in wire.METHODS.items():
-        if method == Method.WATCH:
-            table.append(edge.Method(shape.path, method, edge.STREAM))
-        elif method == Method.LEASE_KEEP_ALIVE:
-            table.append(edge.Method(shape.path, method, edge.STREAM | edge.CALLS))
-        elif method == Method.RANGE_STREAM:
-            table.append(edge.Method(shape.path, method, edge.UNARY))
-        elif method in (Method.RANGE, Method.PUT, Method.DELETE_RANGE, Method.TXN):
-            table.append(edge.Method(shape.path, method, edge.PIPE | edge.PROVES))
-        elif method not in (Method.SNAPSHOT, *NATIVE_ONLY):
-            table.append(edge.Method(shape.path, method, edge.PIPE))
-    table += [edge.Method(one.path, number, edge.UNARY) for number, one in LOCAL.items()]
-    return [one._replace(shape=one.shape | _write_flags(one.path)) for one in table]
+    local_paths = {one.path for one in LOCAL.values()}
+    table = [
+        edge.Method(one.shape.path, method, _forwarding_flags(method, one.access) | _EFFECT_FLAGS[one.effect])
+        for method, one in wire.DEFINITIONS.items()
+        if one.served is not Served.NATIVE and one.shape.path not in local_paths
+    ]
+    table += [edge.Method(one.path, number, edge.UNARY | _EFFECT_FLAGS[one.effect]) for number, one in LOCAL.items()]
+    return table
 
 
-def _write_flags(path: str) -> int:
-    """The flags that make the edge prevent clients from retrying a write (native/src/edge/edge.h)."""
-    name = path.rpartition("/")[2]
-    if name in _READS:
-        return 0
-    flags: int = edge.MUTATES | (edge.RETRIED if name in _RETRIED else 0)
-    return flags
+def _forwarding_flags(method: int, access: Access) -> int:
+    """A successful call that needs a user proves its token, so its connection is among the last to be evicted."""
+    unary: int = edge.PIPE if access is Access.ANYONE else edge.PIPE | edge.PROVES
+    return _STREAM_FLAGS.get(method, unary)
 
 
 def unknown(path: str) -> str:

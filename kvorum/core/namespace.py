@@ -11,14 +11,13 @@ from kvorum.core.watch import WatchOptions
 from kvorum.keys import prefix_end
 from kvorum.results import WatchResponse
 from kvorum.txn import Key, to_bytes
-from kvorum.wire import METHODS, Method
+from kvorum.wire import DEFINITIONS, METHODS, Method
 
 T = TypeVar("T")
 
-_WITH_KEYS = {
-    *(Method.RANGE, Method.RANGE_STREAM, Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_TIME_TO_LIVE),
-    *(Method.KEY_HISTORY, Method.LIST, Method.USAGE),
-}
+
+def _has_keys(method: int) -> bool:
+    return method in DEFINITIONS and DEFINITIONS[method].namespaced
 
 
 class Namespace:
@@ -28,7 +27,7 @@ class Namespace:
         self.prefix = prefix
 
     def request(self, request: Request[T]) -> Request[T]:
-        if request.method not in _WITH_KEYS:
+        if not _has_keys(request.method):
             return request
 
         def read(reply: bytes) -> T:
@@ -37,14 +36,14 @@ class Namespace:
         return request._replace(payload=self.payload(request.method, request.payload), read=read)
 
     def payload(self, method: int, payload: bytes) -> bytes:
-        if method not in _WITH_KEYS:
+        if not _has_keys(method):
             return payload
         message = METHODS[Method(method)].request.FromString(payload)
         self._add(message)
         return bytes(message.SerializeToString())
 
     def reply(self, method: int, reply: bytes) -> bytes:
-        if method not in _WITH_KEYS:
+        if not _has_keys(method):
             return reply
         message = METHODS[Method(method)].response.FromString(reply)
         self._remove(message)

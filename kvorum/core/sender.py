@@ -10,8 +10,8 @@ from kvorum.core.connection import Connection, Phase
 from kvorum.core.hello import hello_request
 from kvorum.core.login import TOKEN_SLOT, Login, State, token_record
 from kvorum.core.range_stream import Streams
-from kvorum.core.session import METHODS, SESSION_BYTES_MAX, Session
-from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method, encode
+from kvorum.core.session import SESSION_BYTES_MAX, Session
+from kvorum.wire import BATCH_BYTES_MAX, DEFINITIONS, HEADER, Kind, Method, encode
 
 BATCH_RECORDS_MAX = 4096
 """A larger batch is no faster, and its first calls wait for its last."""
@@ -93,7 +93,7 @@ class Sender:
             outbox.popleft()
             if call.finished:  # cancelled while it waited
                 continue
-            if session is not None and call.method in METHODS:
+            if session is not None and call.method in DEFINITIONS and DEFINITIONS[call.method].in_session:
                 if call.idempotent:
                     call.id = id = id + 1
                 elif usable and not call.session:

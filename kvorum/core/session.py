@@ -16,10 +16,7 @@ from collections import deque
 from kvorum import errors
 from kvorum.core.call import Call
 from kvorum.errors import KvorumError
-from kvorum.wire import Method
 
-METHODS = frozenset(map(int, (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Method.LEASE_REVOKE)))
-"""The methods that a session covers."""
 SESSION_BYTES_MAX = 64
 UNSUPPORTED_SECONDS = 10.0
 """How long writes go without a session after a cluster with older members has refused one."""

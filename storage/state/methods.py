@@ -3,7 +3,7 @@
     payload ──parse()──▶ validated request                     the same on every member; applying an entry relies on it
        └─────admit()───▶ path (write or read), plain payload   also enforces this member's limits
 
-To add a method that reads or writes the replicated state, define its messages (kvorum.wire.METHODS), write its handler
+To add a method that reads or writes the replicated state, define it (kvorum.wire.DEFINITIONS), write its handler
 (storage.state.writes or storage.state.queries), and add a row to STORE_METHODS. The apply process includes every row in
 its own table (cluster/apply/methods.py).
 
@@ -19,12 +19,11 @@ entry also has one meaning for members of earlier releases, whose parsers differ
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import IntEnum
 from typing import Any, Final
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
+from kvorum.wire import DEFINITIONS, Access, Method
 from storage.mvcc.reads import Pieces, ResponseBody, Steps
 from storage.requests import decoder, validation
 from storage.requests.normalizer import normalize
@@ -35,27 +34,12 @@ from storage.state.queries import ReadView, Store
 from storage.state.requests import Limits, Path, StoredSize
 
 
-class Access(IntEnum):
-    """Who may call a method while auth is enabled."""
-
-    ANYONE = 0
-    """No user is required."""
-    USER = 1
-    """Any authenticated user."""
-    KEYS = 2
-    """storage.state.permissions.check decides from the parsed request."""
-    SELF = 3
-    """Like KEYS, and the user must exist."""
-    ROOT = 4
-    MEMBER = 5
-    """Only members propose it; clients cannot call it."""
-
-
 class StoreMethod:
     """One row of STORE_METHODS.
 
     Args:
-      request: the protobuf class of the request.
+      method: its definition in kvorum.wire has the class of the request, and says who may call it.
+      internal: the protobuf class of the request, for a method that only members propose, which has no definition.
       parsed: the class of storage.requests.ops as which `parse` decodes and validates it, if there is one.
       write: applies the request as part of a log entry.
       read: serves the request from the last commit.
@@ -69,9 +53,9 @@ class StoreMethod:
 
     def __init__(
         self,
-        request: Any,
-        access: Access,
+        method: Method,
         *,
+        internal: Any = None,
         parsed: type | None = None,
         write: Callable[[Changes, Any], ResponseBody] | None = None,
         read: Callable[[Store, ReadView, Any], bytes | Steps[bytes | Pieces]] | None = None,
@@ -81,8 +65,10 @@ class StoreMethod:
         modifies_data: bool = False,
         reads_data: bool = False,
     ) -> None:
-        self.request, self.access, self.write, self.read = request, access, write, read
-        self.parsed: type = parsed or request
+        self.method, self.write, self.read = method, write, read
+        self.request: Any = internal or DEFINITIONS[method].shape.request
+        self.access = DEFINITIONS[method].access if method in DEFINITIONS else Access.MEMBER
+        self.parsed: type = parsed or self.request
         self.validate, self.route, self.growth = validate, route, growth
         self.modifies_data, self.reads_data = modifies_data, reads_data
 
@@ -93,42 +79,38 @@ class StoreMethod:
         return Path.LINEARIZABLE if self.write is None else Path.WRITE
 
 
-def _auth_write(request: Any, edit: auth.Edit) -> StoreMethod:
-    return StoreMethod(request, Access.ROOT, write=writes.edit_auth(edit))
+def _auth_write(method: Method, edit: auth.Edit) -> StoreMethod:
+    return StoreMethod(method, write=writes.edit_auth(edit))
 
 
-def _auth_read(request: Any, access: Access, query: auth.Query) -> StoreMethod:
-    return StoreMethod(request, access, read=queries.query_auth(query))
+def _auth_read(method: Method, query: auth.Query) -> StoreMethod:
+    return StoreMethod(method, read=queries.query_auth(query))
 
 
-STORE_METHODS: Final[dict[int, StoreMethod]] = {
+_ROWS: Final = [
     # Keys
-    Method.RANGE: StoreMethod(
-        pb.RangeRequest,
-        Access.KEYS,
+    StoreMethod(
+        Method.RANGE,
         read=queries.read_range,
         validate=validation.validate_range,
         route=requests.route_range,
         reads_data=True,
     ),
-    Method.PUT: StoreMethod(
-        pb.PutRequest,
-        Access.KEYS,
+    StoreMethod(
+        Method.PUT,
         write=writes.put,
         parsed=Put,
         growth=requests.op_growth,
         modifies_data=True,
     ),
-    Method.DELETE_RANGE: StoreMethod(
-        pb.DeleteRangeRequest,
-        Access.KEYS,
+    StoreMethod(
+        Method.DELETE_RANGE,
         write=writes.delete_range,
         parsed=Delete,
         modifies_data=True,
     ),
-    Method.TXN: StoreMethod(
-        pb.TxnRequest,
-        Access.KEYS,
+    StoreMethod(
+        Method.TXN,
         parsed=Txn,
         write=writes.execute_txn,
         read=queries.read_txn,
@@ -137,58 +119,60 @@ STORE_METHODS: Final[dict[int, StoreMethod]] = {
         modifies_data=True,
         reads_data=True,
     ),
-    Method.COMPACT: StoreMethod(pb.CompactionRequest, Access.ROOT, write=writes.compact, modifies_data=True),
+    StoreMethod(Method.COMPACT, write=writes.compact, modifies_data=True),
     # Leases
-    Method.LEASE_GRANT: StoreMethod(
-        pb.LeaseGrantRequest,
-        Access.USER,
+    StoreMethod(
+        Method.LEASE_GRANT,
         write=writes.grant_lease,
         validate=requests.validate_grant,
         growth=requests.grant_growth,
         modifies_data=True,
     ),
-    Method.LEASE_REVOKE: StoreMethod(pb.LeaseRevokeRequest, Access.KEYS, write=writes.revoke_lease, modifies_data=True),
+    StoreMethod(Method.LEASE_REVOKE, write=writes.revoke_lease, modifies_data=True),
     # Client sessions. Alarms do not reject them, because deletions need a session too.
-    Method.SESSION_CLOSE: StoreMethod(pb.SessionCloseRequest, Access.USER, write=writes.close_session),
+    StoreMethod(Method.SESSION_CLOSE, write=writes.close_session),
     # Maintenance
-    Method.ALARM: StoreMethod(
-        pb.AlarmRequest, Access.KEYS, write=writes.change_alarm, read=queries.list_alarms, route=requests.route_alarm
-    ),
-    Method.HASH: StoreMethod(pb.HashRequest, Access.ROOT, read=queries.hash_all, route=requests.route_local),
-    Method.HASH_KV: StoreMethod(pb.HashKVRequest, Access.ROOT, read=queries.hash_kv, route=requests.route_local),
+    StoreMethod(Method.ALARM, write=writes.change_alarm, read=queries.list_alarms, route=requests.route_alarm),
+    StoreMethod(Method.HASH, read=queries.hash_all, route=requests.route_local),
+    StoreMethod(Method.HASH_KV, read=queries.hash_kv, route=requests.route_local),
     # Auth
-    Method.AUTH_ENABLE: StoreMethod(pb.AuthEnableRequest, Access.ROOT, write=writes.enable_auth),
-    Method.AUTH_DISABLE: StoreMethod(pb.AuthDisableRequest, Access.ROOT, write=writes.disable_auth),
-    Method.AUTH_STATUS: _auth_read(pb.AuthStatusRequest, Access.ANYONE, auth.status),
-    Method.AUTHENTICATE: _auth_read(pb.AuthenticateRequest, Access.ANYONE, auth.authenticate),
-    Method.USER_ADD: _auth_write(pb.AuthUserAddRequest, auth.user_add),
-    Method.USER_GET: _auth_read(pb.AuthUserGetRequest, Access.SELF, auth.user_get),
-    Method.USER_LIST: _auth_read(pb.AuthUserListRequest, Access.ROOT, auth.user_list),
-    Method.USER_DELETE: _auth_write(pb.AuthUserDeleteRequest, auth.user_delete),
-    Method.USER_CHANGE_PASSWORD: _auth_write(pb.AuthUserChangePasswordRequest, auth.user_change_password),
-    Method.USER_GRANT_ROLE: _auth_write(pb.AuthUserGrantRoleRequest, auth.user_grant_role),
-    Method.USER_REVOKE_ROLE: _auth_write(pb.AuthUserRevokeRoleRequest, auth.user_revoke_role),
-    Method.ROLE_ADD: _auth_write(pb.AuthRoleAddRequest, auth.role_add),
-    Method.ROLE_GET: _auth_read(pb.AuthRoleGetRequest, Access.SELF, auth.role_get),
-    Method.ROLE_LIST: _auth_read(pb.AuthRoleListRequest, Access.ROOT, auth.role_list),
-    Method.ROLE_DELETE: _auth_write(pb.AuthRoleDeleteRequest, auth.role_delete),
-    Method.ROLE_GRANT_PERMISSION: _auth_write(pb.AuthRoleGrantPermissionRequest, auth.role_grant_permission),
-    Method.ROLE_REVOKE_PERMISSION: _auth_write(pb.AuthRoleRevokePermissionRequest, auth.role_revoke_permission),
+    StoreMethod(Method.AUTH_ENABLE, write=writes.enable_auth),
+    StoreMethod(Method.AUTH_DISABLE, write=writes.disable_auth),
+    _auth_read(Method.AUTH_STATUS, auth.status),
+    _auth_read(Method.AUTHENTICATE, auth.authenticate),
+    _auth_write(Method.USER_ADD, auth.user_add),
+    _auth_read(Method.USER_GET, auth.user_get),
+    _auth_read(Method.USER_LIST, auth.user_list),
+    _auth_write(Method.USER_DELETE, auth.user_delete),
+    _auth_write(Method.USER_CHANGE_PASSWORD, auth.user_change_password),
+    _auth_write(Method.USER_GRANT_ROLE, auth.user_grant_role),
+    _auth_write(Method.USER_REVOKE_ROLE, auth.user_revoke_role),
+    _auth_write(Method.ROLE_ADD, auth.role_add),
+    _auth_read(Method.ROLE_GET, auth.role_get),
+    _auth_read(Method.ROLE_LIST, auth.role_list),
+    _auth_write(Method.ROLE_DELETE, auth.role_delete),
+    _auth_write(Method.ROLE_GRANT_PERMISSION, auth.role_grant_permission),
+    _auth_write(Method.ROLE_REVOKE_PERMISSION, auth.role_revoke_permission),
     # Proposed by members
-    Method.MEMBER_PUBLISH: StoreMethod(
-        pb.MemberPublish, Access.MEMBER, write=writes.publish_member, validate=requests.validate_publish
+    StoreMethod(
+        Method.MEMBER_PUBLISH,
+        internal=pb.MemberPublish,
+        write=writes.publish_member,
+        validate=requests.validate_publish,
     ),
-    Method.LEASE_EXPIRE: StoreMethod(pb.LeaseExpire, Access.MEMBER, write=writes.expire_leases, modifies_data=True),
-    Method.LEASE_CHECKPOINT: StoreMethod(pb.LeaseCheckpoints, Access.MEMBER, write=writes.checkpoint_leases),
-    Method.LEASE_LEAD: StoreMethod(pb.LeaseLead, Access.MEMBER, write=writes.set_lessor),
-    Method.HASH_CHECK: StoreMethod(pb.HashCheck, Access.MEMBER, write=writes.record_hash_check),
-    Method.LOGIN: StoreMethod(pb.Login, Access.MEMBER, write=writes.login),
-    Method.CLUSTER_SECRET: StoreMethod(pb.ClusterSecret, Access.MEMBER, write=writes.set_cluster_secret),
-    Method.ACT_FOR: StoreMethod(pb.ActFor, Access.MEMBER),  # names the user of the next records; WriteTxn consumes it
-    Method.IN_SESSION: StoreMethod(pb.InSession, Access.MEMBER),  # likewise, their client session
-    Method.SESSION_CREATE: StoreMethod(pb.SessionCreate, Access.MEMBER, write=writes.create_session),
-    Method.SESSION_TICK: StoreMethod(pb.SessionTick, Access.MEMBER, write=writes.tick_sessions),
-}
+    StoreMethod(Method.LEASE_EXPIRE, internal=pb.LeaseExpire, write=writes.expire_leases, modifies_data=True),
+    StoreMethod(Method.LEASE_CHECKPOINT, internal=pb.LeaseCheckpoints, write=writes.checkpoint_leases),
+    StoreMethod(Method.LEASE_LEAD, internal=pb.LeaseLead, write=writes.set_lessor),
+    StoreMethod(Method.HASH_CHECK, internal=pb.HashCheck, write=writes.record_hash_check),
+    StoreMethod(Method.LOGIN, internal=pb.Login, write=writes.login),
+    StoreMethod(Method.CLUSTER_SECRET, internal=pb.ClusterSecret, write=writes.set_cluster_secret),
+    StoreMethod(Method.ACT_FOR, internal=pb.ActFor),  # names the user of the next records; WriteTxn consumes it
+    StoreMethod(Method.IN_SESSION, internal=pb.InSession),  # likewise, their client session
+    StoreMethod(Method.SESSION_CREATE, internal=pb.SessionCreate, write=writes.create_session),
+    StoreMethod(Method.SESSION_TICK, internal=pb.SessionTick, write=writes.tick_sessions),
+]
+
+STORE_METHODS: Final[dict[int, StoreMethod]] = {row.method: row for row in _ROWS}
 
 BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {row.parsed: row for row in STORE_METHODS.values()}
 """The same rows, by the type that `parse` returns."""

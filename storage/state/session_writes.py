@@ -24,10 +24,6 @@ from storage.state.client_sessions import ClientSession
 from storage.state.result_blocks import MASS_DELETION, NOT_KEPT
 from storage.state.results import RecordedError, Result, error_result
 
-METHODS: Final = frozenset(
-    map(int, (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Method.LEASE_REVOKE))
-)
-"""The writes that a session covers."""
 _REQUESTS: Final = frozenset((Put, Delete, Txn, pb.LeaseGrantRequest, pb.LeaseRevokeRequest))
 LOOKUP_COST: Final = 16 << 10
 RECOUNT_COST: Final = 1 << 20

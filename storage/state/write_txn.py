@@ -35,7 +35,7 @@ from typing import Any, Final
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Kind, Method
+from kvorum.wire import Access, Kind, Method
 from native import fast_path, offsets, scanner
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
@@ -55,7 +55,7 @@ from storage.state.changes import Changes
 from storage.state.client_sessions import ClientSessions
 from storage.state.journal import JournalState
 from storage.state.leases import Leases
-from storage.state.methods import Access, StoreMethod
+from storage.state.methods import StoreMethod
 from storage.state.permissions import Permissions, Rights, check
 from storage.state.requests import Path
 from storage.state.results import Outcome, Result, error_result

@@ -26,7 +26,6 @@ from h2.errors import ErrorCodes
 from cluster.gateway.gateway_link import Disconnected
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.local_calls import LOCAL
-from cluster.gateway.methods import NATIVE_ONLY
 from cluster.gateway.outgoing import UNSENT_TICKS
 from cluster.ipc.message_types import Tick
 from kvorum import errors, wire
@@ -45,7 +44,7 @@ READS = {
     *("Changes", "RevisionTime", "KeyHistory", "Usage", "Callers"),
 }
 """Calls that may be repeated. A new method counts as a write until it is listed here."""
-WRITES = sorted(PATHS.keys() - READS - {wire.METHODS[method].path.rpartition("/")[2] for method in NATIVE_ONLY})
+WRITES = sorted(PATHS.keys() - READS - {"SessionOpen", "SessionClose"})
 TOKEN_ERRORS = {errors.InvalidAuthToken.text, errors.AuthOldRevision.text}
 
 

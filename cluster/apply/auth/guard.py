@@ -1,4 +1,4 @@
-"""Checks permissions for the requests that this member serves itself, by their rows in the method table.
+"""Checks permissions for the requests that this member serves itself, by their definitions and routes.
 
 A read is checked against the same state of the store that serves it. So a user never sees data to which access was
 revoked before the read began. All members check writes in the same way when they apply them
@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from cluster.apply.calls.requests import parsed
-from cluster.apply.calls.routes import Route, Routes
+from cluster.apply.calls.routes import Routes
 from cluster.apply.proposer.callers import Caller, Principal
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Method
+from kvorum.wire import DEFINITIONS, Access, Method
 from storage.keyspace import Keyspace
 from storage.state import methods, requests
-from storage.state.methods import Access
 from storage.state.permissions import Ranges, Rights, check
 
 
@@ -27,25 +26,25 @@ class Guard:
     def __init__(self, keyspace: Keyspace, routes: Routes) -> None:
         self._keyspace, self._routes = keyspace, routes
 
-    def check_call(self, principal: Principal, route: Route, payload: bytes) -> None:
+    def check_call(self, principal: Principal, method: int, payload: bytes) -> None:
         """Check a request when it arrives."""
-        rights, check_call = self._rights(principal, route.access), route.check_call
+        rights, check_call = self._rights(principal, DEFINITIONS[method].access), self._routes[method].check_call
         if rights is not None and check_call is not None:
             check_call(rights, payload)
 
     def check_read(self, caller: Caller, payload: bytes) -> None:
         """Check a read against the current state of the store."""
-        route = self._routes[caller.method]
-        if route.access is Access.ANYONE or not self._keyspace.auth.on:
+        access = DEFINITIONS[caller.method].access
+        if access is Access.ANYONE or not self._keyspace.auth.on:
             return
         if caller.principal is None:  # auth was enabled after the request arrived
             raise errors.UserEmpty
-        rights, check_read = self._rights(caller.principal, route.access), route.check_read
+        rights, check_read = self._rights(caller.principal, access), self._routes[caller.method].check_read
         if rights is None:
             return
         if check_read is not None:
             check_read(rights, payload)
-        elif route.access is not Access.USER:
+        elif access is not Access.USER:
             check(rights, methods.parse(caller.method, payload), self._keyspace.attached)
 
     def readable(self, caller: Caller) -> Ranges | None:

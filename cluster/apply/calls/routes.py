@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from cluster.apply.proposer.callers import Caller
 from storage.keyspace import Result, Scan
-from storage.state.methods import Access
 from storage.state.permissions import Rights
 
 CallHandler = Callable[[Caller, bytes], None]
@@ -19,12 +18,11 @@ PermissionCheck = Callable[[Rights, bytes], None]
 
 
 class Route(NamedTuple):
-    """Who may call a method, and what handles it. A KvorumError raised by a handler or a check goes to the caller.
+    """What handles a method. A KvorumError raised by a handler or a check goes to the caller.
 
-    With only `access`, the store handles the method: a write is proposed, and a read goes to Keyspace.read.
+    By default, the store handles the method: a write is proposed, and a read goes to Keyspace.read.
     """
 
-    access: Access
     call: CallHandler | None = None
     """Handles the request when it arrives. It responds, proposes an entry, or passes the request to Reader.add."""
     stream: StreamHandler | None = None

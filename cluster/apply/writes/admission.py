@@ -5,7 +5,7 @@
                                ──▶ read: passed to the reader                     │
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
 
-The method table (cluster/apply/methods.py) decides who may make each call and what handles it.
+A method's definition (kvorum/wire.py) says who may call it, and its route (cluster/apply/methods.py) what handles it.
 
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
 writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
@@ -39,14 +39,13 @@ from cluster.apply.writes.write_queue import WriteQueue
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Kind, Method
+from kvorum.wire import DEFINITIONS, Access, Kind, Method
 from native import offsets
 from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
 from storage.requests.normalizer import normalize
-from storage.state import session_writes
 from storage.state.client_sessions import NAME_BYTES
-from storage.state.methods import STORE_METHODS, Access, admit, cost
+from storage.state.methods import STORE_METHODS, admit, cost
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import in_session
 
@@ -134,7 +133,7 @@ class Admission:
     def propose(self, caller: Caller, payload: bytes, method: int = 0) -> None:
         """Propose a prepared write, or send the refusal to its caller. `method` replaces the caller's in the log."""
         try:
-            if self._logins.on and caller.principal is None and self._routes[caller.method].access is not Access.ANYONE:
+            if self._logins.on and caller.principal is None and DEFINITIONS[caller.method].access is not Access.ANYONE:
                 raise errors.UserEmpty  # auth was enabled after the request arrived
             if self._may_propose(caller, payload, None):
                 method = method or caller.method
@@ -254,7 +253,7 @@ class Admission:
 
     def _authorize(self, caller: Caller, route: Route | None, record: wire.Record, users: dict[int, Principal]) -> None:
         """Set the caller's user, and check that this user may make the call. `users` caches the users by token slot."""
-        if route is not None and route.access is Access.ANYONE:
+        if route is not None and DEFINITIONS[record.method].access is Access.ANYONE:
             if record.method == Method.HELLO:  # authenticated clients get a fuller response
                 caller.principal = self._logins.try_authenticate(caller.identity, record.status)
         elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
@@ -263,7 +262,7 @@ class Admission:
                 principal = users[record.status] = self._logins.authenticate(caller.identity, record.status)
             caller.principal = principal
             if route is not None:
-                self._guard.check_call(principal, route, record.payload)
+                self._guard.check_call(principal, record.method, record.payload)
 
     def _dispatch(
         self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
@@ -308,7 +307,7 @@ class Admission:
         caller.arrived = self.now
         if path is Path.WRITE:
             name = None
-            if session is not None and caller.method in session_writes.METHODS:
+            if session is not None and DEFINITIONS[caller.method].in_session:
                 name, caller.resendable = session.payload, True
                 self._client_sessions.check(name)
             if self._may_propose(caller, payload, name):

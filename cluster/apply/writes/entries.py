@@ -16,7 +16,6 @@ from cluster.apply.proposer.raft_client import RaftClient
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from storage.state import session_writes
 from storage.state.session_writes import NO_SESSION, in_session
 
 COST_SECONDS: Final = 0.000_01
@@ -38,7 +37,7 @@ def act_for(principal: Principal) -> bytes:
 
 
 def _in_session(caller: Caller) -> bool:
-    return caller.resendable and caller.method in session_writes.METHODS
+    return caller.resendable and wire.DEFINITIONS[caller.method].in_session
 
 
 class Entries:

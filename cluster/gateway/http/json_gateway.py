@@ -108,8 +108,7 @@ def json_paths(grpc_paths: Iterable[str]) -> dict[str, str]:
     return paths
 
 
-_WITHOUT_PATH = (Method.RANGE_STREAM, *(method for method in wire.METHODS if method >= Method.SESSION_OPEN))
-PATHS = json_paths(shape.path for method, shape in wire.METHODS.items() if method not in _WITHOUT_PATH)
+PATHS = json_paths(one.shape.path for one in wire.DEFINITIONS.values() if one.served is wire.Served.JSON)
 """The gRPC method for each HTTP path. RangeStream has no HTTP path in etcd either."""
 
 _STREAMS = {Method.WATCH, Method.LEASE_KEEP_ALIVE}
