@@ -179,7 +179,7 @@ class Applyd:
         self._corruption = CorruptionCheck(keyspace, raft, health, *member.corruption_check, clock)
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
-        self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies)
+        self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies, calls.origins)
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max

@@ -20,6 +20,7 @@ from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.proposer.features import JOURNAL
 from cluster.apply.reads.reader import Reader
+from cluster.ipc.origins import Origins
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.keyspace import Result, Scan
@@ -35,12 +36,12 @@ _READER: Final = "backup"
 
 
 class ChangeFeedCalls:
-    def __init__(self, session: Session, reader: Reader, replies: Replies) -> None:
+    def __init__(self, session: Session, reader: Reader, replies: Replies, origins: Origins) -> None:
         self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
         self._timeout_ticks, self._reader, self._replies = session.timeout_ticks, reader, replies
-        self._node = session.node
+        self._node, self._origins = session.node, origins
         self._waiting: list[tuple[Caller, bytes, int]] = []
-        self._followers: dict[bytes, tuple[float, int]] = {}  # by client: its last call's time and next revision
+        self._followers: dict[tuple[bytes, int], tuple[float, int]] = {}  # the last call's time, the next revision
         self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
         self._overdue = 0  # the newest compaction that can no longer be delayed
 
@@ -72,8 +73,9 @@ class ChangeFeedCalls:
         response.snapshot_id = self._node.snapshot_id
         arrived_ms = self._raft.now_ms() - int((now - caller.arrived) * 1000)
         response.complete_ms = min(response.position.time_ms, arrived_ms) if response.more else arrived_ms
-        if caller.identity in self._followers or len(self._followers) < FOLLOWERS_MAX:
-            self._followers[caller.identity] = (now, fetched + 1)
+        client = caller.identity, self._origins.connection(caller.identity, caller.id)
+        if client in self._followers or len(self._followers) < FOLLOWERS_MAX:
+            self._followers[client] = (now, fetched + 1)
             self._limit_sweep(now)
         return Result(0, self._keyspace.revision, response.SerializeToString())
 

@@ -127,6 +127,19 @@ def test_the_sweep_waits_for_a_backup_until_it_has_the_events() -> None:
     assert not bench.keyspace.sweeping
 
 
+def test_the_sweep_waits_for_each_client_of_a_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench, other = Bench(), 2 << 32
+    monkeypatch.setattr(bench.apply._calls.origins, "_address", lambda identity: "")
+    bench.turn(ClientFrame(b"c", wire.encode(0, Kind.CLIENT, 0, other, b"10.0.0.2")))
+    request = bench.behind_a_compaction()
+    bench.turn(ClientFrame(b"c", wire.encode(Method.CHANGES, Kind.CALL, 0, other | 1, b"")))
+    bench.catch_up()
+    bench.wait(0.1)
+    assert bench.answers()[other | 1][0] == 0
+    assert bench.keyspace.sweeping
+    assert bench.call(request).changes
+
+
 @pytest.mark.parametrize("backup", ["gone", "stuck", "space is short"])
 def test_the_wait_is_bounded(backup: str) -> None:
     bench = Bench()
