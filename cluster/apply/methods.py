@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from cluster.apply.activity import Activity
 from cluster.apply.auth.builder import Auth
+from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route, Routes
 from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.leases.lessor import Lessor
@@ -26,6 +27,7 @@ from cluster.apply.snapshots.sender import Snapshots
 from cluster.apply.space.builder import Space
 from cluster.apply.space.quota import operators_alarm
 from cluster.apply.writes.client_sessions import ClientSessions
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Method
 from storage.state.methods import STORE_METHODS
@@ -54,6 +56,10 @@ def method_table(
         maintenance.hello(caller, payload)
         reader.long.negotiate(caller, payload)
 
+    def snapshot(caller: Caller, payload: bytes) -> None:
+        caller.principal = snapshots.principal_of(caller, parsed(pb.SnapshotRequest, payload))
+        reader.snapshot(caller, payload)
+
     table: Routes = {
         # Methods that the member serves itself.
         Method.HELLO: Route(call=hello),
@@ -62,7 +68,7 @@ def method_table(
         Method.DEFRAGMENT: Route(call=space.defragmenter.defragment, needs_current_store=True),
         Method.MOVE_LEADER: Route(call=maintenance.move_leader, needs_current_store=True),
         Method.DOWNGRADE: Route(call=maintenance.downgrade),
-        Method.SNAPSHOT: Route(call=reader.snapshot, read=snapshots.read, reads_data=True),
+        Method.SNAPSHOT: Route(call=snapshot, read=snapshots.read, reads_data=True),
         Method.MEMBER_ADD: Route(call=membership.request, read=membership.begin),
         Method.MEMBER_REMOVE: Route(call=membership.request, read=membership.begin),
         Method.MEMBER_UPDATE: Route(call=membership.request, read=membership.begin),

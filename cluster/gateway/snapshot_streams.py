@@ -7,7 +7,10 @@
 The next chunk is requested only after all earlier ones have been handed to the edge, and only while the client is
 reading. A call therefore uses the memory of one chunk, plus the edge's buffer for one call. If the client disconnects,
 the snapshot is cancelled. If apply exits, the stream fails with "connection lost"; the partial file has no checksum, so
-etcd's tools reject it. Pure.
+etcd's tools reject it.
+
+Only the first request has the client's token, because a stream cannot replace one that expires. The others have the
+node's, and apply checks them against the permissions of the same user. Pure.
 """
 
 from __future__ import annotations
@@ -31,10 +34,10 @@ timeout is at least 5 ticks."""
 
 
 class _Call:
-    __slots__ = ("blocked", "id", "remaining", "requested", "snapshot", "token")
+    __slots__ = ("blocked", "id", "remaining", "requested", "snapshot")
 
-    def __init__(self, id: int, token: bytes) -> None:
-        self.id, self.token = id, token
+    def __init__(self, id: int) -> None:
+        self.id = id
         self.snapshot = 0  # the snapshot's id in apply
         self.requested = True  # a request to apply is pending
         self.blocked = False
@@ -52,7 +55,7 @@ class SnapshotStreams:
         return len(self._calls)
 
     def begin(self, id: int, token: bytes) -> None:
-        call = self._calls[id] = _Call(id, token)
+        call = self._calls[id] = _Call(id)
         self._internal.call(
             Method.SNAPSHOT,
             pb.SnapshotRequest(),
@@ -108,7 +111,7 @@ class SnapshotStreams:
                 Method.SNAPSHOT,
                 request,
                 lambda status, body: self._on_chunk(call, status, body),
-                call.token,
+                self._internal.node,
                 call.id,
             )
 
@@ -136,7 +139,7 @@ class SnapshotStreams:
 
     def _notify(self, call: _Call, request: Message) -> None:
         """The response is ignored: if apply has dropped the snapshot, the next chunk request fails."""
-        self._internal.call(Method.SNAPSHOT, request, lambda status, body: None, call.token, call.id)
+        self._internal.call(Method.SNAPSHOT, request, lambda status, body: None, self._internal.node, call.id)
 
 
 def messages(blob: bytes, remaining: int) -> Iterator[bytes]:

@@ -30,7 +30,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from cluster import version
-from cluster.apply.proposer.callers import Caller
+from cluster.apply.proposer.callers import Caller, Principal
 from cluster.apply.space.flushes import Flushes
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -96,8 +96,8 @@ class Transfers(Protocol):
 
 
 class _Snapshot:
-    def __init__(self, owner: bytes, order: ExportOptions, tick: int) -> None:
-        self.owner, self.order = owner, order
+    def __init__(self, caller: Caller, order: ExportOptions, tick: int) -> None:
+        self.owner, self.principal, self.order = caller.identity, caller.principal, order
         self.complete = False
         self.export: Export | None = None
         self.callers: deque[Caller] = deque()  # they wait for the next pieces
@@ -148,6 +148,15 @@ class Snapshots:
 
     # ---- requests
 
+    def principal_of(self, caller: Caller, request: pb.SnapshotRequest) -> Principal | None:
+        """The user whose permissions a request needs. A gateway continues a snapshot with the node's token, but for the
+        user who began it. So the stream outlives that user's token, and ends if the user loses the root role."""
+        snapshot = self._snapshots.get(request.snapshot)
+        is_node = caller.principal is not None and caller.principal.node
+        if snapshot is None or not is_node or snapshot.order.member or request.cancel:
+            return caller.principal
+        return snapshot.principal
+
     def read(self, caller: Caller, payload: bytes) -> None:
         """Respond to a SnapshotRequest, now or later. Raises KvorumError for the caller."""
         request = pb.SnapshotRequest.FromString(payload)
@@ -171,7 +180,7 @@ class Snapshots:
             raise EMPTY
         order = ExportOptions(mark, request.member, tuple(request.have))
         self._last_id += 1
-        self._snapshots[self._last_id] = _Snapshot(caller.identity, order, self._tick)
+        self._snapshots[self._last_id] = _Snapshot(caller, order, self._tick)
         if order.member:
             self._transfers.sending(order.member)
         self._reply(caller, pb.SnapshotResponse(snapshot=self._last_id, version=version.ETCD))

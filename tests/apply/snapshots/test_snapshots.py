@@ -225,6 +225,8 @@ def test_a_member_gets_files_of_a_store_that_has_the_entry_it_needs() -> None:
 class Apply:
     """Asked by the gateway; and the edge, told by it."""
 
+    node = b"secret"
+
     def __init__(self) -> None:
         self.asked: deque[tuple[pb.SnapshotRequest, Callable[[int, bytes], None]]] = deque()
         self.sent: list[pb.SnapshotResponse] = []
