@@ -109,9 +109,7 @@ class ApplyLink:
 
     def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
         """Do what a Hello asks of its connection. Returns False if the process must still respond to the batch."""
-        if not self.address(identity):  # a gateway's connection is shared, so none of its clients may change it
-            return False
-        if passing.asks_for_watches(batch):
+        if passing.asks_for_watches(batch) and self.address(identity):
             if not self._passer.is_ready():
                 self._meter.received(identity, batch, _now())
                 if self.send(identity, passing.refusal(batch)) is False:
