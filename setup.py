@@ -42,6 +42,7 @@ FOLDERS = ("kvorum", "cluster", "storage", "native")
 CLIENT_NEEDS = [
     "click>=8.4.1",
     "google-crc32c>=1.6",
+    "h2>=4.1",
     "prometheus-client>=0.20",
     "protobuf>=5.29",
     "pyzmq>=26.0",
@@ -84,7 +85,6 @@ EXTRAS = {
         "eventlet>=0.40",
         "grafana-foundation-sdk==1769699734!11.0.0",  # its highest version is for an older Grafana
         "grpcio>=1.60",
-        "h2>=4.1",
         "hypothesis>=6.100",
         "packaging>=24",
         "pyelftools>=0.31",

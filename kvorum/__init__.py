@@ -14,7 +14,7 @@ The package has five layers. Imports go only down, and the server uses only the 
 
     tools                 ctl/ (kvorumctl), migration/, backup_agent/, examples/
     clients and recipes   sync/ and aio/, above undo/ and recipes/, which see a client through core/interfaces.py
-    client core           core/ (logic without I/O), txn, results, transport
+    client core           core/ (logic without I/O), txn, results, transport, _grpc/
     shared libraries      backup/ (archives), overview/ (cluster health), _cli/, _http, _bbolt and small helpers
     protocol              etcd_pb2, errors, wire, json_codec, keys
 

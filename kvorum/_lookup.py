@@ -18,17 +18,26 @@ from collections.abc import Callable
 
 from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
+from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import of_same_host, usable
 from kvorum.core.sender import BATCH_RECORDS_MAX
 from kvorum.keys import Curve, Keyring, Referral, is_loopback
-from kvorum.transport import Socket, Transport
+from kvorum.transport import AnySocket, Transport
 from kvorum.wire import HEADER, PROTOCOL
 
 SECONDS_MAX = 10.0
 """The timeout of each step of a lookup. Usually the dial that waits for it gives up sooner."""
 ANSWER_BYTES_MAX = 1 << 20
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
+
+
+class NoHttp(NotFound):
+    """The endpoint accepts connections, but does not respond to HTTP."""
+
+
+class NoNativePort(NotFound):
+    """The endpoint is an HTTP server, but names no native port."""
 
 
 def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
@@ -49,7 +58,7 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
         finally:
             connection.close()
     except (http.client.HTTPException, ConnectionResetError, BrokenPipeError):
-        raise NotFound(f"no answer to HTTP; if this is a port for etcd's clients with TLS, {_ADVICE}") from None
+        raise NoHttp(f"no answer to HTTP; if this is a port for etcd's clients with TLS, {_ADVICE}") from None
     except (OSError, ValueError) as error:
         raise NotFound(str(error)) from None
     try:
@@ -61,7 +70,7 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
             return address, (int(header["cluster_id"]), int(header["member_id"]))
     except (ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError):
         pass  # reported below, like any other response without an address
-    raise NotFound(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
+    raise NoNativePort(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
 
 
 class _Lookup(Lookup[tuple[str, tuple[int, int]]]):
@@ -85,7 +94,7 @@ class CallTransport(Transport[Connection]):
         keys: Keyring | None = None,
     ) -> None:
         super().__init__(channel, watch, unwatch, keys)
-        self._referrals: dict[Connection, tuple[str, Curve | None]] = {}  # the address and keys to dial next
+        self._redials: dict[Connection, tuple[str, Curve | None]] = {}  # the address and keys to dial next
         self._referred: set[Connection] = set()
         self._lookups: dict[Connection, _Lookup] = {}
 
@@ -117,14 +126,17 @@ class CallTransport(Transport[Connection]):
             self._forget(connection)
 
     def _open(self, connection: Connection, address: str, now: float) -> None:
-        if address.startswith("http://"):
+        if address.startswith("http://") and not isinstance(address, ClientUrl):
             self._look_up(connection, "")
         else:
             self._dial(connection, address, self._keys.reread(), now)
 
-    def _received(self, connection: Connection, socket: Socket, batch: bytes, now: float) -> None:
-        if connection.phase is Phase.HELLO_SENT and len(batch) >= HEADER.size and self._keys.given is None:
-            address = connection.found or connection.endpoint
+    def _received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
+        if connection.phase is not Phase.HELLO_SENT or len(batch) < HEADER.size:
+            self._channel.received(connection, batch, now)
+            return
+        address = connection.found or connection.endpoint
+        if self._keys.given is None and not isinstance(address, ClientUrl):
             failed = HEADER.unpack_from(batch)[3]
             if failed and self._accept_referral(connection, address, batch[HEADER.size :]):
                 socket.abandon("has sent a referral")
@@ -134,6 +146,9 @@ class CallTransport(Transport[Connection]):
                 return
             if not failed:
                 self._keys.found = socket.curve
+        self._hello_received(connection, socket, batch, now)
+
+    def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
         self._channel.received(connection, batch, now)
 
     def _accept_referral(self, connection: Connection, address: str, error: bytes) -> bool:
@@ -148,19 +163,19 @@ class CallTransport(Transport[Connection]):
             return False
         if referral.endpoint:
             connection.found, connection.expected = referral.endpoint, (0, referral.member_id)
-        self._referrals[connection] = referral.endpoint or address, curve
+        self._redials[connection] = referral.endpoint or address, curve
         self._referred.add(connection)
         return True
 
     def _ended(self, connection: Connection, now: float, reason: str, *, foreign: bool) -> None:
-        if connection in self._referrals:
+        if connection in self._redials:
             self._close_socket(self._sockets.pop(connection))
             connection.phase = Phase.DIALING
-            self._dial(connection, *self._referrals.pop(connection), now)
+            self._dial(connection, *self._redials.pop(connection), now)
             return
         if connection in self._referred:
             reason = f"{connection.found}: {reason}" if connection.found else reason
-        elif connection.found:
+        elif connection.found and not isinstance(connection.found, ClientUrl):
             reason = f"is a port for etcd's clients; the node's port for kvorum clients, {connection.found}: {reason}"
         elif foreign and connection is self._channel.current and connection.endpoint.startswith("tcp://"):
             self._close_socket(self._sockets.pop(connection))
@@ -179,10 +194,13 @@ class CallTransport(Transport[Connection]):
                 continue
             self._forget(connection)
             if isinstance(result, NotFound):
-                self._channel.lost(connection, now, f"{lookup.before}{result}")
+                self._not_found(connection, now, f"{lookup.before}{result}", result)
             elif connection is self._channel.current:
                 connection.found, connection.expected = result
                 self._open(connection, connection.found, now)
+
+    def _not_found(self, connection: Connection, now: float, reason: str, failure: NotFound) -> None:
+        self._lost(connection, now, reason)
 
     def _forget(self, connection: Connection) -> None:
         self._referred.discard(connection)

@@ -35,6 +35,7 @@ import zmq
 
 from kvorum._resolver import Lookup, NotFound, Resolver, has_name
 from kvorum.core.chunks import BrokenChunks, Chunks, Parts
+from kvorum.core.client_urls import ClientUrl
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.publications import joined
 from kvorum.keys import Curve, Keyring
@@ -129,7 +130,7 @@ class Socket:
             self.socket.setsockopt(zmq.CURVE_SECRETKEY, curve.secret)
         if address.startswith("tcp://["):
             self.socket.setsockopt(zmq.IPV6, 1)
-        self.fds = (int(self.socket.FD), int(self.monitor.FD))
+        self.fds: tuple[int, ...] = (int(self.socket.FD), int(self.monitor.FD))
         try:
             self.socket.connect(address)
         except zmq.ZMQError:
@@ -206,6 +207,32 @@ class SubSocket(Socket):
         self.unread = True  # setting an option may consume the event of an arrived message
 
 
+class AnySocket(Protocol):
+    """A Socket, or the GrpcSocket of kvorum._grpc. The first of `fds` signals data, and the last one events."""
+
+    curve: Curve | None
+    fds: tuple[int, ...]
+    up: bool
+    unread: bool
+    monitor_unread: bool
+    reason: str
+    foreign: bool
+
+    def send(self, batch: bytes) -> bool: ...
+    def receive(self) -> bytes | None: ...
+    def abandon(self, reason: str) -> None: ...
+    def read_monitor(self) -> None: ...
+    def close(self) -> None: ...
+
+
+def _socket(address: str, curve: Curve | None) -> AnySocket:
+    if not isinstance(address, ClientUrl):
+        return Socket(address, curve)
+    from kvorum._grpc.socket_thread import GrpcSocket
+
+    return GrpcSocket(address)
+
+
 class AnyConnection(Protocol):
     """A connection of either channel."""
 
@@ -261,8 +288,8 @@ class Transport(Generic[C]):
         self._keys = keys or Keyring()
         self._watch = watch
         self._unwatch = unwatch
-        self._sockets: dict[C, Socket] = {}
-        self._by_fd: dict[int, Socket] = {}
+        self._sockets: dict[C, AnySocket] = {}
+        self._by_fd: dict[int, AnySocket] = {}
         self._blocked = False
         self._resolver = Resolver(channel.endpoints.spread)
         self._resolving: dict[C, _NamedDial] = {}
@@ -274,7 +301,7 @@ class Transport(Generic[C]):
         if socket is not None:
             if fd == socket.fds[0]:
                 socket.unread = True
-            else:
+            if fd == socket.fds[-1]:
                 socket.monitor_unread = True
 
     def pump(self, now: float) -> None:
@@ -308,7 +335,7 @@ class Transport(Generic[C]):
         """For WatchTransport. Returns whether the channel has received anything."""
         return False
 
-    def _received(self, connection: C, socket: Socket, batch: bytes, now: float) -> None:
+    def _received(self, connection: C, socket: AnySocket, batch: bytes, now: float) -> None:
         self._channel.received(connection, batch, now)
 
     def _forget(self, connection: C) -> None:
@@ -316,6 +343,9 @@ class Transport(Generic[C]):
 
     def _ended(self, connection: C, now: float, reason: str, *, foreign: bool) -> None:
         """Handle the end of the connection's socket. For `foreign`, see Socket.foreign."""
+        self._lost(connection, now, reason)
+
+    def _lost(self, connection: C, now: float, reason: str) -> None:
         self._channel.lost(connection, now, reason)
 
     def wait(self, now: float) -> float:
@@ -331,7 +361,7 @@ class Transport(Generic[C]):
             self._forget_name(connection)
         self._resolver.close()
 
-    def _send(self, socket: Socket) -> bool:
+    def _send(self, socket: AnySocket) -> bool:
         """Returns whether something was sent: then there may be something to receive."""
         channel = self._channel
         self._blocked = tried = False
@@ -343,7 +373,7 @@ class Transport(Generic[C]):
                 break
         return tried and not self._blocked
 
-    def _receive(self, connection: C, socket: Socket, now: float) -> bool:
+    def _receive(self, connection: C, socket: AnySocket, now: float) -> bool:
         """Returns whether the channel has received anything: then there may be more to send."""
         received = False
         socket.unread = False
@@ -403,7 +433,7 @@ class Transport(Generic[C]):
             try:
                 dial.untried.extend(self._resolver.take(dial.name))
             except NotFound as failure:
-                self._channel.lost(connection, now, str(failure))
+                self._lost(connection, now, str(failure))
             else:
                 self._resolved[connection] = dial
                 self._dial_next(connection, dial, now)
@@ -420,16 +450,16 @@ class Transport(Generic[C]):
 
     def _connect(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         try:
-            socket = Socket(address, curve)
+            socket = _socket(address, curve)
         except zmq.ZMQError as error:
-            self._channel.lost(connection, now, str(error))
+            self._lost(connection, now, str(error))
             return
         self._sockets[connection] = socket
         for fd in socket.fds:
             self._by_fd[fd] = socket
             self._watch(fd)
 
-    def _close_socket(self, socket: Socket) -> None:
+    def _close_socket(self, socket: AnySocket) -> None:
         for fd in socket.fds:
             if self._by_fd.pop(fd, None) is not None:
                 self._unwatch(fd)

@@ -454,7 +454,7 @@ class Channel:
             return
         connection.phase, connection.sessions, connection.cancels = Phase.READY, hello.sessions, hello.cancellation
         connection.direct = is_direct(connection.found or connection.endpoint, hello)
-        self.cluster, connection.member_id = hello.header.cluster_id, hello.header.member_id
+        self.cluster, connection.member_id = hello.header.cluster_id or self.cluster, hello.header.member_id
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         own = (member.native for member in hello.members if member.member_id == connection.member_id)

@@ -22,6 +22,7 @@ import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
+from kvorum.core.client_urls import ClientUrl, NativeFirst
 from kvorum.errors import KvorumError
 
 DEFAULT_PORT = 2381
@@ -45,8 +46,9 @@ def parse(endpoints: str | Iterable[str]) -> list[str]:
     texts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
     found: list[str] = []
     for text in texts:
-        text = text.strip()
-        if text.startswith("http://"):
+        if isinstance(text, ClientUrl | NativeFirst):
+            address: str = text
+        elif (text := text.strip()).startswith("http://"):
             address = _address(text.removeprefix("http://").removesuffix("/"), ETCD_PORT).replace("tcp", "http", 1)
         else:
             address = _address(text)

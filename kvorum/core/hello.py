@@ -19,6 +19,11 @@ def is_direct(address: str, hello: pb.HelloResponse) -> bool:
     return address.startswith("ipc://") or not hello.members or owners == [hello.header.member_id]
 
 
+def is_other_cluster(cluster: int, header: pb.ResponseHeader) -> bool:
+    """An ID of 0 is unknown: etcd tells its own only after a login."""
+    return bool(cluster) and header.cluster_id not in (0, cluster)
+
+
 def read_hello(connection: Connection, status: int, payload: bytes, cluster: int) -> pb.HelloResponse:
     """Decode and check the response. `cluster` is the ID of the client's cluster, or 0 if it is not known yet.
 
@@ -38,6 +43,6 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
         (hello.header.cluster_id, hello.header.member_id),
     ):
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
-    if cluster not in (0, hello.header.cluster_id):
+    if is_other_cluster(cluster, hello.header):
         raise errors.Refused(f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {cluster:x}")
     return hello

@@ -39,10 +39,14 @@ class State(Enum):
     DONE = "done"
 
 
+class Token(str):
+    """An auth token that is given in place of a password. It is never renewed."""
+
+
 class Login:
     """The user of a client, and the state of its token."""
 
-    __slots__ = ("_pause", "_paused_until", "_request", "due_at", "id", "state", "token")
+    __slots__ = ("_is_given", "_pause", "_paused_until", "_request", "due_at", "id", "state", "token")
 
     def __init__(self, user: str, password: str) -> None:
         self._request = pb.AuthenticateRequest(name=user, password=password).SerializeToString()
@@ -52,6 +56,9 @@ class Login:
         self.id = 0  # the ID of the last login request
         self._pause = self._paused_until = 0.0  # rate-limit backoff, for all nodes
         self.due_at = 0.0  # idle: earliest next attempt; wanted, sent: the response's deadline; done: never
+        self._is_given = isinstance(password, Token)
+        if self._is_given:
+            self.token, self.state, self.due_at = password.encode(), State.DONE, NEVER
 
     @classmethod
     def of(cls, user: str | None, password: str | None) -> Login | None:
@@ -120,7 +127,7 @@ class Login:
     def refused(self, token: bytes) -> None:
         """Discard a token that a node has refused, unless it is already replaced. Any thread may call it: at worst the
         client logs in once too often."""
-        if self.state is State.DONE and token == self.token:
+        if self.state is State.DONE and token == self.token and not self._is_given:
             self.due_at = 0.0
             self.state = State.IDLE
 

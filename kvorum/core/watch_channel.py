@@ -52,6 +52,7 @@ from kvorum.core import publications
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import of_same_host
+from kvorum.core.hello import is_other_cluster
 from kvorum.core.login import NEVER, TOKEN_SLOT, renews, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_doubts import Check
@@ -332,7 +333,7 @@ class WatchChannel:
 
     def _is_of_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
         """Leaves the connection if not. Otherwise its endpoint works."""
-        if header.cluster_id != self._cluster:
+        if is_other_cluster(self._cluster, header):
             self.lost(connection, now, f"belongs to another cluster: {header.cluster_id:x}")
             return False
         if not connection.answered:

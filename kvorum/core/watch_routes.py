@@ -2,7 +2,8 @@
 
 The request port is used if it is forwarded, that is, if its number differs from the one that the member advertises. It
 is also tried if the watch port of the member that has just responded to Hello does not work, and is kept if it has
-served watches. A node of 0.2.0 serves none there, and then the watch ports are used. Pure.
+served watches. A node of 0.2.0 serves none there, and then the watch ports are used. A client URL counts as a
+request port. Pure.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core.client_urls import ClientUrl
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
@@ -53,7 +55,7 @@ class Routes:
         self._watch_ports = own + usable([member.watch for member in members if others], via)
         known = len(self.endpoints)
         has_served = via in self.request_ports and via in self.endpoints.proven()
-        if this.native and (not own or has_served or _is_forwarded(via, this.native)):
+        if isinstance(via, ClientUrl) or (this.native and (not own or has_served or _is_forwarded(via, this.native))):
             self._knows_all, self._fallback = False, {}
             self._use_request_port(via)
         else:

@@ -16,6 +16,7 @@ import click
 
 from kvorum import errors
 from kvorum._cli.progress import StatusLine
+from kvorum._tls import from_files
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import ListOption
 from kvorum.ctl.options import Bytes, Command, Duration, Endpoints, Settings, warn_if_given, with_settings
@@ -24,7 +25,6 @@ from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish
 from kvorum.migration.leases import Leases
 from kvorum.migration.stores import Kvorum
-from kvorum.migration.tls import client_context
 
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
@@ -158,35 +158,8 @@ def migrate(
 def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> ssl.SSLContext:
     if key and not cert:
         warn("--key has no effect without --cert")
-    try:
-        for path in filter(None, (cacert, cert, cert and key)):
-            open(path, "rb").close()  # the errors of the ssl module do not name the file
-    except OSError as error:
-        raise Failure(Exit.BAD_ARGS, f"--cacert, --cert and --key: {error}") from None
-    context = _trusting(cacert, "--cacert")
-    if cert:
-        _trusting(cert, "--cert")
-        _identify(context, cert, key)
-    if unverified:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
-
-
-def _trusting(path: str | None, flag: str) -> ssl.SSLContext:
-    try:
-        return client_context(path)
-    except OSError as error:
-        raise Failure(Exit.BAD_ARGS, f"{flag}: {path} is damaged, or has no certificate in PEM form: {error}") from None
-
-
-def _identify(context: ssl.SSLContext, cert: str, key: str | None) -> None:
-    try:
-        context.load_cert_chain(cert, key)
-    except OSError as error:
-        if getattr(error, "reason", "") in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
-            raise Failure(Exit.BAD_ARGS, f"--key: {key or cert} is damaged, or is not the key of {cert}") from None
-        text = f"--key: {key or cert} is damaged, or has no private key in PEM form: {error}"
-        raise Failure(Exit.BAD_ARGS, text) from None
+        key = None
+    return from_files(cacert or "", cert or "", key or "", verify=not unverified)
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:

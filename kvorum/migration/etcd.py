@@ -29,12 +29,12 @@ from google.protobuf.message import Message
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._tls import client_context
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.watch import Watch
 from kvorum.errors import KvorumError
 from kvorum.json_codec import message_from, text_of
 from kvorum.migration.stores import ALL, Feed, Store
-from kvorum.migration.tls import client_context
 from kvorum.results import WatchResponse
 from kvorum.wire import METHODS, Method
 

@@ -35,7 +35,7 @@ from collections.abc import Callable
 from time import monotonic
 
 from kvorum import errors
-from kvorum._lookup import CallTransport
+from kvorum._fallback import FallbackTransport
 from kvorum.core.call import Call
 from kvorum.core.channel import Channel
 from kvorum.core.range_stream import Stream
@@ -61,7 +61,7 @@ class Engine:
         self.channel = new_channel()
         self._new_channel = new_channel
         self._keys = keys
-        self._io: tuple[Poller, CallTransport] | None = None
+        self._io: tuple[Poller, FallbackTransport] | None = None
         self._sound = False
         self._lock: dict[int, Claim] = {}
         self._inbox: deque[Call] = deque()
@@ -279,7 +279,7 @@ class Engine:
     def _start_afresh(self) -> None:
         """Open the poller and the transport: for the first call, or after an exception has interrupted a turn."""
         old, poller = self._io, Poller()
-        self._io = poller, CallTransport(self.channel, poller.watch, poller.unwatch, self._keys)
+        self._io = poller, FallbackTransport(self.channel, poller.watch, poller.unwatch, self._keys)
         if old is None and self._created_in != self._pid:
             self.channel.reseed(os.urandom(16))
         if old is not None:

@@ -1,0 +1,165 @@
+"""Chooses between the native protocol and gRPC for an endpoint that may offer either (NativeFirst).
+
+The native protocol is tried first, as for any endpoint (kvorum._lookup). The same connection turns to gRPC if
+
+- the endpoint is a server that names no native port, such as etcd or a port with TLS, or
+- the native port that it names is closed, silent, refuses this client, or belongs to another member.
+
+An endpoint that is down, or is itself a native port, never turns to gRPC. No request is sent before the choice.
+
+A client URL that is meant for one member is dialed again until its balancer leads there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from google.protobuf.message import DecodeError
+
+from kvorum._lookup import CallTransport, NoHttp, NoNativePort, look_up
+from kvorum._resolver import Lookup, NotFound
+from kvorum.core.channel import Channel
+from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum.core.connection import Connection, Phase
+from kvorum.core.hello import read_hello
+from kvorum.core.login import NEVER
+from kvorum.errors import Code, KvorumError
+from kvorum.keys import Keyring
+from kvorum.transport import AnySocket
+from kvorum.wire import HEADER, Kind, Method, encode
+
+SILENCE_SECONDS = 0.3
+"""How long a port may take for ZeroMQ's handshake before the endpoint is suspected to be for gRPC only."""
+SILENCE_LOOKUPS = 3
+"""On a slow link, the named native port also gets the time of this many lookups."""
+BALANCER_DIALS_MAX = 32
+"""How often a balancer is dialed for one member. Choosing among five at random, it fails once in 1,000 times."""
+
+
+@dataclass
+class _Attempt:
+    """The dial of an endpoint whose protocol is not chosen yet."""
+
+    connection: Connection
+    endpoint: NativeFirst
+    began_at: float
+    silent_at: float
+    may_turn: bool
+    """The URL is known to be something else than the native port that is being dialed."""
+    probe: Lookup[object] | None = None
+
+
+class FallbackTransport(CallTransport):
+    def __init__(
+        self, channel: Channel, watch: Callable[[int], None], unwatch: Callable[[int], None], keys: Keyring
+    ) -> None:
+        super().__init__(channel, watch, unwatch, keys)
+        self._attempt: _Attempt | None = None  # a channel dials one connection at a time
+        self._misses = 0  # consecutive dials through a balancer that have led to another member
+
+    def pump(self, now: float) -> None:
+        super().pump(now)
+        if self._attempt is not None and self._is_silent(self._attempt, now):
+            self._turn(self._attempt, now)
+            super().pump(now)
+
+    def wait(self, now: float) -> float:
+        wait = super().wait(now)
+        return wait if self._attempt is None else min(wait, max(0.0, self._attempt.silent_at - now))
+
+    def close(self) -> None:
+        self._end_attempt()
+        super().close()
+
+    def _is_silent(self, attempt: _Attempt, now: float) -> bool:
+        """etcd waits for more than ZeroMQ's greeting. An HTTP request tells it from a native port that is slow."""
+        is_dialing = attempt.connection.phase is Phase.DIALING
+        if now >= attempt.silent_at:
+            attempt.silent_at = NEVER
+            if attempt.connection.found:
+                return is_dialing and attempt.may_turn
+            if is_dialing and attempt.connection in self._sockets:
+                attempt.probe = Lookup(look_up, attempt.endpoint)
+                self._watch(attempt.probe.done.fileno())
+        if attempt.probe is None or (result := attempt.probe.result) is None:
+            return False
+        self._end_probe(attempt)
+        return is_dialing and isinstance(result, NoNativePort)
+
+    def _open(self, connection: Connection, address: str, now: float) -> None:
+        if isinstance(address, NativeFirst):
+            self._end_attempt()
+            if address.is_native is False:
+                address = connection.found = address.url
+            elif address.is_native is None:
+                elsewhere = address.partition("://")[2] != address.url.partition("://")[2]
+                self._attempt = _Attempt(connection, address, now, now + SILENCE_SECONDS, may_turn=elsewhere)
+        elif attempt := self._attempt_of(connection):  # a lookup has named the native port
+            attempt.may_turn = True
+            attempt.silent_at = now + SILENCE_SECONDS + SILENCE_LOOKUPS * (now - attempt.began_at)
+            attempt.silent_at = min(attempt.silent_at, (now + connection.give_up_at) / 2)
+        super()._open(connection, address, now)
+
+    def _not_found(self, connection: Connection, now: float, reason: str, failure: NotFound) -> None:
+        if (attempt := self._attempt_of(connection)) and isinstance(failure, NoHttp | NoNativePort):
+            attempt.may_turn = True
+        self._lost(connection, now, reason)
+
+    def _lost(self, connection: Connection, now: float, reason: str) -> None:
+        if (attempt := self._attempt_of(connection)) and attempt.may_turn:
+            self._turn(attempt, now)
+        else:
+            super()._lost(connection, now, reason)
+
+    def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
+        endpoint, attempt = connection.endpoint, self._attempt_of(connection)
+        if isinstance(endpoint, NativeFirst) and endpoint.is_native is None:
+            if _member_id(connection, batch) is not None:
+                endpoint.is_native = attempt is not None
+            elif attempt is not None and attempt.may_turn:
+                socket.abandon("does not serve this client")
+                return
+        elif isinstance(endpoint, ClientUrl) and (wanted := endpoint.options.member_id):
+            self._misses = self._misses + 1 if _member_id(connection, batch) not in (None, 0, wanted) else 0
+            if self._misses % BALANCER_DIALS_MAX:
+                self._redials[connection] = endpoint, None
+                socket.abandon("is another member")
+                return
+            if self._misses:
+                text = f"{endpoint} does not lead to member {wanted:x}".encode()
+                batch = encode(Method.HELLO, Kind.REPLY, Code.NOT_FOUND, connection.hello_id, text)
+        self._end_attempt()
+        super()._hello_received(connection, socket, batch, now)
+
+    def _turn(self, attempt: _Attempt, now: float) -> None:
+        connection = attempt.connection
+        self._end_attempt()
+        if socket := self._sockets.pop(connection, None):
+            self._close_socket(socket)
+        self._forget(connection)
+        connection.phase, connection.found, connection.expected = Phase.DIALING, attempt.endpoint.url, None
+        self._dial(connection, connection.found, None, now)
+
+    def _attempt_of(self, connection: Connection) -> _Attempt | None:
+        attempt = self._attempt
+        return attempt if attempt and attempt.connection is connection is self._channel.current else None
+
+    def _end_attempt(self) -> None:
+        if self._attempt is not None:
+            self._end_probe(self._attempt)
+            self._attempt = None
+
+    def _end_probe(self, attempt: _Attempt) -> None:
+        if attempt.probe is not None:
+            self._unwatch(attempt.probe.done.fileno())
+            attempt.probe.done.close()
+            attempt.probe = None
+
+
+def _member_id(connection: Connection, hello: bytes) -> int | None:
+    """From the batch with the response to Hello. None if the channel would not accept that response."""
+    try:
+        return read_hello(connection, HEADER.unpack_from(hello)[3], hello[HEADER.size :], 0).header.member_id
+    except (KvorumError, DecodeError):
+        return None

@@ -1,0 +1,113 @@
+"""Connects to a client URL, and names the cause if that fails.
+
+A mistake in the settings raises Misconfigured, so that the command ends at once. Whatever an outage can also cause
+raises OSError or EOFError, and is retried. A connection that is closed at once can be either. Then the other scheme is
+tried, without credentials or a request: if the server speaks that, the URL is wrong.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+from urllib.parse import urlsplit
+
+from kvorum import _tls
+from kvorum._grpc.http2 import Http2, NotHttp2
+from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, Tls
+
+DIAGNOSIS_SECONDS = 1.0
+NEXT_ADDRESS_SECONDS = 0.25
+"""After this time, the next address of a host name is dialed too (RFC 8305)."""
+
+_WRONG_NAME = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
+_WRONG_TIME = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED
+_CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHttp2)
+
+
+class Misconfigured(Exception):
+    """The message names the cause and the remedy."""
+
+
+async def dial(url: ClientUrl) -> Http2:
+    """The TLS files are read for each connection, so a long-running command follows their renewal."""
+    tls = url.options.tls
+    try:
+        context = _tls.from_files(*tls) if url.startswith(TLS_SCHEMES) else None
+    except ValueError as error:
+        raise Misconfigured(str(error)) from None
+    try:
+        return await _handshake(url, context)
+    except ssl.SSLCertVerificationError as error:
+        raise Misconfigured(_unverified(error, tls)) from None
+    except _CLOSED as error:
+        alert = (getattr(error, "reason", None) or "").partition("_ALERT_")[2].lower().replace("_", " ")
+        if "certificate" in alert or alert == "unknown ca":
+            raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert})") from None
+        if await _speaks_tls(url):
+            if context is None:
+                raise Misconfigured("the server uses TLS: use an https:// URL, and --cacert") from None
+            if not isinstance(error, NotHttp2):
+                raise ConnectionError(f"closed during the TLS handshake; probably {_rejected(tls)}") from None
+        elif context is not None and await _speaks_plain_grpc(url):
+            raise Misconfigured("the server does not use TLS: use an http:// URL") from None
+        if isinstance(error, NotHttp2) or getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
+            raise Misconfigured("the server does not speak gRPC: use one of its --listen-client-urls") from None
+        raise
+
+
+async def _connect(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
+    if context is not None:
+        context.set_alpn_protocols(["h2"])
+    if url.startswith("unix"):
+        path = url.partition(":")[2].removeprefix("//")
+        name = os.path.basename(path).partition(":")[0]  # as clientv3 derives it
+        streams = await asyncio.open_unix_connection(path, ssl=context, server_hostname=name if context else None)
+        return Http2(*streams, "localhost", url.options)
+    parts = urlsplit(url)
+    streams = await asyncio.open_connection(
+        parts.hostname, parts.port, ssl=context, happy_eyeballs_delay=NEXT_ADDRESS_SECONDS
+    )
+    return Http2(*streams, parts.netloc, url.options)
+
+
+async def _handshake(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
+    connection = await _connect(url, context)
+    try:
+        await connection.handshake()
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def _speaks_tls(url: ClientUrl) -> bool:
+    try:
+        (await asyncio.wait_for(_connect(url, _tls.from_files(verify=False)), DIAGNOSIS_SECONDS)).close()
+    except OSError as error:
+        return "_ALERT_" in str(error)
+    return True
+
+
+async def _speaks_plain_grpc(url: ClientUrl) -> bool:
+    try:
+        (await asyncio.wait_for(_handshake(url, None), DIAGNOSIS_SECONDS)).close()
+    except (OSError, EOFError):
+        return False
+    return True
+
+
+def _unverified(error: ssl.SSLCertVerificationError, tls: Tls) -> str:
+    if error.verify_code in _WRONG_NAME:
+        remedy = "use a name or address that it lists"
+    elif error.verify_code in _WRONG_TIME:
+        remedy = "renew it, or correct this machine's clock"
+    else:
+        remedy = f"its CA is not in {tls.ca_file} (--cacert)" if tls.ca_file else "name its CA with --cacert"
+    return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}): {remedy}"
+
+
+def _rejected(tls: Tls) -> str:
+    if tls.cert_file:
+        return f"the server rejects the client certificate {tls.cert_file}"
+    return "the server requires a client certificate: give --cert and --key"

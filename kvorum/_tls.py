@@ -1,0 +1,58 @@
+"""TLS for connections to a client URL: accepts the certificates that etcdctl accepts, on every version of Python.
+
+The chain, the validity period and the host name are always verified. Python's defaults differ from Go's crypto/x509 in
+three ways, and the first two changed in Python 3.13:
+
+- Go does not enforce the profile of RFC 5280, such as an Authority Key Identifier or a CA's key usage extension.
+- Go trusts every certificate of the CA file, also an intermediate CA whose root is not in the file.
+- Go accepts RSA keys from 1024 bits. That is OpenSSL's security level 1, at which OpenSSL 3 refuses SHA-1 as Go does.
+"""
+
+from __future__ import annotations
+
+import ssl
+
+_CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
+"""For TLS 1.2. All have forward secrecy, like those that Go offers."""
+
+
+def client_context(ca_file: str | None = None) -> ssl.SSLContext:
+    """A context that trusts the certificates in `ca_file`, or else the system's. Raises OSError for a bad file."""
+    context = ssl.create_default_context(cafile=ca_file)
+    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.set_ciphers(_CIPHERS)
+    return context
+
+
+def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verify: bool = True) -> ssl.SSLContext:
+    """The context for etcdctl's --cacert, --cert and --key. Raises ValueError, which names the unusable file."""
+    try:
+        for path in filter(None, (ca_file, cert_file, key_file)):
+            open(path, "rb").close()  # the errors of the ssl module do not name the file
+    except OSError as error:
+        raise ValueError(f"--cacert, --cert and --key: {error}") from None
+    context = _trusting(ca_file, "--cacert")
+    if cert_file:
+        _trusting(cert_file, "--cert")
+        _identify(context, cert_file, key_file or cert_file)
+    elif key_file:
+        raise ValueError("--key needs --cert")
+    if not verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def _trusting(path: str, flag: str) -> ssl.SSLContext:
+    try:
+        return client_context(path or None)
+    except OSError as error:
+        raise ValueError(f"{flag}: {path} is damaged, or has no certificate in PEM form: {error}") from None
+
+
+def _identify(context: ssl.SSLContext, cert: str, key: str) -> None:
+    try:
+        context.load_cert_chain(cert, key)
+    except OSError as error:
+        if getattr(error, "reason", "") in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            raise ValueError(f"--key: {key} is damaged, or is not the key of {cert}") from None
+        raise ValueError(f"--key: {key} is damaged, or has no private key in PEM form: {error}") from None
